@@ -293,7 +293,7 @@ async fn replicas(cluster: &Cluster) -> Vec<v1::Replica> {
 }
 
 /// The value of a metric with its labels; `None` if there is none yet.
-fn metric(cluster: &Cluster, name: &str) -> Option<f64> {
+pub(crate) fn metric(cluster: &Cluster, name: &str) -> Option<f64> {
     let mut stream = TcpStream::connect(cluster.address(0)).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
     let mut text = String::new();

@@ -7,6 +7,7 @@ use covey_proto::v1::scaling::Target;
 use futures::future::join_all;
 
 use crate::cluster::{Cluster, until};
+use crate::models::metric;
 use crate::world::{inputs, trips};
 use crate::{learn, request};
 
@@ -54,8 +55,13 @@ async fn replicas_come_with_the_load_go_after_a_calm_and_are_back_for_the_next_r
     let last = scaled.history.last().unwrap();
     assert!(last.reason.contains("in flight"), "{}", last.reason);
 
+    // A replica that is not wanted any more answers until its node has stopped it, which takes its queue out of the metrics.
+    let has_queue = || metric(&cluster, "covey_replica_queue_depth{deployment=\"live\"}").is_some();
+    assert!(has_queue());
     until("no replica for no requests", async || {
-        wanted(&cluster).await.filter(|scaled| scaled.replicas == 0)
+        wanted(&cluster)
+            .await
+            .filter(|scaled| scaled.replicas == 0 && !has_queue())
     })
     .await;
     assert_eq!(
@@ -63,6 +69,7 @@ async fn replicas_come_with_the_load_go_after_a_calm_and_are_back_for_the_next_r
         1,
         "the first request waits for a replica"
     );
-    let scaled = wanted(&cluster).await.unwrap();
-    assert_eq!(scaled.history.last().unwrap().reason, "somebody asks");
+    let history = wanted(&cluster).await.unwrap().history;
+    let after_none = history.iter().skip_while(|change| change.replicas > 0).nth(1);
+    assert_eq!(after_none.unwrap().reason, "somebody asks");
 }
