@@ -19,6 +19,7 @@ mod query;
 mod readable;
 mod refused;
 mod registered;
+mod renaming;
 mod reply;
 mod runs;
 mod versions;
@@ -117,7 +118,7 @@ fn registry() -> Router<Context> {
         .route("/registered-models/get", get(models::get))
         .route("/registered-models/search", get(models::search))
         .route("/registered-models/update", patch(models::update))
-        .route("/registered-models/rename", post(models::rename))
+        .route("/registered-models/rename", post(renaming::rename))
         .route("/registered-models/delete", delete(models::delete))
         .route("/registered-models/set-tag", post(models::set_tag))
         .route("/registered-models/delete-tag", delete(models::delete_tag))

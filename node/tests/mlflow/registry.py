@@ -75,6 +75,32 @@ def files_may_be_elsewhere():
     refused(lambda: client.get_model_version(NAME, "x"), "INVALID_PARAMETER_VALUE", "must be an integer, got 'x'")
 
 
+def a_new_name_takes_everything_along():
+    def seen(name):
+        model = client.get_registered_model(name)
+        versions = client.search_model_versions(f"name = '{name}'", order_by=["version_number ASC"])
+        versions = [(it.version, it.creation_timestamp, it.current_stage, it.tags, it.source) for it in versions]
+        return model.creation_timestamp, model.description, model.tags, model.aliases, versions
+
+    client.delete_model_version(NAME, "4")
+    before, other = seen(NAME), f"{NAME} renamed"
+    assert [int(version[0]) for version in before[-1]] == [1, 2, 3, 5]
+    client.rename_registered_model(NAME, other)
+    refused(lambda: client.get_registered_model(NAME), "RESOURCE_DOES_NOT_EXIST", "not found")
+    assert seen(other) == before
+    files = mlflow.artifacts.download_artifacts(f"models:/{other}@Champion")
+    with open(f"{files}/notes.txt", encoding="utf-8") as notes:
+        assert notes.read() == "text"
+
+    taken = client.create_registered_model(f"{NAME} taken").name
+    client.create_model_version(taken, "s3://bucket/another")
+    refused(lambda: client.rename_registered_model(other, taken), "RESOURCE_ALREADY_EXISTS", "already exists")
+    client.delete_registered_model(taken)
+    refused(lambda: client.rename_registered_model(other, taken), "RESOURCE_ALREADY_EXISTS", "had other versions")
+    client.rename_registered_model(other, NAME)
+    assert seen(NAME) == before
+
+
 def what_is_deleted_is_gone():
     client.delete_model_version(NAME, "2")
     refused(lambda: client.get_model_version(NAME, "2"), "RESOURCE_DOES_NOT_EXIST", "not found")
@@ -91,4 +117,5 @@ if __name__ == "__main__":
     models_have_notes()
     versions_have_stages_and_aliases()
     files_may_be_elsewhere()
+    a_new_name_takes_everything_along()
     what_is_deleted_is_gone()

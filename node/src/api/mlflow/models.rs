@@ -49,46 +49,59 @@ pub(super) fn described(fields: &Fields) -> Result<BTreeMap<String, String>, Ref
     Ok(notes)
 }
 
-async fn answer(asked: &Asked, name: &str) -> Answer {
+pub(super) async fn answer(asked: &Asked, name: &str) -> Answer {
     let found = Registered::named(asked, name).await?;
     Ok(Reply::new(&json!({"registered_model": found.form()})))
+}
+
+/// Refuses a name that could not be told from what follows it in an address of a model.
+pub(super) fn check_name(parameter: &str, name: &str) -> Result<(), Refused> {
+    match name.contains(['/', ':', '@']) {
+        true => Err(Refused::invalid(format!(
+            "Invalid value \"{name}\" for parameter '{parameter}' supplied: a model name cannot contain '/', ':' or '@'"
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// The model in Covey's registry that a new one of this name would be, if there is one: a deleted one, or one whose creation was not
+/// finished. Refused if the name is taken.
+pub(super) async fn former(asked: &Asked, name: &str) -> Result<Option<Registered>, Refused> {
+    let own = own(name);
+    let known = registry::model(&asked.context, &asked.caller, &own).await;
+    let known = match known.map_err(Refused::from) {
+        Err(refused) if refused.is_missing() => return Ok(None),
+        known => Registered::of(asked, known?).await?,
+    };
+    // A name that was not noted belongs to a creation that was not finished.
+    let is_named = own == name || known.text(0, note::NAME).is_some();
+    if is_named && !known.is_deleted() {
+        return Err(Refused::exists(format!(
+            "Registered Model (name={name}) already exists."
+        )));
+    }
+    Ok(Some(known))
 }
 
 pub(super) async fn create(asked: Asked) -> Answer {
     let fields = &asked.fields;
     let name = fields.text("name")?;
-    if name.contains(['/', ':', '@']) {
-        return Err(Refused::invalid(format!(
-            "Invalid value \"{name}\" for parameter 'name' supplied: a model name cannot contain '/', ':' or '@'"
-        )));
-    }
+    check_name("name", name)?;
     let (context, caller, own) = (&asked.context, &asked.caller, own(name));
     let (mut notes, mut remove) = (described(fields)?, Vec::new());
-    match registry::model(context, caller, &own)
-        .await
-        .map_err(Refused::from)
-    {
-        Ok(known) => {
-            let known = Registered::of(&asked, known).await?;
-            // A name that was not noted belongs to a creation that was not finished.
-            let is_named = own == name || known.text(0, note::NAME).is_some();
-            if is_named && !known.is_deleted() {
-                return Err(Refused::exists(format!(
-                    "Registered Model (name={name}) already exists."
-                )));
-            }
-            remove.push(note::DELETED.to_owned());
-            let now = millis(context.clock.now());
-            notes.insert(note::MADE.to_owned(), now.to_string());
+    match former(&asked, name).await? {
+        Some(known) => {
+            // A renaming that was not finished may have left more than a deletion does.
+            remove = known.noted(0).into_keys().collect();
+            notes.insert(note::FIRST.to_owned(), known.model.next_version.to_string());
+            notes.insert(note::MADE.to_owned(), millis(context.clock.now()).to_string());
         }
-        Err(refused) if refused.is_missing() => {
-            registry::create_model(context, caller, &own, "").await?;
-        }
-        Err(refused) => return Err(refused),
+        None => drop(registry::create_model(context, caller, &own, "").await?),
     }
     if own != name {
         notes.insert(note::NAME.to_owned(), name.to_owned());
     }
+    remove.retain(|name| !notes.contains_key(name));
     annotate(&asked, (&own, 0), notes, remove).await?;
     answer(&asked, name).await
 }
@@ -105,28 +118,23 @@ pub(super) async fn update(asked: Asked) -> Answer {
     answer(&asked, found.name()).await
 }
 
-pub(super) async fn rename(asked: Asked) -> Answer {
+pub(super) async fn delete(asked: Asked) -> Answer {
     let found = Registered::named(&asked, asked.fields.text("name")?).await?;
-    Err(Refused::not_done(format!(
-        "Model '{}' keeps its name, because deployments, pipelines and the audit trail refer to it; register its versions under the new \
-         name with copy_model_version",
-        found.name()
-    )))
+    hide(&asked, &found).await?;
+    Ok(Reply::empty())
 }
 
 /// Hides a model with its versions. Its aliases go, unless something is served by them.
-pub(super) async fn delete(asked: Asked) -> Answer {
-    let found = Registered::named(&asked, asked.fields.text("name")?).await?;
+pub(super) async fn hide(asked: &Asked, found: &Registered) -> Result<(), Refused> {
     let model = &found.model;
-    remove_aliases(&asked, &found, |_| true).await?;
+    remove_aliases(asked, found, |_| true).await?;
     let set = BTreeMap::from([
         (note::DELETED.to_owned(), "true".to_owned()),
         (note::FIRST.to_owned(), model.next_version.to_string()),
     ]);
     let is_kept = |name: &String| set.contains_key(name) || name == note::NAME;
-    let remove = found.noted().into_iter().filter(|name| !is_kept(name)).collect();
-    annotate(&asked, (&model.name, 0), set, remove).await?;
-    Ok(Reply::empty())
+    let remove = found.noted(0).into_keys().filter(|name| !is_kept(name)).collect();
+    annotate(asked, (&model.name, 0), set, remove).await
 }
 
 /// Takes the aliases of some versions away. Nothing is changed if a deployment follows one of them.
@@ -146,7 +154,8 @@ pub(super) async fn remove_aliases(
     Ok(())
 }
 
-fn moved(found: &Registered, alias: &str, version: Option<u64>) -> AliasChange {
+/// The change that lets an alias of a model point to a version, or to none.
+pub(super) fn moved(found: &Registered, alias: &str, version: Option<u64>) -> AliasChange {
     AliasChange {
         model: found.model.name.clone(),
         alias: alias.to_owned(),

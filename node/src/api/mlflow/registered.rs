@@ -36,8 +36,10 @@ pub(super) mod note {
     /// Of a model: the number of the next version when it was deleted last. Older ones are hidden.
     pub(in crate::api::mlflow) const FIRST: &str = "first";
     pub(in crate::api::mlflow) const DELETED: &str = "deleted";
-    /// Of a model: when it was made again after it had been deleted, in milliseconds.
+    /// When it was made, in milliseconds, if Covey's record says otherwise: it was deleted and made again, or had another name.
     pub(in crate::api::mlflow) const MADE: &str = "made";
+    /// Of a version: who made it under another name.
+    pub(in crate::api::mlflow) const MAKER: &str = "maker";
     /// Of a model: its version that was moved to another stage, or deleted, last.
     pub(in crate::api::mlflow) const MOVED: &str = "moved";
     pub(in crate::api::mlflow) const STAGE: &str = "stage";
@@ -108,7 +110,7 @@ impl Registered {
     }
 
     /// The number of the first version since it was deleted last.
-    fn first(&self) -> u64 {
+    pub(super) fn first(&self) -> u64 {
         let first = self.text(0, note::FIRST);
         first.and_then(|first| first.parse().ok()).unwrap_or(0)
     }
@@ -123,12 +125,10 @@ impl Registered {
         self.notes.get(&number)?.texts.get(name).map(String::as_str)
     }
 
-    /// The names of all notes on the model itself.
-    pub(super) fn noted(&self) -> Vec<String> {
-        let notes = self.notes.get(&0);
-        notes
-            .map(|notes| notes.texts.keys().cloned().collect())
-            .unwrap_or_default()
+    /// All notes on a version, or on the model itself with the number 0.
+    pub(super) fn noted(&self, number: u64) -> BTreeMap<String, String> {
+        let notes = self.notes.get(&number);
+        notes.map(|notes| notes.texts.clone()).unwrap_or_default()
     }
 
     /// The name that clients have for it.
@@ -143,7 +143,8 @@ impl Registered {
         notes.filter_map(tag).collect()
     }
 
-    fn made(&self) -> i64 {
+    /// When it was made, in milliseconds.
+    pub(super) fn made(&self) -> i64 {
         let again = self.text(0, note::MADE);
         again
             .and_then(|made| made.parse().ok())
@@ -222,6 +223,17 @@ impl<'r> Version<'r> {
         self.text(note::STAGE).unwrap_or(STAGES[0])
     }
 
+    /// When it was made, in milliseconds.
+    pub(super) fn made(&self) -> i64 {
+        let before = self.text(note::MADE).and_then(|made| made.parse().ok());
+        before.unwrap_or_else(|| millis(self.version.created_at))
+    }
+
+    /// Who made it.
+    pub(super) fn maker(&self) -> &'r str {
+        self.text(note::MAKER).unwrap_or(&self.version.created_by)
+    }
+
     /// Where its files are.
     pub(super) fn files(&self) -> String {
         let here = || places::of_version(&self.of.model.name, self.version.number);
@@ -241,9 +253,9 @@ impl<'r> Version<'r> {
         json!({
             "name": self.of.name(),
             "version": number.to_string(),
-            "creation_timestamp": millis(self.version.created_at),
+            "creation_timestamp": self.made(),
             "last_updated_timestamp": self.of.changed(number),
-            "user_id": self.version.created_by,
+            "user_id": self.maker(),
             "current_stage": self.stage(),
             "description": self.text(note::DESCRIPTION).unwrap_or_default(),
             "source": self.source(),
@@ -289,7 +301,7 @@ impl Found for Version<'_> {
             (_, "version_number") => Some(Value::Number(i64::try_from(number).unwrap_or(i64::MAX))),
             (_, "run_id") => self.text(note::RUN).map(|run| Value::Text(run.into())),
             (_, "source_path") => Some(Value::Text(self.source().into())),
-            (_, "creation_timestamp") => Some(Value::Number(millis(self.version.created_at))),
+            (_, "creation_timestamp") => Some(Value::Number(self.made())),
             (_, _) => Some(Value::Number(self.of.changed(number))),
         }
     }

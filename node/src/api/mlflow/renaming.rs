@@ -1,0 +1,108 @@
+//! Gives a registered model another name.
+//!
+//! Covey's names never change, because deployments, pipelines and the audit trail refer to them. So the versions are registered again under
+//! the new name, with their numbers, notes and aliases, and the old model is hidden as a deleted one is. No file is copied.
+//! Invariants: the new model is hidden until it has all versions, and the old one is shown until then; after an interruption before that,
+//! the same request goes on.
+
+use std::collections::BTreeMap;
+
+use covey_state::registry::ModelVersion;
+
+use super::asked::Asked;
+use super::models::{annotate, answer, check_name, former, hide, moved};
+use super::names::own;
+use super::refused::Refused;
+use super::registered::{Registered, Version, note};
+use super::reply::Answer;
+use crate::registry;
+
+pub(super) async fn rename(asked: Asked) -> Answer {
+    let (context, caller) = (&asked.context, &asked.caller);
+    let old = Registered::named(&asked, asked.fields.text("name")?).await?;
+    let name = asked.fields.text("new_name")?;
+    check_name("new_name", name)?;
+    for alias in old.aliases.keys() {
+        registry::check_unserved(context, caller, &moved(&old, alias, None)).await?;
+    }
+    let versions = registry::versions(context, caller, &old.model.name).await?;
+    let new = hidden(&asked, name, &versions).await?;
+    for version in &versions {
+        copy(&asked, Version { of: &old, version }, &new).await?;
+    }
+
+    let mut notes = old.noted(0);
+    notes.remove(note::DELETED);
+    let description = || old.model.description.clone();
+    notes
+        .entry(note::DESCRIPTION.to_owned())
+        .or_insert_with(description);
+    notes.insert(note::NAME.to_owned(), name.to_owned());
+    notes.insert(note::FIRST.to_owned(), old.first().to_string());
+    notes.insert(note::MADE.to_owned(), old.made().to_string());
+    replace_notes(&asked, (&new, 0), notes).await?;
+    for (alias, number) in &old.aliases {
+        registry::set_alias(context, caller, moved(&new, alias, Some(*number))).await?;
+    }
+    hide(&asked, &old).await?;
+    answer(&asked, name).await
+}
+
+/// The model of this name, hidden until it has these versions. Those that it has from an earlier life must be the first of them.
+async fn hidden(asked: &Asked, name: &str, versions: &[ModelVersion]) -> Result<Registered, Refused> {
+    let (context, caller, own) = (&asked.context, &asked.caller, own(name));
+    if former(asked, name).await?.is_some() {
+        let earlier = registry::versions(context, caller, &own).await?;
+        let same = earlier
+            .iter()
+            .zip(versions)
+            .filter(|(one, other)| one.spec == other.spec);
+        if same.count() < earlier.len() {
+            return Err(Refused::exists(format!(
+                "A deleted Registered Model (name={name}) had other versions, whose numbers are never used again; choose another name."
+            )));
+        }
+    }
+    let model = registry::create_model(context, caller, &own, "").await?;
+    let next = versions.last().map_or(1, |last| last.number + 1);
+    let notes = [
+        (note::DELETED, "true".to_owned()),
+        (note::FIRST, next.to_string()),
+    ];
+    let notes = notes.map(|(name, text)| (name.to_owned(), text));
+    annotate(asked, (&own, 0), notes.into(), Vec::new()).await?;
+    Registered::of(asked, model).await
+}
+
+/// Gives the new model a version of the old one, also a deleted one, which keeps the numbers of the later ones in their places.
+async fn copy(asked: &Asked, old: Version<'_>, new: &Registered) -> Result<(), Refused> {
+    let (context, caller, number) = (&asked.context, &asked.caller, old.version.number);
+    if number >= new.model.next_version {
+        let version = (new.model.name.as_str(), old.version.spec.clone());
+        let made = registry::register(context, caller, caller.next_request_id(), version).await?;
+        if made.number != number {
+            let name = &new.model.name;
+            return Err(Refused::exists(format!(
+                "Somebody has registered a version of '{name}' meanwhile."
+            )));
+        }
+    }
+    let mut notes = old.of.noted(number);
+    notes.insert(note::MADE.to_owned(), old.made().to_string());
+    notes.insert(note::MAKER.to_owned(), old.maker().to_owned());
+    replace_notes(asked, (new, number), notes).await
+}
+
+/// Lets a version, or the model itself with the number 0, have these notes and no others.
+async fn replace_notes(
+    asked: &Asked,
+    (of, number): (&Registered, u64),
+    notes: BTreeMap<String, String>,
+) -> Result<(), Refused> {
+    let others = of
+        .noted(number)
+        .into_keys()
+        .filter(|name| !notes.contains_key(name));
+    let others = others.collect();
+    annotate(asked, (&of.model.name, number), notes, others).await
+}
