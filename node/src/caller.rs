@@ -27,6 +27,8 @@ pub struct Sender {
     pub method: Method,
     /// The address that the request came from, without a port; empty if it is not known.
     pub source: String,
+    /// The most rows that it may have stored; `None` is no limit.
+    pub stored_rows_max: Option<u64>,
 }
 
 /// The caller of one request. Clones share the counter of part numbers and the memory that the request has reserved.
@@ -85,6 +87,13 @@ impl Caller {
             on: Some(object),
             ..self.clone()
         }
+    }
+
+    /// The account under which the caller's rows are counted, and how many it may have stored; `None` if there is no limit.
+    pub fn stored_rows_max(&self) -> Option<(String, u64)> {
+        let sender = self.sender.as_ref()?;
+        let most = sender.stored_rows_max?;
+        Some((sender.method.account(&self.by)?, most))
     }
 
     /// What the audit trail records about a change by this request; `None` for the internal drivers.

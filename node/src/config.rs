@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use certificate::received_files;
 pub use key::KeySource;
 pub use options::Options;
 pub use receivers::{AlertFormat, Receiver, Receivers};
@@ -124,10 +125,9 @@ impl Config {
     /// Sets the defaults and validates the configuration.
     pub fn resolve(options: Options) -> Result<Self, Failure> {
         let options = options.with_file()?;
-        let issuer = options.issuer()?;
+        let (issuer, data_dir, files) = (options.issuer()?, options.data_dir(), options.certificate_files());
         let api_listen = options.api_listen.unwrap_or(([127, 0, 0, 1], API_PORT).into());
         let peer_listen = options.peer_listen.unwrap_or(([127, 0, 0, 1], PEER_PORT).into());
-        let data_dir = options.data_dir.unwrap_or_else(|| PathBuf::from("covey-data"));
         let oldest = if options.allow_tls12 {
             Oldest::Tls12
         } else {
@@ -151,7 +151,7 @@ impl Config {
             lease_reads: options.lease_reads,
             finalize_upgrades: options.finalize_upgrades,
             allow_external_models: options.allow_external_models,
-            tls: certificate::open([options.tls_ca, options.tls_cert, options.tls_key], oldest)?,
+            tls: certificate::open(files, oldest)?,
             receivers: Receivers::open(options.alert_receivers.as_deref())?,
             issuer,
             insecure: options.insecure,

@@ -23,6 +23,7 @@ use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::running_jobs::RunningJobs;
 use crate::service_plan::Plans;
+use crate::stored_rows::StoredRows;
 
 /// The parts of a running node. Clones share them, and cost next to nothing: each request makes some.
 #[derive(Clone)]
@@ -71,6 +72,8 @@ pub struct Parts {
     pub clock: Clock,
     /// The room on the disks of this node and of the others.
     pub disks: Disks,
+    /// How many rows the senders have stored who are held to a limit.
+    pub stored_rows: StoredRows,
     /// The configuration of this node.
     pub config: Arc<Config>,
     /// The number of this node's starts, which distinguishes its current process from earlier ones.

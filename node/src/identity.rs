@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 const IDENTITY: &str = "identity.json";
 const JOIN_REQUEST: &str = "join-request.json";
+const CERTIFICATE_REQUEST: &str = "certificate-request.json";
 const FORMER_ADDRESSES: &str = "former-addresses.json";
 const LOCK: &str = "lock";
 /// Stands in the directory while a backup is restored into it.
@@ -199,11 +200,20 @@ impl DataDir {
 
     /// The id of this directory's only request to join, so that a retry after a crash gets the same node id.
     pub fn join_request(&self) -> anyhow::Result<Uuid> {
-        if let Some(id) = self.read(JOIN_REQUEST)? {
+        self.only_request(JOIN_REQUEST)
+    }
+
+    /// The id of this directory's only request for a certificate, so that a retry after a crash is the same use of its token.
+    pub fn certificate_request(&self) -> anyhow::Result<Uuid> {
+        self.only_request(CERTIFICATE_REQUEST)
+    }
+
+    fn only_request(&self, name: &str) -> anyhow::Result<Uuid> {
+        if let Some(id) = self.read(name)? {
             return Ok(id);
         }
         let id = Uuid::new_v4();
-        self.write(JOIN_REQUEST, &id)?;
+        self.write(name, &id)?;
         Ok(id)
     }
 

@@ -4,6 +4,7 @@
 mod driver;
 mod encryption;
 mod founding;
+mod invitation;
 mod node;
 mod rebuild;
 mod recover;
@@ -24,6 +25,7 @@ use crate::api::Ports;
 use crate::config::Config;
 use crate::identity::{DataDir, Founding, Identity};
 use crate::membership;
+pub use invitation::claim_certificate;
 use node::RunningNode;
 pub use recover::{Survey, recover, survey};
 pub use restore::restore;

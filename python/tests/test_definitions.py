@@ -84,6 +84,7 @@ PAYMENTS: list[covey.Definition] = [
             covey.Grant(["predict"], ["deployment"], ["fraud*"]),
             covey.Grant(["read"], ["service"]),
         ],
+        limits=covey.Limits(requests_per_second=200, bytes_per_second=10_000_000, in_flight=20),
     ),
     covey.RoleBinding(name="checkout-team", role="checkout", subjects=["user:alice", "group:payments"]),
 ]

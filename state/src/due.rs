@@ -62,6 +62,9 @@ pub enum Due {
     /// A run that was deleted at this moment, if it was not restored.
     #[n(12)]
     Run(#[n(0)] String, #[n(1)] Timestamp),
+    /// The count of a sender's rows that were kept until now.
+    #[n(13)]
+    StoredRows(#[n(0)] String),
 }
 
 /// The start of the span that answers given at `now` belong to.

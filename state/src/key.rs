@@ -156,6 +156,8 @@ pub enum Key {
     Notes(String, u64),
     /// Control: an alert rule, with its alerts.
     AlertRule(String),
+    /// Data: how many rows a sender has pushed that are kept until the same day: [`crate::access::Method::account`], end of that day.
+    StoredRows(String, Timestamp),
 }
 
 impl Key {
@@ -217,7 +219,8 @@ impl Key {
             | Self::RunPoint(..)
             | Self::RunIndex(..)
             | Self::Notes(..)
-            | Self::AlertRule(_) => Table::Records,
+            | Self::AlertRule(_)
+            | Self::StoredRows(..) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
                 Table::History
@@ -265,7 +268,8 @@ impl Key {
             | Self::RunFile(name, _)
             | Self::RunPoint(name, ..)
             | Self::Notes(name, _)
-            | Self::AlertRule(name) => Some(name),
+            | Self::AlertRule(name)
+            | Self::StoredRows(name, _) => Some(name),
             Self::Clock
             | Self::Request(_)
             | Self::RequestAge(..)

@@ -22,6 +22,7 @@ mod placement;
 mod registry;
 mod requests;
 mod rows;
+mod stored_rows;
 mod topology;
 mod tracking;
 
@@ -92,7 +93,10 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
     let mut draft = Draft::new(view, position, clock, &request.by);
     let decided = audit::check(request).map_err(Stop::Rejected);
     let outcome = match decided.and_then(|()| decide(&mut draft, &request.command)) {
-        Ok(answer) => Ok(answer),
+        Ok(answer) => {
+            stored_rows::count(&mut draft, request, &answer)?;
+            Ok(answer)
+        }
         Err(Stop::Rejected(rejection)) => {
             draft.discard();
             draft.version = before.version;

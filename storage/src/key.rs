@@ -86,6 +86,7 @@ mod tag {
     pub(super) const RUN_INDEX: u8 = 59;
     pub(super) const NOTES: u8 = 60;
     pub(super) const ALERT_RULE: u8 = 61;
+    pub(super) const STORED_ROWS: u8 = 62;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -107,6 +108,7 @@ mod tag {
     pub(super) const DUE_TOKEN: u8 = 10;
     pub(super) const DUE_EXPERIMENT: u8 = 11;
     pub(super) const DUE_RUN: u8 = 12;
+    pub(super) const DUE_STORED_ROWS: u8 = 13;
 
     pub(super) const PART_HEAD: u8 = 0;
     pub(super) const PART_PARAM: u8 = 1;

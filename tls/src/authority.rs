@@ -1,6 +1,7 @@
 //! The authority of a cluster: signs the certificates of its nodes and users.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use rcgen::{
@@ -12,6 +13,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use time::OffsetDateTime;
 
 use crate::error::Error;
+use crate::pem_file::{self, PRIVATE, PUBLIC};
 use crate::subject::{Holder, Subject, check_name, uri};
 
 /// How far the clock of another machine may be behind this one when it sees a new certificate.
@@ -24,6 +26,17 @@ pub struct Signed {
     pub certificate: String,
     /// The key; only its owner may read it.
     pub key: String,
+}
+
+impl Signed {
+    /// Writes both files, the key first: where the certificate is, its key is, too.
+    ///
+    /// # Errors
+    /// When one cannot be written.
+    pub fn write(&self, certificate: &Path, key: &Path) -> Result<(), Error> {
+        pem_file::write(key, &self.key, PRIVATE)?;
+        pem_file::write(certificate, &self.certificate, PUBLIC)
+    }
 }
 
 /// The certificate and the key that sign others.

@@ -14,6 +14,21 @@ pub enum Error {
         #[source]
         source: std::io::Error,
     },
+    /// A file cannot be written.
+    #[error("`{}` cannot be written", path.display())]
+    Unwritten {
+        /// The file.
+        path: PathBuf,
+        /// Why not.
+        #[source]
+        source: std::io::Error,
+    },
+    /// A text that begins like an invitation is none.
+    #[error("the token is not whole: copy all of it, as `covey node add` has printed it")]
+    Invitation,
+    /// A parcel cannot be sealed, or is not that of an invitation.
+    #[error("the sealed certificate does not belong to this token")]
+    Parcel,
     /// A file holds no certificate or key.
     #[error("`{}` has no {what} in PEM", path.display())]
     Pem {

@@ -9,7 +9,9 @@ mod authority;
 mod connector;
 mod error;
 mod identity;
+mod invitation;
 mod listener;
+mod pem_file;
 mod subject;
 mod website;
 
@@ -17,6 +19,7 @@ pub use authority::{Authority, Signed};
 pub use connector::Connector;
 pub use error::Error;
 pub use identity::{Files, Identity, Oldest};
+pub use invitation::Invitation;
 pub use listener::{Accepted, Arrived, Callers, TlsStream, accept};
 pub use subject::{Holder, Subject};
 pub use website::{Webhook, Website};

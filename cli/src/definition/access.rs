@@ -33,6 +33,7 @@ struct LimitsDefinition {
     requests_per_second: Option<NonZeroU64>,
     bytes_per_second: Option<NonZeroU64>,
     in_flight: Option<NonZeroU64>,
+    stored_rows: Option<NonZeroU64>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -77,6 +78,7 @@ impl TryFrom<RoleDefinition> for v1::Role {
                 requests_per_second: limit(role.limits.requests_per_second),
                 bytes_per_second: limit(role.limits.bytes_per_second),
                 in_flight: limit(role.limits.in_flight),
+                stored_rows: limit(role.limits.stored_rows),
             }),
         };
         Role::try_from(wire)

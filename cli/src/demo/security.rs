@@ -70,7 +70,7 @@ impl Security {
             role: ADMIN.to_owned(),
             secret_sha256: secret.digest().to_string(),
             expires_at_micros: now().plus_micros(24 * HOUR).micros(),
-            once: false,
+            ..v1::CreateTokenRequest::default()
         };
         client.access().create_token(token).await?;
         let settings = v1::AccessSettings {

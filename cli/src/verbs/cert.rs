@@ -1,19 +1,20 @@
 //! `covey cert`: makes the authority of a cluster, and certificates for its nodes and users. It works on files alone.
 
-use std::fs::{self, OpenOptions};
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
 
 use covey_files::moment_text;
 use covey_state::Length;
-use covey_tls::{Authority, Error, Files, Holder, Identity, Signed};
+use covey_tls::{Authority, Error, Files, Holder, Identity, Invitation, Signed};
 
 use crate::error::{CliError, chain};
 use crate::output::{Card, Output, remark};
 
 /// The longest life of a certificate.
 const LIFE_MAX: i64 = 36_500 * 86_400 * 1_000_000;
+/// The life of the certificate that a new node gets from the cluster.
+const INVITED_LIFE: Duration = Duration::from_secs(365 * 86_400);
 
 /// Where certificates and keys are.
 #[derive(Debug, clap::Args)]
@@ -119,7 +120,7 @@ impl Cert {
     }
 }
 
-fn checked(life: Length) -> Result<std::time::Duration, CliError> {
+fn checked(life: Length) -> Result<Duration, CliError> {
     match (1..=LIFE_MAX).contains(&life.micros()) {
         true => Ok(life.duration()),
         false => Err(CliError::usage(
@@ -147,6 +148,23 @@ impl Folder {
                 "choose another name",
             ));
         }
+        self.write(name, &self.authority()?.sign(holder, hosts, checked(life)?)?)?;
+        self.show(name, output)
+    }
+
+    /// An invitation for a new node, and the parcel with its certificate; `None` if the key of the authority is not here.
+    pub(super) fn invite(&self, name: &str, host: &str) -> Result<Option<(Invitation, Vec<u8>)>, CliError> {
+        if !self.path("ca", "key").exists() {
+            return Ok(None);
+        }
+        let holder = Holder::Node(name.to_owned());
+        let signed = self
+            .authority()?
+            .sign(&holder, &[host.to_owned()], INVITED_LIFE)?;
+        Ok(Some(Invitation::make(&self.path("ca", "crt"), &signed)?))
+    }
+
+    fn authority(&self) -> Result<Authority, CliError> {
         let read = |kind| {
             let path = self.path("ca", kind);
             fs::read_to_string(&path).map_err(|error| {
@@ -154,26 +172,20 @@ impl Folder {
                     .and_next("make the authority with `covey cert create-ca`, or name its folder with --dir")
             })
         };
-        let authority = Authority::open(&read("crt")?, &read("key")?)?;
-        self.write(name, &authority.sign(holder, hosts, checked(life)?)?)?;
-        self.show(name, output)
+        Ok(Authority::open(&read("crt")?, &read("key")?)?)
     }
 
     /// Writes both files. Those of an authority are never replaced, because everything that it has signed would be lost.
     fn write(&self, name: &str, signed: &Signed) -> Result<(), CliError> {
-        fs::create_dir_all(&self.dir).map_err(|error| CliError::file(&self.dir, &error))?;
-        for (kind, text, mode) in [("key", &signed.key, 0o600), ("crt", &signed.certificate, 0o644)] {
-            let path = self.path(name, kind);
-            if name == "ca" && path.exists() {
-                let what = format!("`{}` exists already", path.display());
-                return Err(CliError::refused(
-                    what,
-                    "use it, or choose another folder with --dir",
-                ));
-            }
-            write(&path, text, mode).map_err(|error| CliError::file(&path, &error))?;
+        let files = [self.path(name, "crt"), self.path(name, "key")];
+        if let Some(path) = files.iter().find(|path| name == "ca" && path.exists()) {
+            let what = format!("`{}` exists already", path.display());
+            return Err(CliError::refused(
+                what,
+                "use it, or choose another folder with --dir",
+            ));
         }
-        Ok(())
+        Ok(signed.write(&files[0], &files[1])?)
     }
 
     /// Prints whom a new certificate is for, as a node will read it.
@@ -192,24 +204,6 @@ impl Folder {
             .print(output);
         Ok(())
     }
-}
-
-/// Replaces a file in one step, so that a node never reads half of it.
-fn write(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
-    let new = path.with_extension("new");
-    if let Err(error) = fs::remove_file(&new)
-        && error.kind() != ErrorKind::NotFound
-    {
-        return Err(error);
-    }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(&new)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&new, path)
 }
 
 impl From<Error> for CliError {

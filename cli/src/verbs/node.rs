@@ -3,11 +3,10 @@
 mod giving_up;
 mod joining;
 
-use std::net::IpAddr;
-
 use covey_proto::v1;
 use giving_up::{GivesUp, wait_given_up};
 
+use super::cert::Folder;
 use super::status::state_text;
 use crate::access::Access;
 use crate::error::CliError;
@@ -32,7 +31,8 @@ pub enum Node {
     List,
     /// Print the command that starts one more node
     #[command(
-        after_help = "Examples:\n  covey node add\n  covey node add --data-dir n4 --host 10.0.0.4 --wait 5m"
+        after_help = "Examples:\n  covey node add\n  covey node add --data-dir n4 --host 10.0.0.4 --wait 5m\n\n\
+        Where nodes have certificates, run it where ca.key is: the new node then gets its own from the cluster."
     )]
     Add {
         /// The new node's data directory
@@ -47,6 +47,8 @@ pub enum Node {
         /// Wait this long until one more node has joined and holds its share
         #[arg(long, value_name = "LENGTH")]
         wait: Option<Length>,
+        #[command(flatten)]
+        authority: Folder,
     },
     /// Wait until a node takes part and no group is moving
     #[command(after_help = "Examples:\n  covey node wait n4\n  covey node wait n4 --wait 2m")]
@@ -103,13 +105,12 @@ impl Node {
                 host,
                 port,
                 wait,
+                authority,
             } => {
                 let known = status(&client).await?;
                 let command = start_command(&known, &data_dir, &host, port)?;
-                say(&match joining::token(&client, &known, &host).await? {
-                    Some(token) => format!("COVEY_TOKEN={token} {command}"),
-                    None => command,
-                });
+                let proof = joining::prepare(&client, &known, &host, &authority).await?;
+                say(&proof.added_to(&command, &host));
                 match wait {
                     Some(wait) => wait_for_newcomer(&client, &known, wait).await,
                     None => Ok(()),
@@ -254,18 +255,10 @@ fn start_command(
         .filter(|node| node.reachable)
         .map(|node| node.api_addr.as_str())
         .collect();
-    let is_here = host
-        .parse::<IpAddr>()
-        .map_or(host == "localhost", |address| address.is_loopback());
-    let security = match (joining::certificate_name(status), is_here) {
-        (Some(name), _) => format!(" --tls-ca ca.crt --tls-cert {name}.crt --tls-key {name}.key"),
-        (None, true) => String::new(),
-        (None, false) => " --insecure".to_owned(),
-    };
     let (seeds, peers) = (seeds.join(","), port + 1);
     let listen = format!("--api-listen {host}:{port} --peer-listen {host}:{peers}");
     Ok(format!(
-        "covey start --data-dir {data_dir} {listen} --join {seeds}{security}"
+        "covey start --data-dir {data_dir} {listen} --join {seeds}"
     ))
 }
 
@@ -352,21 +345,5 @@ mod tests {
         let expected = "covey start --data-dir n2 --api-listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411 \
                         --join 127.0.0.1:7400";
         assert_eq!(command, expected);
-    }
-
-    #[test]
-    fn the_start_command_names_the_certificate_that_is_to_be_made() {
-        let node = |certificate: &str, certificate_ends_at_micros| v1::Node {
-            certificate: certificate.to_owned(),
-            certificate_ends_at_micros,
-            ..v1::Node::default()
-        };
-        let status = v1::ClusterStatus {
-            nodes: vec![node("covey-1", 9), node("covey-3", 0)],
-            ..v1::ClusterStatus::default()
-        };
-        let command = start_command(&status, "n3", "10.0.0.3", None).unwrap();
-        let expected = "--tls-ca ca.crt --tls-cert covey-4.crt --tls-key covey-4.key";
-        assert!(command.ends_with(expected), "{command}");
     }
 }

@@ -59,6 +59,7 @@ impl Token {
                     secret_sha256: secret.digest().to_string(),
                     expires_at_micros: now().plus_micros(expires.micros()).micros(),
                     once,
+                    ..v1::CreateTokenRequest::default()
                 };
                 let token = client.access().create_token(request).await?.into_inner();
                 card(&token).with("token", secret.reveal()).print(access.output);

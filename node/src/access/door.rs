@@ -67,14 +67,6 @@ impl Visitor {
     pub fn is_proved(&self) -> bool {
         self.principal.method != Method::Claimed
     }
-
-    /// What the audit trail says about it beside its name.
-    pub fn sender(&self) -> Sender {
-        Sender {
-            method: self.principal.method,
-            source: self.source.clone(),
-        }
-    }
 }
 
 impl Door {
@@ -218,11 +210,23 @@ impl Door {
 
     /// Counts a request for its sender, if that has not had enough. `free` is the number of places that are left for everybody.
     pub fn share(&self, visitor: &Visitor, free: usize) -> Result<Share, Failure> {
-        let limits = match visitor.is_proved() {
+        self.0.shares.take(visitor, self.limits(visitor), free)
+    }
+
+    /// What the services get to know about a sender beside its name.
+    pub fn sender(&self, visitor: &Visitor) -> Sender {
+        Sender {
+            method: visitor.principal.method,
+            source: visitor.source.clone(),
+            stored_rows_max: self.limits(visitor).stored_rows,
+        }
+    }
+
+    fn limits(&self, visitor: &Visitor) -> Limits {
+        match visitor.is_proved() {
             true => self.rules().access.rules.limits(&visitor.principal),
             false => Limits::default(),
-        };
-        self.0.shares.take(visitor, limits, free)
+        }
     }
 
     /// The rules as this node knows them now, with the rest of the catalog.
@@ -233,6 +237,27 @@ impl Door {
     /// Notes that somebody was shown a column with personal data.
     pub(super) fn was_shown(&self, visitor: &Visitor, column: Object, request: RequestId) {
         self.0.observed.shown(visitor, column, request);
+    }
+
+    /// Gives out the parcel of the token that a new node shows, and uses up the token.
+    pub async fn claim(&self, visitor: &Visitor, caller: &Caller) -> Result<Vec<u8>, Failure> {
+        let copy = self.rules();
+        let token = visitor
+            .secret
+            .as_ref()
+            .map(|secret| self.token(&copy, secret))
+            .transpose()?;
+        let Some((token, parcel)) = token.and_then(|token| Some((token, token.spec.parcel.clone()?))) else {
+            let reason = "no certificate waits for this sender; `covey node add` makes a token that has one";
+            return Err(Failure::invalid("authorization", reason));
+        };
+        // The log would answer a repeat of the first use for a day.
+        if token.spec.expires_at <= self.0.context.clock.now() {
+            let reason = format!("token `{}` is expired", token.spec.name);
+            return Err(Failure::Unauthenticated { reason });
+        }
+        self.spend(visitor, caller).await?;
+        Ok(parcel)
     }
 
     /// Uses up a token that is good for one request. A repeat of that request is the same use.

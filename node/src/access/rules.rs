@@ -253,6 +253,7 @@ mod tests {
             secret: Digest::of(b"ci"),
             expires_at: Timestamp::from_micros(9),
             once: false,
+            parcel: None,
         };
         let known = ApiToken {
             spec,

@@ -122,6 +122,19 @@ impl Access for AccessApi {
         ))
     }
 
+    async fn claim_certificate(
+        &self,
+        request: Request<v1::ClaimCertificateRequest>,
+    ) -> Result<Response<v1::ClaimCertificateReply>, Status> {
+        // The token has to be shown also while nobody else has to show one.
+        let headers: &HeaderMap = request.metadata().as_ref();
+        let visitor = self.door.prove(headers, arrival(request.extensions()))?;
+        let parcel = self.door.claim(&visitor, &Caller::of(&request)).await?;
+        Ok(Response::new(v1::ClaimCertificateReply {
+            parcel: parcel.into(),
+        }))
+    }
+
     async fn revoke_token(
         &self,
         request: Request<v1::RevokeTokenRequest>,

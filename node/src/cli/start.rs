@@ -3,13 +3,14 @@
 use crate::config::{Config, Options};
 use crate::run::{self, Beginning, NewCluster};
 use covey_cli::error::CliError;
+use covey_tls::Invitation;
 
 /// Options of `covey start`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     covey start --data-dir n1\n  \
     covey start --data-dir n2 --api-listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411 --join 127.0.0.1:7400\n  \
-    COVEY_TOKEN=covey_... covey start --data-dir n4 --join 127.0.0.1:7400      where authentication is on\n  \
+    COVEY_TOKEN=covey_... covey start --data-dir n4 --join 127.0.0.1:7400      as `covey node add` prints it\n  \
     covey start --data-dir n1 --init fraud            the first node, for containers and units that cannot run two commands\n\n\
     Stop it with Ctrl-C or SIGTERM: leadership moves away first, nothing acknowledged is lost.")]
 pub(super) struct Start {
@@ -25,19 +26,26 @@ pub(super) struct Start {
 }
 
 impl Start {
-    /// `token` is what the cluster to join asks for.
-    pub(super) async fn run(self, token: Option<String>) -> Result<(), CliError> {
+    /// `token` is what the cluster to join asks for: an API token, or an invitation, for which it gives the node a certificate.
+    pub(super) async fn run(self, mut token: Option<String>) -> Result<(), CliError> {
+        let invitation = token.take_if(|token| Invitation::is_one(token));
+        if let Some((addresses, invitation)) = self.join.as_ref().zip(invitation) {
+            let claimed = run::claim_certificate(self.options.clone(), addresses, &invitation).await;
+            claimed.map_err(not_started)?;
+        }
         let config = Config::resolve(self.options)?;
         let beginning = match (self.join, self.init) {
             (Some(addresses), _) => Beginning::Join { addresses, token },
             (None, Some(name)) => Beginning::Found(NewCluster::named(name)),
             (None, None) => Beginning::Refuse,
         };
-        run::start(config, beginning).await.map_err(|error| {
-            CliError::refused(
-                format!("{error:#}"),
-                "mend what the error names, and start the node again",
-            )
-        })
+        run::start(config, beginning).await.map_err(not_started)
     }
+}
+
+fn not_started(error: anyhow::Error) -> CliError {
+    CliError::refused(
+        format!("{error:#}"),
+        "mend what the error names, and start the node again",
+    )
 }

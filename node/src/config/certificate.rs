@@ -1,10 +1,15 @@
 //! The node's certificate: three files that belong together.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use covey_tls::{Files, Holder, Identity, Oldest, Subject};
 
 use crate::error::{Failure, chain};
+
+/// Where a node keeps the authority, the certificate and the key that it has got from the cluster.
+pub fn received_files(data_dir: &Path) -> [PathBuf; 3] {
+    ["ca.crt", "node.crt", "node.key"].map(|name| data_dir.join("tls").join(name))
+}
 
 /// Reads the files of authority, certificate and key; `None` if none is named. `oldest` is for clients.
 pub(super) fn open(files: [Option<PathBuf>; 3], oldest: Oldest) -> Result<Option<Identity>, Failure> {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::builder::BoolishValueParser;
 use serde::Deserialize;
 
-use super::LogFormat;
+use super::{LogFormat, received_files};
 use crate::byte_count::ByteCount;
 use crate::error::Failure;
 use crate::issuer::{Issuer, Settings, Source};
@@ -70,6 +70,7 @@ pub struct Options {
     #[arg(long, env = "COVEY_ALLOW_EXTERNAL_MODELS", value_parser = BoolishValueParser::new())]
     pub allow_external_models: bool,
     /// Certificate of the cluster's authority, as `covey cert create-ca` makes it; with the two below, both ports speak TLS only
+    /// [default: the files that the node has got from the cluster, if it has joined with such a token]
     #[arg(long, env = "COVEY_TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
     /// Certificate of this node
@@ -128,6 +129,23 @@ pub struct Options {
 }
 
 impl Options {
+    /// The directory of everything durable.
+    pub fn data_dir(&self) -> PathBuf {
+        self.data_dir
+            .clone()
+            .unwrap_or_else(|| PathBuf::from("covey-data"))
+    }
+
+    /// The files of authority, certificate and key: those that are named, else those that the node has got from the cluster, if any.
+    pub fn certificate_files(&self) -> [Option<PathBuf>; 3] {
+        let named = [&self.tls_ca, &self.tls_cert, &self.tls_key].map(Clone::clone);
+        let [ca, certificate, key] = received_files(&self.data_dir());
+        match named {
+            [None, None, None] if certificate.exists() => [ca, certificate, key].map(Some),
+            named => named,
+        }
+    }
+
     /// The identity provider that they name; `None` if they name none.
     pub(super) fn issuer(&self) -> Result<Option<Issuer>, Failure> {
         let given = (&self.jwt_issuer, &self.jwt_audience, &self.jwt_keys);
@@ -149,7 +167,7 @@ impl Options {
     }
 
     /// These options, with missing ones taken from the file.
-    pub(super) fn with_file(self) -> Result<Self, Failure> {
+    pub fn with_file(self) -> Result<Self, Failure> {
         let Some(path) = &self.config else {
             return Ok(self);
         };

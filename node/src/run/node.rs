@@ -36,6 +36,7 @@ use crate::peers::Peers;
 use crate::registry::external::FOLDER;
 use crate::running_jobs::RunningJobs;
 use crate::service_plan::Plans;
+use crate::stored_rows::StoredRows;
 use crate::supervisor::RootSupervisor;
 
 /// How long handing over the leaderships may take when the node stops.
@@ -287,6 +288,7 @@ fn assemble(
         jobs: RunningJobs::default(),
         clock,
         disks,
+        stored_rows: StoredRows::default(),
         config,
         incarnation: identity.incarnation,
     }))

@@ -67,11 +67,20 @@ fn documented() -> Vec<(&'static str, String)> {
     lines.collect()
 }
 
-/// Copies the authority's certificate, and that of a node with its key, from the operator to the node.
+/// Copies the authority's certificate, and that of a node with its key, from the operator to where the node reads them: the first one has
+/// them under its name, the others where they have put what the cluster gave them.
 fn copy_certificates(machines: &Machines, node: &str) {
     let from = machines.folder(OPERATOR).join("covey-certs");
-    for file in [format!("{node}.key"), format!("{node}.crt"), "ca.crt".to_owned()] {
-        fs::copy(from.join(&file), machines.folder(node).join(&file)).unwrap();
+    let (to, own) = match node {
+        "covey-1" => (machines.folder(node), node),
+        _ => (machines.folder(node).join("covey-data/tls"), "node"),
+    };
+    for (there, here, kind) in [(node, own, "key"), (node, own, "crt"), ("ca", "ca", "crt")] {
+        fs::copy(
+            from.join(format!("{there}.{kind}")),
+            to.join(format!("{here}.{kind}")),
+        )
+        .unwrap();
     }
 }
 
@@ -109,18 +118,13 @@ async fn follow_the_manual(machines: &mut Machines) {
             .await;
             continue;
         }
-        let (printed, remarked) = machines.does(machine, &line, &format!("{token}\n"));
+        let (printed, _) = machines.does(machine, &line, &format!("{token}\n"));
         if let Some(made) = printed.lines().find_map(|line| line.strip_prefix("token:")) {
             made.trim().clone_into(&mut token);
         }
-        if line.starts_with("covey node add") {
-            let certificate = remarked.split('`').nth(1).unwrap();
-            machines.does(machine, certificate, "");
-            let node = certificate.split_whitespace().nth(3).unwrap();
-            copy_certificates(machines, node);
-            machines.start(node, printed.trim());
-            let number: usize = node.trim_start_matches("covey-").parse().unwrap();
-            settled(machines, number).await;
+        if let Some(number) = line.strip_prefix("covey node add --host 10.0.0.") {
+            machines.start(&format!("covey-{number}"), printed.trim());
+            settled(machines, number.parse().unwrap()).await;
         }
     }
 }

@@ -1,8 +1,8 @@
-//! What one sender may take of a node: the limits of its role, and never the room of all.
+//! What one sender may take of a node and its disks: the limits of its role, and never the room of all.
 
 use std::time::Duration;
 
-use covey_client::{Client, v1};
+use covey_client::{Client, TableBuilder, code_of, v1};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -10,7 +10,8 @@ use tonic::codegen::Service as _;
 use tonic::codegen::http::Request;
 use tonic::{Code, Status};
 
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, until};
+use crate::people::declare;
 use crate::world::{good_token, guarded};
 
 /// A client that reports the first refusal, on a connection of its own.
@@ -22,8 +23,8 @@ fn impatient(nodes: &Nodes, token: &str) -> Client {
 /// A token with a role of its own that has these limits.
 async fn limited(admin: &Client, name: &str, limits: v1::Limits) -> String {
     let grant = v1::Grant {
-        actions: vec!["describe".to_owned()],
-        kinds: vec!["model".to_owned(), "deployment".to_owned()],
+        actions: vec!["write".to_owned()],
+        kinds: ["model", "deployment", "view"].map(str::to_owned).to_vec(),
         names: vec!["*".to_owned()],
     };
     let role = v1::Role {
@@ -131,4 +132,52 @@ async fn one_sender_with_many_connections_leaves_room_to_the_others() {
     let modest = impatient(&nodes, &modest);
     let answered = modest.registry().list_models(v1::ListModelsRequest {}).await;
     assert!(answered.is_ok(), "{answered:?}");
+}
+
+/// Pushes a row for each of so many people, who are spread over the groups.
+async fn push(client: &Client, people: usize) -> Result<u64, Status> {
+    let names: Vec<String> = (0..people).map(|number| format!("p{number}")).collect();
+    let rows = TableBuilder::default()
+        .texts("person", names.iter().map(String::as_str))
+        .times("event_time", vec![1_700_000_000_000_000; people])
+        .numbers("spent", vec![Some(1.0); people]);
+    let request = v1::PushRequest {
+        view: "people".to_owned(),
+        rows: Some(rows.build()),
+        ..v1::PushRequest::default()
+    };
+    Ok(client.features().push(request).await?.into_inner().accepted)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sender_stores_no_more_rows_than_its_role_says_also_after_a_restart() {
+    let (mut nodes, admin) = guarded(1).await;
+    declare(&admin).await;
+    until("the view takes rows", || async { push(&admin, 40).await.ok() }).await;
+    let limits = v1::Limits {
+        stored_rows: 30,
+        ..v1::Limits::default()
+    };
+    let feeder = impatient(&nodes, &limited(&admin, "feeder", limits).await);
+    assert_eq!(push(&feeder, 20).await.unwrap(), 20);
+    let told = "sender `t-feeder` is at 20 rows, and its limit `stored_rows` of 30 has no room for 11 more";
+    let refused = push(&feeder, 11).await.unwrap_err();
+    assert!(refused.message().starts_with(told), "{refused}");
+    assert_eq!(code_of(&refused), "wrong_state");
+
+    nodes.node_mut(0).kill();
+    nodes.node_mut(0).start(None);
+    until("the node takes rows again", || async {
+        push(&admin, 40).await.ok()
+    })
+    .await;
+    let refused = until("the node answers the feeder", || async {
+        let refused = push(&feeder, 11).await.unwrap_err();
+        (refused.code() != Code::Unavailable).then_some(refused)
+    });
+    assert!(refused.await.message().starts_with(told));
+    assert_eq!(push(&feeder, 10).await.unwrap(), 10);
+
+    let colleague = impatient(&nodes, &good_token(&admin, "colleague", "feeder").await);
+    assert_eq!(push(&colleague, 30).await.unwrap(), 30, "each has its own count");
 }

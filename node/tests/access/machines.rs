@@ -119,7 +119,8 @@ impl Machines {
     }
 
     fn command(&self, name: &str, line: &str) -> Command {
-        let mut words = line.split_whitespace();
+        let mut words = line.split_whitespace().peekable();
+        let variable = words.next_if(|word| word.contains('='));
         assert_eq!(words.next(), Some("covey"), "{line}");
         let mut command = Command::new("ip");
         command
@@ -129,6 +130,7 @@ impl Machines {
             .current_dir(self.folder(name))
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
+            .envs(variable.and_then(|word| word.split_once('=')))
             .env("HOME", self.folder(name))
             .env("COVEY_LOG", "info,covey_tls=debug,openraft=error");
         command

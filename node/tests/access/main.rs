@@ -8,6 +8,7 @@
 mod documented;
 mod encrypted;
 mod forgotten;
+mod invited;
 mod limits;
 mod machines;
 mod matrix;

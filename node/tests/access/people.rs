@@ -53,7 +53,7 @@ pub(crate) fn view(pii: bool) -> v1::FeatureView {
     }
 }
 
-async fn declare(admin: &Client) {
+pub(crate) async fn declare(admin: &Client) {
     let key = v1::JoinKey {
         name: "person".to_owned(),
         data_type: v1::DataType::String.into(),

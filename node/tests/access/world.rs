@@ -27,7 +27,7 @@ pub(crate) async fn token(admin: &Client, name: &str, role: &str, life: Duration
         role: role.to_owned(),
         secret_sha256: secret.digest().to_string(),
         expires_at_micros: i64::try_from(expires_at.as_micros()).unwrap(),
-        once: false,
+        ..v1::CreateTokenRequest::default()
     };
     admin.access().create_token(request).await.unwrap();
     secret.reveal()

@@ -119,6 +119,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Access/RemoveRoleBinding", &[all(Alter, Access)]),
     row("covey.v1.Access/ListRoleBindings", &[all(Describe, Access)]),
     row("covey.v1.Access/CreateToken", &[all(Alter, Access)]),
+    row("covey.v1.Access/ClaimCertificate", &[all(Join, Cluster)]),
     row("covey.v1.Access/RevokeToken", &[all(Alter, Access)]),
     row("covey.v1.Access/ListTokens", &[all(Describe, Access)]),
     row("covey.v1.Access/GetAccessSettings", &[all(Describe, Access)]),

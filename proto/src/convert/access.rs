@@ -89,6 +89,7 @@ impl From<v1::Limits> for Limits {
             requests_per_second: some(limits.requests_per_second),
             bytes_per_second: some(limits.bytes_per_second),
             in_flight: some(limits.in_flight),
+            stored_rows: some(limits.stored_rows),
         }
     }
 }
@@ -99,6 +100,7 @@ impl From<Limits> for v1::Limits {
             requests_per_second: limits.requests_per_second.unwrap_or(0),
             bytes_per_second: limits.bytes_per_second.unwrap_or(0),
             in_flight: limits.in_flight.unwrap_or(0),
+            stored_rows: limits.stored_rows.unwrap_or(0),
         }
     }
 }
@@ -156,6 +158,7 @@ impl TryFrom<v1::CreateTokenRequest> for TokenSpec {
             role: request.role,
             expires_at: Timestamp::from_micros(request.expires_at_micros),
             once: request.once,
+            parcel: (!request.parcel.is_empty()).then(|| request.parcel.to_vec()),
         })
     }
 }
@@ -328,7 +331,7 @@ mod tests {
             role: "service".to_owned(),
             secret_sha256: secret.to_string(),
             expires_at_micros: 100,
-            once: false,
+            ..v1::CreateTokenRequest::default()
         };
         let spec = TokenSpec::try_from(request.clone()).unwrap();
         assert_eq!(spec.secret, secret);

@@ -35,6 +35,17 @@ pub enum Method {
     Node,
 }
 
+impl Method {
+    /// The name under which the rows of a sender are counted, `token:NAME` or `user:NAME`; `None` for one who is neither.
+    pub fn account(self, name: &str) -> Option<String> {
+        match self {
+            Self::Token => Some(format!("token:{name}")),
+            Self::Certificate | Self::Jwt => Some(format!("user:{name}")),
+            Self::Claimed | Self::Node => None,
+        }
+    }
+}
+
 impl fmt::Display for Method {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

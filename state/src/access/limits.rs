@@ -1,19 +1,22 @@
-//! How much of a node somebody may take at one time.
+//! How much of a node somebody may take at one time, and how much of the cluster's disks.
 
 use minicbor::{Decode, Encode};
 
-/// What each sender with a role is held to, on each node. `None` is no limit.
+/// What each sender with a role is held to. `None` is no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Limits {
-    /// Requests a second.
+    /// Requests a second, on each node.
     #[n(0)]
     pub requests_per_second: Option<u64>,
-    /// Bytes a second, received and sent.
+    /// Bytes a second, received and sent, on each node.
     #[n(1)]
     pub bytes_per_second: Option<u64>,
-    /// Requests without an answer yet.
+    /// Requests without an answer yet, on each node.
     #[n(2)]
     pub in_flight: Option<u64>,
+    /// Pushed rows that are still kept, in the whole cluster: see [`crate::Key::StoredRows`].
+    #[n(3)]
+    pub stored_rows: Option<u64>,
 }
 
 impl Limits {
@@ -30,15 +33,17 @@ impl Limits {
             requests_per_second: more(self.requests_per_second, other.requests_per_second),
             bytes_per_second: more(self.bytes_per_second, other.bytes_per_second),
             in_flight: more(self.in_flight, other.in_flight),
+            stored_rows: more(self.stored_rows, other.stored_rows),
         }
     }
 
     /// Each limit with its name.
-    pub const fn named(self) -> [(&'static str, Option<u64>); 3] {
+    pub const fn named(self) -> [(&'static str, Option<u64>); 4] {
         [
             ("requests_per_second", self.requests_per_second),
             ("bytes_per_second", self.bytes_per_second),
             ("in_flight", self.in_flight),
+            ("stored_rows", self.stored_rows),
         ]
     }
 }
@@ -53,14 +58,17 @@ mod tests {
             requests_per_second: Some(10),
             bytes_per_second: Some(1_000),
             in_flight: None,
+            stored_rows: Some(7),
         };
         let other = Limits {
             requests_per_second: Some(20),
             bytes_per_second: None,
             in_flight: Some(3),
+            stored_rows: Some(5),
         };
         let both = Limits {
             requests_per_second: Some(20),
+            stored_rows: Some(7),
             ..Limits::default()
         };
         assert_eq!(one.or_more(other), both);

@@ -26,6 +26,11 @@ pub struct TokenSpec {
     /// Whether it is worth nothing after its first use.
     #[n(4)]
     pub once: bool,
+    /// The certificate of a new node with its key, sealed, for whoever uses the token. The cluster cannot open it.
+    #[n(5)]
+    #[cbor(with = "minicbor::bytes")]
+    #[serde(skip)]
+    pub parcel: Option<Vec<u8>>,
 }
 
 /// A token as the cluster holds it.

@@ -33,6 +33,8 @@ pub const SUBJECTS_MAX: usize = 1_000;
 pub const TOKENS_MAX: usize = 10_000;
 /// The longest life of a token, in microseconds.
 pub const TOKEN_LIFE_MICROS_MAX: i64 = 3_650 * DAY;
+/// The most bytes of a token's parcel.
+const PARCEL_BYTES_MAX: usize = 4_096;
 /// The longest and the shortest time for which audit records are kept, in microseconds.
 const AUDIT_KEPT_MICROS_MAX: i64 = 36_500 * DAY;
 const AUDIT_KEPT_MICROS_MIN: i64 = DAY;
@@ -171,6 +173,12 @@ fn create_token(draft: &mut Draft<'_>, spec: &TokenSpec) -> Decided {
         let longest = window_text(TOKEN_LIFE_MICROS_MAX);
         format!("a token ends after the moment at which it is made, and within {longest}")
     })?;
+    if let Some(parcel) = &spec.parcel {
+        within(parcel.len(), PARCEL_BYTES_MAX, "bytes of a parcel")?;
+        ensure(spec.once && spec.role == NODE, "parcel", || {
+            format!("a certificate comes with a token for one use that has the role `{NODE}`")
+        })?;
+    }
     let known = tokens(draft)?;
     within(known.len() + 1, TOKENS_MAX, "tokens")?;
     if known.iter().any(|token| token.spec.name == spec.name) {

@@ -74,6 +74,7 @@ pub(super) fn what_is_due(
             Due::Token(name) => draft.delete(Key::Token(name)),
             Due::Experiment(id, since) => forget_experiment(draft, id, since)?,
             Due::Run(id, since) => forget_tracked(draft, id, since)?,
+            Due::StoredRows(account) => draft.delete(Key::StoredRows(account, at)),
         }
     }
     Ok(clock)

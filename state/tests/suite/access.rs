@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use covey_state::access::{
     AccessCommand, AccessSettings, Action, ApiToken, Grant, Limits, Method, Object, Principal, Role, Rules,
-    TokenEnd, built_in,
+    TokenEnd, TokenSpec, built_in,
 };
 use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, Key, Record, Request, Timestamp};
@@ -281,4 +281,24 @@ fn a_token_ends_when_it_is_revoked_used_up_or_over_and_is_listed_for_a_month() {
         let listed = names.into_iter().filter(|name| stored(&world, name).is_some());
         assert_eq!(listed.count(), left, "after {days} days");
     }
+}
+
+#[test]
+fn a_parcel_is_small_and_comes_with_the_token_of_one_node_only() {
+    let mut world = world([]);
+    let with = |name: &str, role: &str, bytes: usize| {
+        Command::Access(AccessCommand::CreateToken(TokenSpec {
+            parcel: Some(vec![7; bytes]),
+            ..token(name, role, 1)
+        }))
+    };
+    for (name, role) in [("lasting", "node"), ("join-1", "admin")] {
+        let told = world.refusal(with(name, role, 9));
+        assert!(told.starts_with("parcel is invalid"), "{told}");
+    }
+    assert_eq!(
+        world.refusal(with("join-1", "node", 4_097)),
+        "bytes of a parcel would exceed its limit of 4096"
+    );
+    assert!(world.ask(with("join-1", "node", 4_096)).is_ok());
 }

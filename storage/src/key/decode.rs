@@ -90,6 +90,7 @@ fn read(from: &mut Reader<'_>) -> Result<Key, Malformed> {
         tag::RUN_INDEX => Key::RunIndex(kind(from)?, from.u64()?, indexed(from)?, from.text()?),
         tag::NOTES => Key::Notes(from.text()?, from.u64()?),
         tag::ALERT_RULE => Key::AlertRule(from.text()?),
+        tag::STORED_ROWS => Key::StoredRows(from.text()?, timestamp(from)?),
         unknown => return Err(Malformed::Tag(unknown)),
     })
 }
@@ -180,6 +181,7 @@ fn due(from: &mut Reader<'_>) -> Result<Due, Malformed> {
         tag::DUE_TOKEN => Due::Token(from.text()?),
         tag::DUE_EXPERIMENT => Due::Experiment(from.u64()?, timestamp(from)?),
         tag::DUE_RUN => Due::Run(from.text()?, timestamp(from)?),
+        tag::DUE_STORED_ROWS => Due::StoredRows(from.text()?),
         unknown => return Err(Malformed::Tag(unknown)),
     })
 }

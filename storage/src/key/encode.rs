@@ -84,6 +84,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::RunIndex(kind, of, by, run) => indexed(out.u8(tag::RUN_INDEX), (*kind, *of), by).text(run),
         Key::Notes(model, version) => out.u8(tag::NOTES).text(model).u64(*version),
         Key::AlertRule(name) => out.u8(tag::ALERT_RULE).text(name),
+        Key::StoredRows(account, until) => out.u8(tag::STORED_ROWS).text(account).i64(until.micros()),
     }
 }
 
@@ -168,6 +169,7 @@ fn due<'w>(out: &'w mut Writer, what: &Due) -> &'w mut Writer {
         Due::Token(name) => out.u8(tag::DUE_TOKEN).text(name),
         Due::Experiment(id, since) => out.u8(tag::DUE_EXPERIMENT).u64(*id).i64(since.micros()),
         Due::Run(id, since) => out.u8(tag::DUE_RUN).text(id).i64(since.micros()),
+        Due::StoredRows(account) => out.u8(tag::DUE_STORED_ROWS).text(account),
     }
 }
 

@@ -63,6 +63,7 @@ fn due() -> impl Strategy<Value = Due> {
         time().prop_map(Due::AuditCounts),
         number().prop_map(Due::Audit),
         text().prop_map(Due::Token),
+        text().prop_map(Due::StoredRows),
     ]
 }
 
@@ -116,6 +117,7 @@ fn control_key() -> impl Strategy<Value = Key> {
         Just(Key::AccessSettings),
         number().prop_map(Key::Audit),
         Just(Key::AuditBook),
+        (text(), time()).prop_map(|(account, until)| Key::StoredRows(account, until)),
         (time(), any::<[u8; 32]>()).prop_map(|(span, common)| Key::AuditCount(span, Digest::new(common))),
     ]
 }

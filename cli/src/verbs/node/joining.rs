@@ -1,5 +1,7 @@
 //! What a new node proves itself with: a certificate where nodes have them, otherwise a token where authentication is on.
 
+use std::net::IpAddr;
+
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::access::{NODE, Secret};
@@ -8,58 +10,173 @@ use tonic::Code;
 
 use crate::error::CliError;
 use crate::output::remark;
+use crate::verbs::cert::Folder;
 use crate::verbs::token::now;
 
 /// How long the token is good, in microseconds.
 const LIFE: i64 = HOUR;
 
-/// A name for the certificate of the next node that no node has joined with; `None` if the nodes have no certificates.
-pub(super) fn certificate_name(known: &v1::ClusterStatus) -> Option<String> {
-    let mut nodes = known.nodes.iter();
-    nodes.find(|node| node.certificate_ends_at_micros > 0)?;
-    // A name belongs to the node that has joined with it, for good.
-    let is_free = |name: &String| known.nodes.iter().all(|node| node.certificate != *name);
-    let mut names = (known.nodes.len() + 1..).map(|number| format!("covey-{number}"));
-    names.find(is_free)
+/// What the command that starts a new node has to bring.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Proof {
+    /// Nothing: the cluster takes everybody, or somebody else has to make the token.
+    Nothing,
+    /// An API token.
+    Token(String),
+    /// A token for which the cluster gives the node its certificate.
+    Invitation(String),
+    /// The files of a certificate with this name, which is still to be made.
+    Certificate(String),
 }
 
-/// A new token for one node; `None` if the cluster asks for none, or if the certificate of the node is enough.
-pub(super) async fn token(
+impl Proof {
+    /// The command that starts a node at `host`, with what it has to bring.
+    pub(super) fn added_to(&self, command: &str, host: &str) -> String {
+        let is_here = host
+            .parse::<IpAddr>()
+            .map_or(host == "localhost", |address| address.is_loopback());
+        let insecure = if is_here { "" } else { " --insecure" };
+        match self {
+            Self::Nothing => format!("{command}{insecure}"),
+            Self::Token(token) => format!("COVEY_TOKEN={token} {command}{insecure}"),
+            Self::Invitation(token) => format!("COVEY_TOKEN={token} {command}"),
+            Self::Certificate(name) => {
+                format!("{command} --tls-ca ca.crt --tls-cert {name}.crt --tls-key {name}.key")
+            }
+        }
+    }
+}
+
+/// Prepares the cluster for a node at `host`. `authority` is where the key may be that signs its certificate.
+pub(super) async fn prepare(
     client: &Client,
     known: &v1::ClusterStatus,
     host: &str,
-) -> Result<Option<String>, CliError> {
-    if let Some(name) = certificate_name(known) {
-        remark(&format!(
-            "first make its certificate with `covey cert create-node {name} --host {host}`, and copy ca.crt, {name}.crt and {name}.key to it"
-        ));
-        return Ok(None);
+    authority: &Folder,
+) -> Result<Proof, CliError> {
+    if known
+        .nodes
+        .iter()
+        .all(|node| node.certificate_ends_at_micros == 0)
+    {
+        return token(client).await;
     }
+    let tokens = match client.access().list_tokens(v1::ListTokensRequest {}).await {
+        Ok(reply) => Some(reply.into_inner().tokens),
+        // Who may not see tokens may not make them.
+        Err(status) if status.code() == Code::PermissionDenied => None,
+        Err(status) => return Err(status.into()),
+    };
+    let name = free_name(known, tokens.as_deref().unwrap_or_default());
+    if let Some((invitation, parcel)) = authority.invite(&name, host)?.filter(|_| tokens.is_some()) {
+        let secret = Secret::new(invitation.secret());
+        create_token(client, token_name(&name), &secret, parcel).await?;
+        return Ok(Proof::Invitation(invitation.reveal()));
+    }
+    remark(&format!(
+        "first make its certificate with `covey cert create-node {name} --host {host}`, and copy ca.crt, {name}.crt and {name}.key to it; \
+         or have an admin who has ca.key run this command, and nothing has to be copied"
+    ));
+    Ok(Proof::Certificate(name))
+}
+
+/// A name for a certificate that no node has joined with, and none is invited with: it belongs to the first node that shows it, for good.
+fn free_name(known: &v1::ClusterStatus, tokens: &[v1::Token]) -> String {
+    let is_free = |name: &String| {
+        let invited = token_name(name);
+        known.nodes.iter().all(|node| node.certificate != *name)
+            && tokens.iter().all(|token| token.name != invited)
+    };
+    let mut names = (known.nodes.len() + 1..).map(|number| format!("covey-{number}"));
+    names.find(is_free).expect("there are more numbers than nodes")
+}
+
+fn token_name(node: &str) -> String {
+    format!("join-{node}")
+}
+
+/// A new token for one node without a certificate, if the cluster asks for one.
+async fn token(client: &Client) -> Result<Proof, CliError> {
     let settings = client
         .access()
         .get_access_settings(v1::GetAccessSettingsRequest {})
         .await;
     match settings {
-        Ok(settings) if !settings.get_ref().authentication => return Ok(None),
+        Ok(settings) if !settings.get_ref().authentication => return Ok(Proof::Nothing),
         // An older release, which asks for none.
-        Err(status) if status.code() == Code::Unimplemented => return Ok(None),
+        Err(status) if status.code() == Code::Unimplemented => return Ok(Proof::Nothing),
         Err(status) if status.code() == Code::PermissionDenied => {
             remark("the node needs a token: ask an admin for `covey token create NAME --role node --once`");
-            return Ok(None);
+            return Ok(Proof::Nothing);
         }
         Err(status) => return Err(status.into()),
         Ok(_) => {}
     }
     let secret = Secret::new(rand::random());
-    let digest = secret.digest().to_string();
+    let name = token_name(&secret.digest().to_string()[..8]);
+    create_token(client, name, &secret, Vec::new()).await?;
+    Ok(Proof::Token(secret.reveal()))
+}
+
+async fn create_token(
+    client: &Client,
+    name: String,
+    secret: &Secret,
+    parcel: Vec<u8>,
+) -> Result<(), CliError> {
     let request = v1::CreateTokenRequest {
-        name: format!("join-{}", &digest[..8]),
+        name,
         role: NODE.to_owned(),
-        secret_sha256: digest,
+        secret_sha256: secret.digest().to_string(),
         expires_at_micros: now().plus_micros(LIFE).micros(),
         once: true,
+        parcel: parcel.into(),
     };
     client.access().create_token(request).await?;
     remark("the token is good for one node, and for an hour");
-    Ok(Some(secret.reveal()))
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_without_a_certificate_on_another_machine_is_told_to_be_insecure() {
+        let token = || "t".to_owned();
+        for (proof, host, expected) in [
+            (Proof::Nothing, "127.0.0.1", "start"),
+            (
+                Proof::Token(token()),
+                "10.0.0.3",
+                "COVEY_TOKEN=t start --insecure",
+            ),
+            (Proof::Invitation(token()), "10.0.0.3", "COVEY_TOKEN=t start"),
+            (
+                Proof::Certificate("c".to_owned()),
+                "10.0.0.3",
+                "start --tls-ca ca.crt --tls-cert c.crt --tls-key c.key",
+            ),
+        ] {
+            assert_eq!(proof.added_to("start", host), expected);
+        }
+    }
+
+    #[test]
+    fn two_nodes_that_are_invited_before_one_has_joined_get_different_names() {
+        let node = |certificate: &str| v1::Node {
+            certificate: certificate.to_owned(),
+            ..v1::Node::default()
+        };
+        let status = v1::ClusterStatus {
+            nodes: vec![node("covey-1"), node("covey-3")],
+            ..v1::ClusterStatus::default()
+        };
+        let invited = v1::Token {
+            name: "join-covey-4".to_owned(),
+            ..v1::Token::default()
+        };
+        assert_eq!(free_name(&status, &[]), "covey-4");
+        assert_eq!(free_name(&status, &[invited]), "covey-5");
+    }
 }

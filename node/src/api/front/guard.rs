@@ -67,7 +67,7 @@ impl Guard {
         }
         let arrival = arrival(request.extensions());
         let visitor = door.identify(request.headers(), &caller.by, arrival)?;
-        caller.known_as(&visitor.principal.name, visitor.sender());
+        caller.known_as(&visitor.principal.name, door.sender(&visitor));
         // Without authentication, rights are noted only for the audit trail, which has no predictions.
         let is_judged = visitor.is_proved() || !row.only_predicts();
         let guard = Self {

@@ -9,7 +9,7 @@ from typing import TypeAlias
 
 from .catalog import Aggregate, Column, Entity, FeatureService, FeatureView, Namespace, Selection
 from .data import Dataset, Gate, Pipeline, Schedule, Search, Spine, Training
-from .rights import Grant, Role, RoleBinding
+from .rights import Grant, Limits, Role, RoleBinding
 from .serving import (
     Average,
     Case,
@@ -53,6 +53,7 @@ __all__ = [
     "FeatureView",
     "Gate",
     "Grant",
+    "Limits",
     "Member",
     "Model",
     "Monitor",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 
 from ..v1 import access_pb2 as access
 
@@ -18,17 +18,34 @@ class Grant:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Limits:
+    """What each sender with a role is held to: on each node, and `stored_rows` in the whole cluster."""
+
+    requests_per_second: int | None = None
+    bytes_per_second: int | None = None
+    in_flight: int | None = None
+    stored_rows: int | None = None
+
+    def __post_init__(self) -> None:
+        for name, most in asdict(self).items():
+            if most is not None and most < 1:
+                raise ValueError(f"{name} is {most}, which would let nothing in; leave it out for no limit")
+
+
+@dataclass(frozen=True, kw_only=True)
 class Role:
     """Named rights."""
 
     name: str
     grants: Sequence[Grant]
     description: str = ""
+    limits: Limits | None = None
 
     def wire(self) -> access.Role:
         """The message that declares it."""
         grants = [access.Grant(actions=it.actions, kinds=it.kinds, names=it.names) for it in self.grants]
-        return access.Role(name=self.name, description=self.description, grants=grants)
+        limits = access.Limits(**asdict(self.limits)) if self.limits else None
+        return access.Role(name=self.name, description=self.description, grants=grants, limits=limits)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -55,6 +55,7 @@ pub(crate) fn token(name: &str, role: &str, hours: i64) -> TokenSpec {
         secret: Digest::of(name.as_bytes()),
         expires_at: START.plus_micros(hours * HOUR),
         once: name.starts_with("join"),
+        parcel: None,
     }
 }
 

@@ -1,0 +1,51 @@
+//! Gets the certificate of a new node from the cluster, before the node starts.
+//!
+//! Invariants: the token is shown only to a node that the invitation's authority has signed for; a start that is interrupted can be
+//! repeated with the same token while that has not expired.
+
+use anyhow::{Context as _, anyhow};
+use covey_client::Client;
+use covey_proto::metadata::REQUEST_ID;
+use covey_proto::v1;
+use covey_state::access::Secret;
+use covey_tls::{Files, Identity, Invitation};
+use tonic::Request;
+
+use crate::config::{Options, received_files};
+use crate::identity::DataDir;
+use crate::membership::each_address;
+
+/// Asks the nodes at `addresses`, separated by commas, for the certificate that waits for this invitation, and keeps it in the data
+/// directory. Does nothing if the node has a certificate, or belongs to a cluster.
+pub async fn claim_certificate(options: Options, addresses: &str, invitation: &str) -> anyhow::Result<()> {
+    let options = options.with_file()?;
+    if options.certificate_files().iter().any(Option::is_some) {
+        return Ok(());
+    }
+    let invitation: Invitation = invitation.parse()?;
+    let data = DataDir::lock(&options.data_dir())?;
+    if data.identity()?.is_some() {
+        return Ok(());
+    }
+    let [ca, certificate, key] = received_files(&options.data_dir());
+    invitation.write_authorities(&ca)?;
+
+    let mut addresses = each_address(addresses);
+    let first = Client::builder(addresses.next().context("--join names no node")?);
+    let client = addresses.fold(first, covey_client::Builder::endpoint);
+    let client = client.tls(Identity::open(Files { ca, own: None })?);
+    let client = client
+        .token(&Secret::new(invitation.secret()).reveal())
+        .connect()
+        .await?;
+
+    let mut request = Request::new(v1::ClaimCertificateRequest {});
+    let id = data.certificate_request()?.simple().to_string();
+    let id = id.parse().expect("hexadecimal digits are ASCII");
+    request.metadata_mut().insert(REQUEST_ID, id);
+    let reply = client.access().claim_certificate(request).await;
+    let reply = reply
+        .map_err(|status| anyhow!("the cluster gives this node no certificate: {}", status.message()))?;
+    let signed = invitation.open(reply.into_inner().parcel.into())?;
+    Ok(signed.write(&certificate, &key)?)
+}

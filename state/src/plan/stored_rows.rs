@@ -1,0 +1,63 @@
+//! Counts the rows that each sender has pushed, for as long as they are kept, so that nodes can hold senders to a limit.
+//!
+//! Invariant: rows and their count are in one decision, so a repeated push counts once. Nothing is refused here: a group knows only its own
+//! part of a sender's rows.
+
+use std::collections::BTreeMap;
+
+use crate::answer::Answer;
+use crate::catalog::InstalledView;
+use crate::command::Command;
+use crate::due::{DEAD_LETTERS_KEPT_MICROS, Due};
+use crate::id::{Timestamp, ViewId};
+use crate::key::Key;
+use crate::plan::draft::Draft;
+use crate::request::Request;
+use crate::state_reader::Fault;
+use crate::window::DAY;
+
+/// Counts what a request has stored, if it is a push whose sender is proved. Refused rows count while they are dead letters.
+pub(super) fn count(draft: &mut Draft<'_>, request: &Request, answer: &Answer) -> Result<(), Fault> {
+    let (
+        Command::PushRows {
+            view, schema_version, ..
+        },
+        Answer::Rows {
+            accepted, refused, ..
+        },
+    ) = (&request.command, answer)
+    else {
+        return Ok(());
+    };
+    let origin = request.origin.as_ref();
+    let Some(account) = origin.and_then(|origin| origin.method.account(&request.by)) else {
+        return Ok(());
+    };
+    let kept = [
+        (retention(draft, *view, *schema_version)?, u64::from(*accepted)),
+        (Some(DEAD_LETTERS_KEPT_MICROS), refused.len() as u64),
+    ];
+    let mut by_day: BTreeMap<Timestamp, u64> = BTreeMap::new();
+    for (micros, rows) in kept.into_iter().filter(|(_, rows)| *rows > 0) {
+        let end_of_day = |micros: i64| draft.now.plus_micros(micros).plus_micros(DAY).floor_to(DAY);
+        *by_day
+            .entry(micros.map_or(Timestamp::MAX, end_of_day))
+            .or_default() += rows;
+    }
+    for (until, rows) in by_day {
+        let place = Key::StoredRows(account.clone(), until);
+        let known = draft.get::<u64>(&place)?;
+        if known.is_none() && until < Timestamp::MAX {
+            let micros = until.micros().saturating_sub(draft.now.micros());
+            draft.let_go_after(micros, Due::StoredRows(account.clone()));
+        }
+        draft.put(place, known.unwrap_or(0).saturating_add(rows));
+    }
+    Ok(())
+}
+
+/// How long a view keeps its rows, in microseconds; `None` for ever.
+fn retention(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Result<Option<i64>, Fault> {
+    let schema = draft.get::<InstalledView>(&Key::Schema(view, schema_version))?;
+    Ok(schema.and_then(|schema| schema.definition.retention_micros))
+}

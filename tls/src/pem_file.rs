@@ -1,0 +1,44 @@
+//! Writes certificates and keys.
+//!
+//! Invariants: a file is replaced in one durable step, so a node never reads half of it; nobody but its owner can ever read a key.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use crate::error::Error;
+
+/// The permissions of a certificate.
+pub(crate) const PUBLIC: u32 = 0o644;
+/// The permissions of a key.
+pub(crate) const PRIVATE: u32 = 0o600;
+
+/// Writes a file with these permissions, and its folder if that is not there.
+pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
+    replace(path, text, mode).map_err(|source| Error::Unwritten {
+        path: path.to_owned(),
+        source,
+    })
+}
+
+fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
+    let folder = folder.unwrap_or(Path::new("."));
+    fs::create_dir_all(folder)?;
+    let new = path.with_extension("new");
+    if let Err(error) = fs::remove_file(&new)
+        && error.kind() != ErrorKind::NotFound
+    {
+        return Err(error);
+    }
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(mode)
+        .open(&new)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&new, path)?;
+    File::open(folder)?.sync_all()
+}
