@@ -15,9 +15,6 @@ use crate::context::Context;
 use crate::control::ControlState;
 use crate::error::Failure;
 
-/// The part of a request that uses up a token for one use: fixed, so that a repeated request is the same use.
-const SPEND_PART: u32 = 65_535;
-
 /// The judge of a node. Clones are the same one.
 #[derive(Clone)]
 pub struct Door(Arc<Parts>);
@@ -262,12 +259,12 @@ impl Door {
 
     /// Uses up a token that is good for one request. A repeat of that request is the same use.
     pub async fn spend(&self, visitor: &Visitor, caller: &Caller) -> Result<(), Failure> {
-        if !visitor.is_once {
+        let Some(secret) = visitor.secret.filter(|_| visitor.is_once) else {
             return Ok(());
-        }
+        };
         let name = visitor.principal.name.clone();
         let command = Command::Access(AccessCommand::SpendToken(name));
-        let id = caller.request_part(SPEND_PART);
+        let id = use_of(secret, caller.request_id);
         // The trail has what the request does, not what it takes to be let in.
         let asking = Caller::new(caller.request_id, caller.by.clone(), caller.deadline);
         let spent = self
@@ -284,6 +281,17 @@ impl Door {
             Err(failure) => Err(failure),
         }
     }
+}
+
+/// The id under which a request uses up a token. The log knows repeats by their ids alone, and senders choose theirs, so it follows from
+/// the token, too: otherwise the answer for one token would hold for another.
+fn use_of(secret: Digest, request: u128) -> RequestId {
+    let both = Digest::of(&[secret.as_bytes(), &request.to_be_bytes()[..]].concat());
+    let (first, _) = both
+        .as_bytes()
+        .split_first_chunk()
+        .expect("a digest has 32 bytes");
+    RequestId::Unique(u128::from_be_bytes(*first), 0)
 }
 
 fn principal(name: &str, method: Method, role: Option<&String>) -> Principal {

@@ -137,7 +137,7 @@ impl Options {
     }
 
     /// The files of authority, certificate and key: those that are named, else those that the node has got from the cluster, if any.
-    pub fn certificate_files(&self) -> [Option<PathBuf>; 3] {
+    pub(super) fn certificate_files(&self) -> [Option<PathBuf>; 3] {
         let named = [&self.tls_ca, &self.tls_cert, &self.tls_key].map(Clone::clone);
         let [ca, certificate, key] = received_files(&self.data_dir());
         match named {

@@ -5,6 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use covey_client::{Client, v1};
+use covey_proto::metadata::REQUEST_ID;
+use covey_state::access::Secret;
+use covey_tls::Invitation;
+use tonic::{Code, Request};
 
 use crate::encrypted::{Certificates, covey};
 use crate::nodes::{Node, Nodes, until};
@@ -122,4 +126,31 @@ async fn a_token_that_is_cut_revoked_or_of_another_cluster_brings_nothing() {
     let (printed, remarked) = add(&nodes, &certificates, &certificates.path("nowhere"));
     assert!(printed.contains("--tls-cert covey-3.crt"), "{printed}");
     assert!(remarked.contains("covey cert create-node covey-3"), "{remarked}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_answer_for_one_token_does_not_hold_for_another_that_comes_under_the_same_request_id() {
+    let certificates = Certificates::new("ours");
+    let (nodes, client) = founded(&certificates).await;
+    let [good, revoked] = [(); 2].map(|()| invitation(&nodes, &certificates));
+    let name = "join-covey-3".to_owned();
+    client
+        .access()
+        .revoke_token(v1::RevokeTokenRequest { name })
+        .await
+        .unwrap();
+    let claim = async |token: &str| {
+        let secret = Secret::new(token.parse::<Invitation>().unwrap().secret());
+        let client = Client::builder(nodes.node(0).api()).tls(certificates.identity(None));
+        let client = client.token(&secret.reveal()).connect_lazy().unwrap();
+        let mut request = Request::new(v1::ClaimCertificateRequest {});
+        request
+            .metadata_mut()
+            .insert(REQUEST_ID, "7".repeat(32).parse().unwrap());
+        let claimed = client.access().claim_certificate(request).await;
+        claimed.map(drop).map_err(|status| status.code())
+    };
+    assert_eq!(claim(&good).await, Ok(()));
+    assert_eq!(claim(&good).await, Ok(()), "a repeat is the same use");
+    assert_eq!(claim(&revoked).await, Err(Code::Unauthenticated));
 }

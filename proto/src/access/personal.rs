@@ -19,6 +19,10 @@ const WHOLE: Personal = Elsewhere("whole groups, for those who may see all of th
 
 /// Every call with values, files or figures of features in its answer.
 pub const ANSWERS: &[(&str, Personal)] = &[
+    (
+        "covey.v1.Access/ClaimCertificate",
+        Elsewhere("a sealed certificate"),
+    ),
     ("covey.v1.Cluster/BackupGroup", WHOLE),
     ("covey.v1.Features/GetCatalog", DECLARED),
     ("covey.v1.Features/GetOnlineFeatures", Masked),

@@ -6,7 +6,7 @@ use covey_client::Client;
 use covey_proto::v1;
 use covey_state::access::{NODE, Secret};
 use covey_state::window::HOUR;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::error::CliError;
 use crate::output::remark;
@@ -61,23 +61,28 @@ pub(super) async fn prepare(
     {
         return token(client).await;
     }
-    let tokens = match client.access().list_tokens(v1::ListTokensRequest {}).await {
-        Ok(reply) => Some(reply.into_inner().tokens),
-        // Who may not see tokens may not make them.
-        Err(status) if status.code() == Code::PermissionDenied => None,
-        Err(status) => return Err(status.into()),
-    };
-    let name = free_name(known, tokens.as_deref().unwrap_or_default());
-    if let Some((invitation, parcel)) = authority.invite(&name, host)?.filter(|_| tokens.is_some()) {
+    let tokens = client.access().list_tokens(v1::ListTokensRequest {}).await;
+    let tokens = unless_refused(tokens)?.map(|reply| reply.into_inner().tokens);
+    let name = free_name(known, &tokens.unwrap_or_default());
+    if let Some((invitation, parcel)) = authority.invite(&name, host)? {
         let secret = Secret::new(invitation.secret());
-        create_token(client, token_name(&name), &secret, parcel).await?;
-        return Ok(Proof::Invitation(invitation.reveal()));
+        if unless_refused(create_token(client, token_name(&name), &secret, parcel).await)?.is_some() {
+            return Ok(Proof::Invitation(invitation.reveal()));
+        }
     }
     remark(&format!(
         "first make its certificate with `covey cert create-node {name} --host {host}`, and copy ca.crt, {name}.crt and {name}.key to it; \
          or have an admin who has ca.key run this command, and nothing has to be copied"
     ));
     Ok(Proof::Certificate(name))
+}
+
+/// `None` if the sender has no right to it, or the cluster's version has no tokens yet.
+fn unless_refused<T>(answer: Result<T, Status>) -> Result<Option<T>, Status> {
+    match answer {
+        Err(status) if matches!(status.code(), Code::PermissionDenied | Code::FailedPrecondition) => Ok(None),
+        answer => answer.map(Some),
+    }
 }
 
 /// A name for a certificate that no node has joined with, and none is invited with: it belongs to the first node that shows it, for good.
@@ -118,12 +123,7 @@ async fn token(client: &Client) -> Result<Proof, CliError> {
     Ok(Proof::Token(secret.reveal()))
 }
 
-async fn create_token(
-    client: &Client,
-    name: String,
-    secret: &Secret,
-    parcel: Vec<u8>,
-) -> Result<(), CliError> {
+async fn create_token(client: &Client, name: String, secret: &Secret, parcel: Vec<u8>) -> Result<(), Status> {
     let request = v1::CreateTokenRequest {
         name,
         role: NODE.to_owned(),
