@@ -50,7 +50,7 @@ impl StoredRows {
         caller: &Caller,
         (rows, now): (u64, Timestamp),
     ) -> Result<(), Failure> {
-        let Some((name, most)) = caller.stored_rows_max() else {
+        let Some((name, most)) = caller.stored_rows_max().filter(|_| rows > 0) else {
             return Ok(());
         };
         let account = self.account(&name);

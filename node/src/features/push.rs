@@ -4,6 +4,7 @@
 //! were written. Repeating a request with the same id changes nothing more. The answer counts every row exactly once: as
 //! accepted, refused, or already present.
 
+mod limit;
 mod mapping;
 mod routing;
 
@@ -133,10 +134,7 @@ async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<Pushed, Fai
     let caller = &caller.on(Object::named(ObjectKind::View, push.view.clone()));
     let view = schema::usable(ctx, caller, &push.view).await?;
     let (parts, marks) = cut(ctx.control.current().version(), &view, &push)?;
-    let (rows, now) = (push.rows.len() as u64, ctx.clock.now());
-    ctx.stored_rows
-        .admit(&ctx.groups, &ctx.control.current(), caller, (rows, now))
-        .await?;
+    limit::admit(ctx, caller, &push.id, &parts).await?;
     let (id, view, marks) = (&push.id, &*view, &marks);
     // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it.
     let in_turn = marks.copies.iter().any(|copy| *copy > 1);

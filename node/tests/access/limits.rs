@@ -134,16 +134,21 @@ async fn one_sender_with_many_connections_leaves_room_to_the_others() {
     assert!(answered.is_ok(), "{answered:?}");
 }
 
-/// Pushes a row for each of so many people, who are spread over the groups.
+/// Pushes a row for each of so many people, who are spread over the groups. The same number of them is the same request.
 async fn push(client: &Client, people: usize) -> Result<u64, Status> {
     let names: Vec<String> = (0..people).map(|number| format!("p{number}")).collect();
     let rows = TableBuilder::default()
         .texts("person", names.iter().map(String::as_str))
         .times("event_time", vec![1_700_000_000_000_000; people])
+        .times("asked", vec![1_700_000_000_000_000; people])
+        .texts("trade", vec!["baker"; people])
+        .integers("late", vec![Some(0); people])
+        .numbers("income", vec![Some(1.0); people])
         .numbers("spent", vec![Some(1.0); people]);
     let request = v1::PushRequest {
         view: "people".to_owned(),
         rows: Some(rows.build()),
+        request_id: vec![u8::try_from(people).unwrap(); 16].into(),
         ..v1::PushRequest::default()
     };
     Ok(client.features().push(request).await?.into_inner().accepted)
@@ -160,6 +165,7 @@ async fn a_sender_stores_no_more_rows_than_its_role_says_also_after_a_restart() 
     };
     let feeder = impatient(&nodes, &limited(&admin, "feeder", limits).await);
     assert_eq!(push(&feeder, 20).await.unwrap(), 20);
+    assert_eq!(push(&feeder, 20).await.unwrap(), 20, "a repeat needs no room");
     let told = "sender `t-feeder` is at 20 rows, and its limit `stored_rows` of 30 has no room for 11 more";
     let refused = push(&feeder, 11).await.unwrap_err();
     assert!(refused.message().starts_with(told), "{refused}");
@@ -168,7 +174,7 @@ async fn a_sender_stores_no_more_rows_than_its_role_says_also_after_a_restart() 
     nodes.node_mut(0).kill();
     nodes.node_mut(0).start(None);
     until("the node takes rows again", || async {
-        push(&admin, 40).await.ok()
+        push(&admin, 41).await.ok()
     })
     .await;
     let refused = until("the node answers the feeder", || async {
