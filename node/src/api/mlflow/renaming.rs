@@ -2,8 +2,8 @@
 //!
 //! Covey's names never change, because deployments, pipelines and the audit trail refer to them. So the versions are registered again under
 //! the new name, with their numbers, notes and aliases, and the old model is hidden as a deleted one is. No file is copied.
-//! Invariants: the new model is hidden until it has all versions, and the old one is shown until then; after an interruption before that,
-//! the same request goes on.
+//! Invariant: the old model is shown until the new one has everything. While versions are copied the new one is hidden, and after an
+//! interruption the same request goes on.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +30,19 @@ pub(super) async fn rename(asked: Asked) -> Answer {
     for version in &versions {
         copy(&asked, Version { of: &old, version }, &new).await?;
     }
+    let left = new
+        .aliases
+        .keys()
+        .filter(|alias| !old.aliases.contains_key(*alias));
+    let aliases: Vec<&String> = old.aliases.keys().chain(left).collect();
+    for alias in aliases {
+        registry::set_alias(
+            context,
+            caller,
+            moved(&new, alias, old.aliases.get(alias).copied()),
+        )
+        .await?;
+    }
 
     let mut notes = old.noted(0);
     notes.remove(note::DELETED);
@@ -41,9 +54,6 @@ pub(super) async fn rename(asked: Asked) -> Answer {
     notes.insert(note::FIRST.to_owned(), old.first().to_string());
     notes.insert(note::MADE.to_owned(), old.made().to_string());
     replace_notes(&asked, (&new, 0), notes).await?;
-    for (alias, number) in &old.aliases {
-        registry::set_alias(context, caller, moved(&new, alias, Some(*number))).await?;
-    }
     hide(&asked, &old).await?;
     answer(&asked, name).await
 }
@@ -99,10 +109,13 @@ async fn replace_notes(
     (of, number): (&Registered, u64),
     notes: BTreeMap<String, String>,
 ) -> Result<(), Refused> {
-    let others = of
-        .noted(number)
+    let known = of.noted(number);
+    if known == notes {
+        return Ok(());
+    }
+    let others = known
         .into_keys()
-        .filter(|name| !notes.contains_key(name));
-    let others = others.collect();
+        .filter(|name| !notes.contains_key(name))
+        .collect();
     annotate(asked, (&of.model.name, number), notes, others).await
 }
