@@ -1,6 +1,7 @@
 //! `covey backup`: copies everything that a cluster holds into a folder, and looks after these copies.
 
 mod group_file;
+mod replacement;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -23,6 +24,7 @@ use crate::error::CliError;
 use crate::output::{Card, Listing, Output, remark};
 use crate::progress;
 use group_file::Receiving;
+pub(super) use replacement::Replacement;
 
 /// Verbs of `covey backup`.
 #[derive(Debug, clap::Subcommand)]

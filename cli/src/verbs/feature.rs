@@ -96,6 +96,7 @@ pub enum Feature {
     /// Erase entities: everything that the cluster holds of them
     #[command(after_help = "Examples:\n  \
         covey feature erase --entity card_id=4711\n  \
+        covey feature erase --entity card_id=4711 --replace-backups /backups/fraud\n  \
         covey feature erase --file leavers.csv --output json\n\n\
         Rows, history, windows, refused rows and recorded predictions of the entities go, and the training sets that hold them. It \
         cannot be undone. The answer says what was erased and what was not searched. What comes later is stored again.")]

@@ -62,7 +62,7 @@ async fn erase(admin: &Client, person: &str) -> Vec<(String, String)> {
 }
 
 /// Whether any file below a directory has this text in it.
-fn holds(directory: &Path, text: &str) -> bool {
+pub(crate) fn holds(directory: &Path, text: &str) -> bool {
     // Files may be gone again: the node works.
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).any(|path| match path.is_dir() {

@@ -7,6 +7,7 @@
 
 mod documented;
 mod encrypted;
+mod erased;
 mod forgotten;
 mod invited;
 mod limits;

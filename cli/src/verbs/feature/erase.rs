@@ -9,9 +9,11 @@ use serde_json::json;
 
 use super::{Rows, catalog, join_key_types};
 use crate::access::patiently;
+use crate::backup::sealed::KeyFile;
 use crate::cell;
 use crate::error::CliError;
 use crate::output::{Listing, Output, remark, say_json};
+use crate::verbs::backup::Replacement;
 
 /// Options of `covey feature erase`.
 #[derive(Debug, clap::Args)]
@@ -22,10 +24,19 @@ pub struct Erase {
     /// Entities of a file, up to 1,000: one in each row, with the join keys as columns
     #[arg(long, conflicts_with = "entity", value_name = "FILE")]
     file: Option<PathBuf>,
+    /// A folder with backups: make a new one there afterwards, and delete all earlier ones of this cluster, which hold the entities
+    #[arg(long, value_name = "FOLDER")]
+    replace_backups: Option<PathBuf>,
+    #[command(flatten)]
+    key: KeyFile,
 }
 
 impl Erase {
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
+        let backups = self
+            .replace_backups
+            .map(|folder| Replacement::of(folder, &self.key));
+        let backups = backups.transpose()?;
         let rows = Rows {
             row: self.entity,
             file: self.file,
@@ -37,7 +48,15 @@ impl Erase {
         let request = patiently(v1::EraseEntitiesRequest { entities });
         let reply = client.features().erase_entities(request).await?.into_inner();
         print(&reply, output);
-        Ok(())
+        match backups {
+            Some(backups) => backups.carry_out(client).await,
+            None => {
+                remark(
+                    "backups still hold it: the same command with --replace-backups FOLDER takes it out of them",
+                );
+                Ok(())
+            }
+        }
     }
 }
 
@@ -63,7 +82,7 @@ fn print(reply: &v1::EraseEntitiesReply, output: Output) {
     if !done.is_empty() {
         let done: Vec<&str> = done.iter().map(|node| node.node.as_str()).collect();
         remark(&format!(
-            "what was erased is in no file of {} any more",
+            "the erased values are in no file of {} any more; a join key can stay in a list of files until the node's next start",
             done.join(", ")
         ));
     }

@@ -1,0 +1,62 @@
+//! Replaces the backups in a folder by a new one, so that none holds what was erased before.
+//!
+//! Invariants: no backup is deleted before the new one has been read and found whole; an encrypted one is not replaced by a plain one.
+
+use std::path::PathBuf;
+
+use covey_client::Client;
+
+use super::create;
+use crate::backup::sealed::{KeyFile, Keys};
+use crate::backup::{Backup, shelf};
+use crate::error::CliError;
+use crate::output::remark;
+
+/// A folder whose backups can be replaced.
+pub(in crate::verbs) struct Replacement {
+    folder: PathBuf,
+    keys: Keys,
+}
+
+impl Replacement {
+    /// Checks what can be checked before anything is erased.
+    pub(in crate::verbs) fn of(folder: PathBuf, key: &KeyFile) -> Result<Self, CliError> {
+        let (keys, backups) = (key.read()?, Backup::all(&folder)?);
+        if keys.present().is_none() && backups.iter().any(|backup| backup.manifest.key.is_some()) {
+            return Err(CliError::usage(
+                format!("the backups in `{}` are encrypted", folder.display()),
+                "give the key for the new one with --backup-key-file",
+            ));
+        }
+        Ok(Self { folder, keys })
+    }
+
+    /// Makes the new backup, deletes the earlier ones of its cluster, and says what became of each.
+    pub(in crate::verbs) async fn carry_out(self, client: &Client) -> Result<(), CliError> {
+        let name = create(client, &self.folder, &self.keys).await?;
+        let new = Backup::open(&self.folder.join(&name))?.with_keys(self.keys)?;
+        if let Some(fault) = new.faults(&|_| {}).first() {
+            let what = format!("the new backup `{name}` is damaged, so the earlier ones stay: {fault}");
+            return Err(CliError::refused(
+                what,
+                "make a backup in another folder, and delete this one",
+            ));
+        }
+        remark(&format!("backup `{name}` is new"));
+        let earlier = Backup::all(&self.folder)?
+            .into_iter()
+            .filter(|backup| backup.name < name);
+        for backup in earlier {
+            if backup.manifest.cluster.0 != new.manifest.cluster.0 {
+                remark(&format!(
+                    "not erased: backup `{}`, which is of another cluster or of this one before a restore",
+                    backup.name
+                ));
+                continue;
+            }
+            shelf::remove(&backup)?;
+            remark(&format!("backup `{}` is deleted", backup.name));
+        }
+        Ok(())
+    }
+}

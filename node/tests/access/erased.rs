@@ -1,0 +1,99 @@
+//! What is erased by the command line is in no file of any of three nodes, in no log and in no backup.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use crate::forgotten::holds;
+use crate::nodes::{Nodes, until};
+use crate::operator::User;
+
+/// Compression keeps a text whole that it has not met before.
+const ERASED: [&str; 3] = ["Zk3vQx9TqLw8RbY1", "hV4nXe8LoA2yKc6S", "W9rBf5MtG1zUj7Dq"];
+const KEPT: &str = "mP7dHs2JcUf5GnE4";
+
+const DEFINITIONS: &str = "\
+kind: Entity
+name: card
+join_keys: [{name: card, type: string}]
+---
+kind: FeatureView
+name: owners
+entity: card
+columns: [{name: owner, type: string, pii: true}]
+";
+
+/// Waits until no file has one of these texts: RocksDB deletes replaced files in the background.
+async fn until_gone(places: &[PathBuf], texts: &[&str]) {
+    until(&format!("no place has {texts:?}"), || async {
+        let is_clean = |place: &PathBuf| texts.iter().all(|text| !holds(place, text));
+        places.iter().all(is_clean).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_node_and_no_backup_has_a_byte_string_of_an_erased_entity() {
+    let mut nodes = Nodes::start(3, 2).await;
+    let user = User::of(&nodes);
+    user.does(&["login", "--endpoint", &user.endpoint]);
+    let path = |name: &str| user.folder.path().join(name).to_str().unwrap().to_owned();
+    let [card, former, owner] = ERASED;
+    let rows = format!(
+        "card,event_time,owner\n{card},2024-01-01,{former}\n{card},2024-02-01,{owner}\nc2,2024-01-01,{KEPT}\n"
+    );
+    fs::write(path("rows.csv"), rows).unwrap();
+    fs::write(path("all.yaml"), DEFINITIONS).unwrap();
+    user.does(&["apply", "-f", &path("all.yaml")]);
+    user.does(&["feature", "push", "owners", "--file", &path("rows.csv")]);
+    let backups = path("backups");
+    let first = user.json(&["backup", "create", &backups]);
+    // Backups are named after their second.
+    let made = Instant::now();
+    until("the next second", || async {
+        (made.elapsed().as_secs() > 0).then_some(())
+    })
+    .await;
+
+    let places = (0..3).map(|at| nodes.node(at).dir().to_owned());
+    let places: Vec<PathBuf> = places.chain([PathBuf::from(&backups)]).collect();
+    until("every place has the rows", || async {
+        places.iter().all(|place| holds(place, owner)).then_some(())
+    })
+    .await;
+    let entity = format!("card={card}");
+    user.does(&[
+        "feature",
+        "erase",
+        "--entity",
+        &entity,
+        "--replace-backups",
+        &backups,
+    ]);
+    until_gone(&places, &[former, owner]).await;
+    // The key may be the bound of a former file in RocksDB's manifest, which is written anew at a start.
+    for at in 0..3 {
+        assert!(nodes.node_mut(at).stop().await);
+        nodes.node_mut(at).start(None);
+        nodes.settled(3).await;
+    }
+    until_gone(&places, &ERASED).await;
+    assert!(
+        places.iter().all(|place| holds(place, KEPT)),
+        "the search finds what is there"
+    );
+
+    let left = user.json(&["backup", "list", &backups]);
+    assert!(
+        left.as_array().unwrap().len() == 1 && left[0]["backup"] != first["backup"],
+        "{left}"
+    );
+    user.does(&["backup", "verify", &backups]);
+    let logs = (0..3).map(|at| nodes.node(at).log());
+    for text in logs.chain([user.does(&["audit", "export"])]) {
+        assert!(
+            ERASED.iter().chain([&KEPT]).all(|value| !text.contains(value)),
+            "{text}"
+        );
+    }
+}
