@@ -116,6 +116,13 @@ impl Access {
         }
     }
 
+    /// The name behind `--user`; not that of the variable, which stands for all commands.
+    pub(crate) fn typed_user(&self) -> Option<String> {
+        let is_option = |word: &str| word == "--user" || word.starts_with("--user=");
+        let is_typed = std::env::args_os().any(|word| word.to_str().is_some_and(is_option));
+        self.user.clone().filter(|_| is_typed)
+    }
+
     /// Connects to a cluster. The client does not retry: errors are reported at once, and the user decides whether to repeat the
     /// command.
     pub(crate) async fn connect_to(&self, to: &Context) -> Result<Client, CliError> {

@@ -27,7 +27,7 @@ pub struct Which {
     /// Before this moment
     #[arg(long, value_name = "TIME", value_parser = moment_option)]
     until: Option<Timestamp>,
-    /// Of this user or token
+    /// Of this user or token; --user means the same here
     #[arg(long = "by", value_name = "NAME")]
     by: Option<String>,
     /// About this object, such as model/fraud, or model for all models
@@ -84,7 +84,7 @@ impl Audit {
                 ];
                 let mut listing = Listing::new(&titles);
                 let mut found = Vec::new();
-                each(&client, which, |record| {
+                each((&client, access), which, |record| {
                     found.push(record);
                     Ok(())
                 })
@@ -106,7 +106,7 @@ impl Audit {
                 listing.print(access.output);
                 Ok(())
             }
-            Self::Export { which, file } => export(&client, which, file).await,
+            Self::Export { which, file } => export((&client, access), which, file).await,
             Self::Verify => verify(&client, access).await,
             Self::Keep { length } => {
                 let known = client
@@ -125,7 +125,7 @@ impl Audit {
 }
 
 /// Writes the records to a file, which is complete when this returns, or to standard output.
-async fn export(client: &Client, which: Which, file: Option<PathBuf>) -> Result<(), CliError> {
+async fn export(client: (&Client, &Access), which: Which, file: Option<PathBuf>) -> Result<(), CliError> {
     let Some(path) = file else {
         let broken = |error| CliError::refused(format!("standard output: {error}"), "repeat the command");
         return each(client, which, |record| {
@@ -142,7 +142,7 @@ async fn export(client: &Client, which: Which, file: Option<PathBuf>) -> Result<
 
 /// Calls `take` with each record, in the order in which the groups send them.
 async fn each(
-    client: &Client,
+    (client, access): (&Client, &Access),
     which: Which,
     mut take: impl FnMut(v1::AuditRecord) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
@@ -150,7 +150,7 @@ async fn each(
     let request = v1::ListAuditRequest {
         from_micros: since.or(which.from).map(Timestamp::micros),
         until_micros: which.until.map(Timestamp::micros),
-        by: which.by.unwrap_or_default(),
+        by: which.by.or_else(|| access.typed_user()).unwrap_or_default(),
         object: which.object.unwrap_or_default(),
     };
     let mut pages = client.audit().list_audit(patiently(request)).await?.into_inner();

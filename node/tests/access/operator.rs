@@ -7,6 +7,8 @@ use std::process::{Command, Output, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use covey_client::v1;
+use covey_state::{Change, GroupId, Key, Record, StateReader as _};
+use covey_storage::{StateDb, StateDbConfig};
 use serde_json::Value as Json;
 use tonic::Code;
 use tonic::body::Body;
@@ -29,13 +31,13 @@ subjects: [user:alice]
 ";
 
 /// A user with a file of contexts.
-struct User {
-    folder: tempfile::TempDir,
-    endpoint: String,
+pub(crate) struct User {
+    pub(crate) folder: tempfile::TempDir,
+    pub(crate) endpoint: String,
 }
 
 impl User {
-    fn of(nodes: &Nodes) -> Self {
+    pub(crate) fn of(nodes: &Nodes) -> Self {
         Self {
             folder: tempfile::tempdir().unwrap(),
             endpoint: format!("http://{}", nodes.node(0).api()),
@@ -60,19 +62,19 @@ impl User {
     }
 
     /// Runs a command that must succeed. Returns what it has printed.
-    fn does(&self, arguments: &[&str]) -> String {
+    pub(crate) fn does(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "covey {}: {said}", arguments.join(" "));
         String::from_utf8(output.stdout).unwrap()
     }
 
-    fn json(&self, arguments: &[&str]) -> Json {
+    pub(crate) fn json(&self, arguments: &[&str]) -> Json {
         serde_json::from_str(&self.does(arguments)).unwrap()
     }
 
     /// Runs a command that must fail. Returns what it says.
-    fn fails(&self, arguments: &[&str]) -> String {
+    pub(crate) fn fails(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         assert_eq!(output.status.code(), Some(1), "covey {}", arguments.join(" "));
         String::from_utf8(output.stderr).unwrap()
@@ -137,7 +139,58 @@ async fn an_operator_guards_a_cluster_and_sees_who_has_done_what() {
             .iter()
             .all(|change| change["method"] == "token" && change["source"] == "127.0.0.1")
     );
+    assert_eq!(
+        user.json(&["audit", "list", "--user", "till"]),
+        user.json(&["audit", "list", "--by", "till"])
+    );
     user.does(&["audit", "verify"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_go_to_the_cluster_of_the_context_that_is_in_use() {
+    let clusters = [Nodes::start(1, 1).await, Nodes::start(1, 1).await];
+    let user = User::of(&clusters[0]);
+    for (name, nodes) in ["prod", "test"].into_iter().zip(&clusters) {
+        user.does(&["login", name, "--endpoint", &User::of(nodes).endpoint]);
+    }
+    let asked = || user.json(&["status"])["nodes"][0]["api"].clone();
+    assert_eq!(asked(), clusters[1].node(0).api());
+    user.does(&["context", "use", "prod"]);
+    assert_eq!(asked(), clusters[0].node(0).api());
+    assert_eq!(user.json(&["context", "list"]).as_array().unwrap().len(), 2);
+    assert!(user.fails(&["context", "use", "nowhere"]).contains("nowhere"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_flipped_bit_in_an_audit_record_is_named() {
+    let mut nodes = Nodes::start(1, 1).await;
+    let user = User::of(&nodes);
+    user.does(&["login", "--endpoint", &user.endpoint]);
+    for days in ["500d", "600d", "700d"] {
+        user.does(&["audit", "keep", days]);
+    }
+    user.does(&["audit", "verify"]);
+
+    // Through the store, so that its own checksums are right.
+    assert!(nodes.node_mut(0).stop().await);
+    {
+        let state = StateDb::open(&nodes.node(0).dir().join("state"), StateDbConfig::default());
+        let (group, place) = (state.unwrap().group(GroupId::CONTROL), Key::Audit(2));
+        let mut batch = group.batch();
+        let Some(Record::Audit(mut sealed)) = batch.get(&place).unwrap() else {
+            panic!("three changes have three records");
+        };
+        sealed.record.times ^= 2;
+        batch.stage(Change::Put(place, sealed.into()));
+        batch.commit(group.applied().unwrap().unwrap()).unwrap();
+    }
+    nodes.node_mut(0).start(None);
+    nodes.settled(1).await;
+    let told = user.fails(&["audit", "verify"]);
+    assert!(
+        told.contains("the audit trail was changed: group 0, record 2"),
+        "{told}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
