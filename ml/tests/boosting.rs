@@ -4,6 +4,8 @@
 
 #[path = "boosting/edges.rs"]
 mod edges;
+#[path = "boosting/effects.rs"]
+mod effects;
 #[path = "boosting/peers.rs"]
 mod peers;
 #[path = "boosting/stored.rs"]

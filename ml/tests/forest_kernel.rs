@@ -197,6 +197,31 @@ fn precision() -> impl Strategy<Value = Precision> {
     ]
 }
 
+#[test]
+fn a_row_is_scored_without_an_allocation_once_another_one_was() {
+    for (seed, (trees, leaves, sets)) in (0..).zip([(100, 31, false), (100, 31, true), (40, 255, false)]) {
+        let mut random = Xoshiro256Plus::seed_from_u64(seed);
+        let forest = forest(
+            &mut random,
+            &Kind {
+                trees,
+                leaves,
+                sets,
+                ..PLAIN
+            },
+        );
+        for kernel in Kernel::variants(&forest) {
+            let mut allocations = |_| {
+                let row: Vec<[f64; 1]> = (0..forest.columns).map(|_| [number(&mut random)]).collect();
+                let columns: Vec<&[f64]> = row.iter().map(|value| &value[..]).collect();
+                allocation_counter::measure(|| kernel.predict(&columns, &mut [0.0])).count_total
+            };
+            assert!(allocations(0) > 0, "the first row makes the room");
+            assert_eq!((1..100).map(allocations).sum::<u64>(), 0);
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 

@@ -143,7 +143,7 @@ fn labels_that_cannot_be_learnt_are_refused_with_their_row() {
 
 #[test]
 fn a_million_categories_leave_room_for_those_that_matter() {
-    let rows = 300_000;
+    let rows = 1_500_000;
     let name = |row: usize| {
         if row.is_multiple_of(3) {
             format!("{}", row % 7)

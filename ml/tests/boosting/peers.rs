@@ -11,7 +11,7 @@ const LEARNT: usize = 6_000;
 const QUERY: usize = 20;
 
 /// Four columns with their labels and queries: what is learnt from in parts, and the rest.
-fn rows(label: impl Fn([f64; 5]) -> f64) -> (Vec<Frame>, Frame) {
+pub(super) fn rows(label: impl Fn([f64; 5]) -> f64) -> (Vec<Frame>, Frame) {
     let draw = |row: usize| std::array::from_fn(|column| chance((row as u64) << 4 | column as u64));
     let drawn: Vec<[f64; 5]> = (0..ROWS).map(draw).collect();
     let column = |name, value: &dyn Fn(usize) -> f64| Column::float(name, (0..ROWS).map(value).collect());
@@ -29,7 +29,7 @@ fn rows(label: impl Fn([f64; 5]) -> f64) -> (Vec<Frame>, Frame) {
 }
 
 /// A model with the settings of `peers.py`, changed by others.
-fn model(parts: &[Frame], words: &[(&str, &str)], settings: &[(&str, f64)]) -> Model {
+pub(super) fn model(parts: &[Frame], words: &[(&str, &str)], settings: &[(&str, f64)]) -> Model {
     let ours = [("num_leaves", 15.0), ("n_estimators", 60.0)];
     let numbers = ours.iter().chain(settings);
     let numbers: BTreeMap<String, f64> = numbers

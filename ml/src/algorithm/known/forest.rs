@@ -48,6 +48,7 @@ pub(crate) static RANDOM_FOREST: Known = Known {
         ("leaf_rows_min", 5.0),
         ("row_share", 0.7),
         ("column_share", 0.5),
+        ("max_features", 1.0),
     ],
     words: &[
         objective::AVERAGED,
@@ -69,6 +70,12 @@ pub(crate) static RANDOM_FOREST: Known = Known {
     make: |given| {
         let before = forest_of_a_library(given)?;
         before.check()?;
+        let share = given.number("max_features");
+        given.needs(
+            "max_features",
+            share > 0.0 && share <= 1.0,
+            "must be a share above 0, up to 1",
+        )?;
         let (trees, depth_max) = (given.count("trees")?, given.count("depth_max")?);
         let settings = TreeSettings {
             rounds: trees,
@@ -77,7 +84,7 @@ pub(crate) static RANDOM_FOREST: Known = Known {
             leaf_rows_min: given.count("leaf_rows_min")?,
             row_share: given.number("row_share"),
             column_share: given.number("column_share"),
-            node_column_share: 1.0,
+            node_column_share: share,
             seed: given.seed,
             calibration: objective::calibration(given),
             ..TreeSettings::random_forest(objective::averaged(given), 1)
@@ -85,11 +92,9 @@ pub(crate) static RANDOM_FOREST: Known = Known {
         objective::wishing(given, grown(settings))
     },
     make_before: Some(|given| {
-        given.needs(
-            "leaf_rows_min",
-            false,
-            "needs an upgraded cluster: `covey upgrade finalize`",
-        )?;
+        for name in ["leaf_rows_min", "max_features"] {
+            given.needs(name, false, "needs an upgraded cluster: `covey upgrade finalize`")?;
+        }
         forest_of_a_library(given)
     }),
 };
