@@ -1,5 +1,5 @@
 //! The trainer for trees beside LightGBM and XGBoost: what a hundred trees of 63 leaves cost and how good they are, on a year of flights
-//! and on made rows that are hard in one way each.
+//! and on made rows that are hard in one way each. Where labels are rare, a single tree and a forest are compared with those of scikit-learn, too.
 //!
 //! Each training has a process of its own, which takes in the rows, trains, and says what that cost. Ours does the tasks of a job on a
 //! node, with the same code. All libraries get the same rows and the same parameters.
@@ -23,6 +23,8 @@ pub(super) const PROCESS: &str = "trainer";
 const OURS: &str = "covey";
 const LIGHTGBM: &str = "lightgbm";
 const TRAINERS: [&str; 3] = [OURS, LIGHTGBM, "xgboost"];
+const BOOSTING: &str = "gradient_boosting";
+const FOREST: &str = "random_forest";
 const THREADS: [usize; 2] = [1, 2];
 /// The last set is trained on with so many times its rows, too, which shows whether the cost of a row stays the same.
 const MORE: usize = 10;
@@ -62,7 +64,7 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
 fn compare() -> Result<Vec<(String, f64)>> {
     let folder = tempfile::tempdir()?;
     let trainers = Trainers::find(folder.path());
-    let mut lines = Vec::new();
+    let (mut lines, mut others) = (Vec::new(), Vec::new());
     for (set, recipe) in &SETS {
         let labels = match recipe {
             None => trainers.give(flights::rows(folder.path())?)?,
@@ -78,10 +80,14 @@ fn compare() -> Result<Vec<(String, f64)>> {
                 lines.push(line);
             }
         }
+        if set.starts_with("rare") {
+            others.extend(averaged(&trainers, set, &labels)?);
+        }
     }
     println!("{}", table(&lines));
     let mut figures = ratios(&lines);
     figures.extend(growth(&trainers, &lines)?);
+    figures.extend(others);
     figures.extend(lines.iter().flat_map(Line::figures));
     Ok(figures)
 }
@@ -96,6 +102,7 @@ impl Line {
     ) -> Result<Line> {
         let (cost, answers) = trainers.train(&Request {
             trainer: trainer.to_owned(),
+            algorithm: BOOSTING.to_owned(),
             threads,
             categories: recipe.map_or(0, |recipe| recipe.categories),
         })?;
@@ -144,6 +151,28 @@ fn ratios(lines: &[Line]) -> Vec<(String, f64)> {
         }),
     ];
     figures.into_iter().flatten().collect()
+}
+
+/// The AUC and the processor time of a single tree and of a forest on the rows that the trainers have been given, ours and scikit-learn's.
+fn averaged(trainers: &Trainers<'_>, set: &str, labels: &[f64]) -> Result<Vec<(String, f64)>> {
+    let mut figures = Vec::new();
+    for algorithm in ["decision_tree", FOREST] {
+        for trainer in [OURS, "sklearn"]
+            .into_iter()
+            .filter(|trainer| trainers.has(trainer))
+        {
+            let (cost, answers) = trainers.train(&Request {
+                trainer: trainer.to_owned(),
+                algorithm: algorithm.to_owned(),
+                threads: 2,
+                categories: 0,
+            })?;
+            let name = format!("{set}_{algorithm}_{trainer}");
+            figures.push((format!("{name}_auc"), metrics::auc(labels, &answers)?));
+            figures.push((format!("{name}_cpu_s"), cost.cpu_seconds));
+        }
+    }
+    Ok(figures)
 }
 
 /// What ten times the rows of the last set cost us with one thread, divided by ten times what its rows cost.

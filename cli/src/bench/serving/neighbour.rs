@@ -1,4 +1,5 @@
-//! Whether other models notice: the slowest answers of one model before, while and after others are imported, loaded and unloaded.
+//! Whether a model notices what else its node does: its slowest answers before, while and after others are imported, loaded and unloaded,
+//! and while jobs train and predict in batches.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,17 +8,21 @@ use anyhow::Result;
 
 use super::load::{Cell, Numbers};
 use super::node::Node;
-use super::target::Call;
+use super::target::{Call, Target};
 
 /// The share of the requests that are faster than the figure.
 const SHARE: f64 = 0.99;
 /// Measurements of each phase in a turn.
 const CELLS: usize = 4;
 
-/// The latencies of a model before, while and after others come and go.
+/// The latencies of a model in each phase.
 #[derive(Debug, Default)]
 pub(super) struct Neighbour {
-    phases: [Cell; 3],
+    before: Cell,
+    replacing: Cell,
+    after: Cell,
+    training: Cell,
+    batch: Cell,
     /// The models that came and went.
     replaced: usize,
 }
@@ -25,44 +30,58 @@ pub(super) struct Neighbour {
 impl Neighbour {
     /// Measures one more turn.
     pub(super) async fn measure(&mut self, node: &Node, model: &Path, numbers: &Numbers) -> Result<()> {
-        let target = node.target(Call::Inputs);
-        let [before, meanwhile, after] = &mut self.phases;
-        for _ in 0..CELLS {
-            before.measure(&target, 1, numbers).await?;
-        }
-        let is_over = AtomicBool::new(false);
-        let asking = async {
-            for _ in 0..CELLS {
-                meanwhile.measure(&target, 1, numbers).await?;
-            }
-            is_over.store(true, Ordering::Relaxed);
-            anyhow::Ok(())
+        let asked = (&node.target(Call::Inputs), numbers);
+        alone(&mut self.before, asked).await?;
+        let replace = async || {
+            self.replaced += 1;
+            node.replace(&format!("other_{}", self.replaced), model).await
         };
-        let replacing = async {
-            while !is_over.load(Ordering::Relaxed) {
-                self.replaced += 1;
-                node.replace(&format!("other_{}", self.replaced), model).await?;
-            }
-            anyhow::Ok(())
-        };
-        tokio::try_join!(asking, replacing)?;
-        for _ in 0..CELLS {
-            after.measure(&target, 1, numbers).await?;
-        }
-        Ok(())
+        beside(&mut self.replacing, asked, replace).await?;
+        alone(&mut self.after, asked).await?;
+        beside(&mut self.training, asked, async || node.train().await).await?;
+        beside(&mut self.batch, asked, async || node.predict_batch().await).await
     }
 
     /// The figures by name.
     pub(super) fn figures(&self) -> Vec<(String, f64)> {
-        let [before, meanwhile, after] = self.phases.each_ref().map(|cell| cell.latency(SHARE));
         #[allow(clippy::cast_precision_loss)] // Few models.
         let replaced = self.replaced as f64;
         let figures = [
-            ("p99_before_ms", before),
-            ("p99_while_models_come_and_go_ms", meanwhile),
-            ("p99_after_ms", after),
+            ("p99_before_ms", self.before.latency(SHARE)),
+            ("p99_while_models_come_and_go_ms", self.replacing.latency(SHARE)),
+            ("p99_after_ms", self.after.latency(SHARE)),
             ("models_that_came_and_went", replaced),
+            ("p99_while_training_ms", self.training.latency(SHARE)),
+            ("p99_while_predicting_batches_ms", self.batch.latency(SHARE)),
         ];
         figures.map(|(name, value)| (name.to_owned(), value)).into()
     }
+}
+
+async fn alone(cell: &mut Cell, (target, numbers): (&Target, &Numbers)) -> Result<()> {
+    for _ in 0..CELLS {
+        cell.measure(target, 1, numbers).await?;
+    }
+    Ok(())
+}
+
+/// Measures while `work` is done again and again.
+async fn beside(
+    cell: &mut Cell,
+    asked: (&Target, &Numbers),
+    mut work: impl AsyncFnMut() -> Result<()>,
+) -> Result<()> {
+    let is_over = AtomicBool::new(false);
+    let asking = async {
+        alone(cell, asked).await?;
+        is_over.store(true, Ordering::Relaxed);
+        anyhow::Ok(())
+    };
+    let working = async {
+        while !is_over.load(Ordering::Relaxed) {
+            work().await?;
+        }
+        anyhow::Ok(())
+    };
+    tokio::try_join!(asking, working).map(drop)
 }

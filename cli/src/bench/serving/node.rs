@@ -1,6 +1,6 @@
 //! Covey's side: one node with the model, once for inputs that come with the request and once for stored features.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use covey_proto::v1;
@@ -13,10 +13,12 @@ use crate::demo::{DemoCluster, command};
 pub(super) struct Node {
     cluster: DemoCluster,
     endpoint: String,
+    /// Where batch predictions go.
+    scores: PathBuf,
 }
 
 impl Node {
-    /// Starts the node, stores the features, and deploys the model at this path.
+    /// Starts the node, stores the features and a training set, and deploys the model at this path.
     pub(super) async fn start(root: &Path, model: &Path) -> Result<Self> {
         let cluster = DemoCluster::alone(root, 1).await?;
         let endpoint = cluster
@@ -46,7 +48,16 @@ impl Node {
             "features were refused: {:?}",
             pushed.refused.first()
         );
-        let node = Self { cluster, endpoint };
+        let examples = root.join("examples.csv");
+        std::fs::write(&examples, rows::examples())?;
+        let build = "dataset build examples --service scores --label late --timestamp at --spine-file";
+        command::run_with(&endpoint, &words(build), &examples).await?;
+        let scores = root.join("scores.parquet");
+        let node = Self {
+            cluster,
+            endpoint,
+            scores,
+        };
         node.serve(BY_INPUTS, None, model).await?;
         node.serve(BY_KEY, Some("scores"), model).await?;
         Ok(node)
@@ -73,6 +84,18 @@ impl Node {
         command::run(&self.endpoint, &["deploy", "remove", name]).await
     }
 
+    /// Trains boosted trees.
+    pub(super) async fn train(&self) -> Result<()> {
+        let train = "train --dataset examples --algorithm gradient_boosting --model trained --wait";
+        command::run(&self.endpoint, &words(train)).await
+    }
+
+    /// Predicts for all rows of the training set.
+    pub(super) async fn predict_batch(&self) -> Result<()> {
+        let predict = ["predict", BY_KEY, "--dataset", "examples", "--to"];
+        command::run_with(&self.endpoint, &predict, &self.scores).await
+    }
+
     /// The node as a target of this call.
     pub(super) fn target(&self, call: Call) -> Target {
         Target {
@@ -86,6 +109,10 @@ impl Node {
     pub(super) async fn stop(self) -> Result<()> {
         self.cluster.stop().await
     }
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
 }
 
 /// A view with the features of a place, and the service that reads them.

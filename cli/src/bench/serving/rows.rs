@@ -12,6 +12,8 @@ pub(super) const INPUTS: usize = 16;
 pub(super) const FEATURES: usize = INPUTS - 1;
 /// The places that have features.
 const PLACES: u64 = 1_000;
+/// The rows of the training set.
+const EXAMPLES: u64 = 200_000;
 /// The event time of their features: the beginning of 2024, in microseconds.
 const MEASURED_AT: i64 = 1_704_067_200_000_000;
 
@@ -58,6 +60,22 @@ pub(super) fn csv() -> String {
     for place in 0..PLACES {
         let values = inputs(place).map(|value| value.to_string());
         let _ = writeln!(text, "{},{}", name(place), values[..FEATURES].join(","));
+    }
+    text
+}
+
+/// Questions with labels, as CSV.
+pub(super) fn examples() -> String {
+    let mut text = "place,distance,at,late\n".to_owned();
+    for number in 0..EXAMPLES {
+        let ((place, distance), of_place, chance) =
+            (question(number), inputs(number % PLACES), inputs(number));
+        let is_late = chance[FEATURES] < (of_place[0] + of_place[1]) / 4.0;
+        let _ = writeln!(
+            text,
+            "{place},{distance},2024-06-01T00:00:00Z,{}",
+            u8::from(is_late)
+        );
     }
     text
 }

@@ -15,6 +15,7 @@ use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Model, Partial, Trained, T
 
 use super::rows::{self, INPUTS, Rows};
 use super::trainer::{ANSWERS, Cost, LEARNT, MEASURED, Request};
+use super::{BOOSTING, FOREST};
 use crate::bench::process::{forget_peak, use_of};
 
 /// The rows of a partition, as nodes divide a training set.
@@ -77,7 +78,15 @@ fn name(place: usize) -> String {
 }
 
 fn train(partitions: &[Frame], request: &Request) -> Result<Trained> {
-    let leaves = BTreeMap::from([("num_leaves".to_owned(), 63.0)]);
+    // The same as in `peers.py`, with the defaults.
+    let parameters: &[(&str, f64)] = match request.algorithm.as_str() {
+        BOOSTING => &[("num_leaves", 63.0)],
+        FOREST => &[("trees", 30.0), ("column_share", 1.0), ("max_features", 0.25)],
+        _ => &[],
+    };
+    let parameters = parameters
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), *value));
     let feature = |place| {
         if place < request.categories {
             FeatureSpec::categorical(name(place))
@@ -86,7 +95,7 @@ fn train(partitions: &[Frame], request: &Request) -> Result<Trained> {
         }
     };
     let spec = TrainingSpec {
-        algorithm: Algorithm::worded("gradient_boosting", &leaves, &BTreeMap::new(), 0)?,
+        algorithm: Algorithm::worded(&request.algorithm, &parameters.collect(), &BTreeMap::new(), 0)?,
         features: (0..INPUTS).map(feature).collect(),
         label: Some(LABEL.to_owned()),
         weight: None,

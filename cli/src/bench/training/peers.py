@@ -1,6 +1,6 @@
 """Trains tree ensembles with other libraries, for `covey bench training`.
 
-The standard input has a request as JSON: the library, its threads, and how many of the first columns are categories. The files `learnt` and
+The standard input has a request as JSON: the library, the algorithm, its threads, and how many of the first columns are categories. The files `learnt` and
 `measured` in the working directory have the columns one after another and the labels last. What the model answers for the latter goes to the
 file `answers`, and what the training cost to the standard output.
 """
@@ -67,6 +67,23 @@ def xgboost(threads: int, categories: int) -> Callable[[Floats, Floats], Trained
     return train
 
 
+def sklearn(threads: int, algorithm: str) -> Callable[[Floats, Floats], Trained]:
+    from sklearn.ensemble import RandomForestClassifier
+    from sklearn.tree import DecisionTreeClassifier
+
+    forest = {"max_depth": 8, "min_samples_leaf": 5, "max_samples": 0.7, "max_features": 0.25}
+    model = {
+        "decision_tree": DecisionTreeClassifier(max_depth=6, min_samples_leaf=20, random_state=0),
+        "random_forest": RandomForestClassifier(30, **forest, n_jobs=threads, random_state=0),
+    }[algorithm]
+
+    def train(x: Floats, y: Floats) -> Trained:
+        model.fit(x, y)
+        return lambda x: model.predict_proba(x)[:, 1]
+
+    return train
+
+
 def read(path: str) -> tuple[Floats, Floats]:
     columns = np.fromfile(path).reshape(INPUTS + 1, -1)
     return columns[:-1].T.copy(), columns[-1].copy()
@@ -83,8 +100,11 @@ def main() -> None:
     output = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)
     request = json.load(sys.stdin)
-    library = {"lightgbm": lightgbm, "xgboost": xgboost}[request["trainer"]]
-    train = library(request["threads"], request["categories"])
+    if request["trainer"] == "sklearn":
+        train = sklearn(request["threads"], request["algorithm"])
+    else:
+        library = {"lightgbm": lightgbm, "xgboost": xgboost}[request["trainer"]]
+        train = library(request["threads"], request["categories"])
     held = memory_mib("VmRSS")
     x, y = read("learnt")
     # Forgets the peak so far.

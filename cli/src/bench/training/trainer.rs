@@ -26,6 +26,8 @@ pub(super) const ANSWERS: &str = "answers";
 pub(super) struct Request {
     /// The library, or our own name.
     pub(super) trainer: String,
+    /// By our name for it.
+    pub(super) algorithm: String,
     pub(super) threads: usize,
     /// So many first columns are categories, given as numbers.
     pub(super) categories: usize,
