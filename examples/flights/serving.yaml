@@ -33,8 +33,8 @@ name: flight_delay_retrain
 model: flight_delay
 alias: champion
 dataset: flight_delay
-algorithm: logistic_regression
-parameters: {c: 1.0, iterations_max: 100}
+algorithm: gradient_boosting
+parameters: {n_estimators: 100, num_leaves: 31, learning_rate: 0.1}
 seed: 20130101
 lookback: 90d
 holdout: 7d

@@ -39,7 +39,8 @@ model: failure
 alias: champion
 dataset: checks
 lookback: 28d
-algorithm: logistic_regression
+algorithm: gradient_boosting
+parameters: {n_estimators: 10}
 holdout: 7d
 gate: {metric: auc, margin: -1}
 cooldown: 7d

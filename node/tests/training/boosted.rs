@@ -31,7 +31,7 @@ pub(crate) async fn coordinator(nodes: &Nodes, job: &v1::Job) -> usize {
     let status = nodes.status().await.expect("the cluster's status");
     let node = status.nodes.iter().find(|node| node.id == job.coordinator);
     let address = &node.expect("the coordinator").api_addr;
-    let place = (0..3).find(|at| nodes.node(*at).api() == address);
+    let place = (0..status.nodes.len()).find(|at| nodes.node(*at).api() == address);
     place.expect("its process")
 }
 
@@ -102,6 +102,39 @@ async fn one_two_and_three_nodes_grow_the_same_trees_and_so_do_those_that_are_le
             "no {lost} was lost while trees grew in {TRIES} tries"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn five_nodes_grow_the_trees_of_one_although_one_joins_and_coordinator_and_worker_die_together() {
+    let one = Nodes::start(1, 2).await;
+    let expected = train(&Lesson::prepare(&one, 0).await, "alone").await;
+    drop(one);
+
+    let mut nodes = Nodes::start(4, 2).await;
+    let lesson = Lesson::prepare(&nodes, 0).await;
+    submit(&lesson, "joined").await;
+    nodes.join();
+    assert_eq!(lesson.finished("joined").await, expected);
+    nodes.settled(5).await;
+
+    for number in 0..TRIES {
+        let id = format!("both-{number}");
+        submit(&lesson, &id).await;
+        let grows = until("trees grow or the job is done", || async {
+            lesson.job(&id).await.filter(|job| job.step > STEPS_BEFORE)
+        });
+        let first = coordinator(&nodes, &grows.await).await;
+        let victims = [first, (first + 1) % 5];
+        victims.iter().for_each(|at| nodes.node_mut(*at).kill());
+        // Together they may be the majority of a group.
+        victims.iter().for_each(|at| nodes.node_mut(*at).start(None));
+        nodes.settled(5).await;
+        assert_eq!(lesson.finished(&id).await, expected, "the model of job {id}");
+        if lesson.job(&id).await.expect("the job").epoch > 1 {
+            return;
+        }
+    }
+    panic!("no nodes were lost while trees grew in {TRIES} tries");
 }
 
 fn lesson_of_another(nodes: &Nodes, lost: usize) -> Lesson {

@@ -8,6 +8,7 @@
 
 mod boosted;
 mod classes;
+mod commands;
 mod lesson;
 #[path = "../support/nodes.rs"]
 mod nodes;
