@@ -66,13 +66,19 @@ fn leaves_go_where_they_gain_most_unless_the_tree_grows_level_by_level() {
             &model(&parts, &[REGRESSION, ("grow_policy", policy)], &settings),
             &parts,
         );
-        mean(rows.iter().map(|(label, answer)| (label - answer).powi(2)))
+        mean(
+            rows.iter()
+                .map(|(label, answer)| (label - answer) * (label - answer)),
+        )
     });
     let settings = [&ONE_TREE[..], &[("num_leaves", 8.0), ("max_depth", 3.0)]].concat();
     let full = answered(&model(&parts, &[REGRESSION], &settings), &parts);
     assert_eq!(
         by_level,
-        mean(full.iter().map(|(label, answer)| (label - answer).powi(2)))
+        mean(
+            full.iter()
+                .map(|(label, answer)| (label - answer) * (label - answer))
+        )
     );
     assert!(by_gain < by_level, "{by_gain} and {by_level}");
 }
