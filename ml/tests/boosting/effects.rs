@@ -61,7 +61,7 @@ fn balanced_classes_are_equally_probable_where_nothing_else_is_known() {
 fn leaves_go_where_they_gain_most_unless_the_tree_grows_level_by_level() {
     let (parts, _) = rows(|[a, b, ..]| if a < 0.5 { b } else { 100.0 + 20.0 * b });
     let [by_gain, by_level] = ["lossguide", "depthwise"].map(|policy| {
-        let settings = [&ONE_TREE[..], &[("num_leaves", 8.0)]].concat();
+        let settings = [&ONE_TREE[..], &[("num_leaves", 8.0), ("reg_lambda", 0.0)]].concat();
         let rows = answered(
             &model(&parts, &[REGRESSION, ("grow_policy", policy)], &settings),
             &parts,
@@ -71,7 +71,11 @@ fn leaves_go_where_they_gain_most_unless_the_tree_grows_level_by_level() {
                 .map(|(label, answer)| (label - answer) * (label - answer)),
         )
     });
-    let settings = [&ONE_TREE[..], &[("num_leaves", 8.0), ("max_depth", 3.0)]].concat();
+    let settings = [
+        &ONE_TREE[..],
+        &[("num_leaves", 8.0), ("max_depth", 3.0), ("reg_lambda", 0.0)],
+    ]
+    .concat();
     let full = answered(&model(&parts, &[REGRESSION], &settings), &parts);
     assert_eq!(
         by_level,
