@@ -10,6 +10,7 @@ mod producers;
 
 use crate::answer::Answer;
 use crate::clock::GroupClock;
+use crate::command::Command;
 use crate::due::{ANSWERS_SPAN_MICROS, Due, answers_span};
 use crate::id::Timestamp;
 use crate::key::Key;
@@ -127,7 +128,8 @@ pub(super) fn remember(
     }
     let mut trail = Trail::default();
     trail.note(draft, request, outcome)?;
-    if clock.now >= clock.next_due {
+    // An erasure may change the very records whose time is over, so it leaves them to the next entry.
+    if clock.now >= clock.next_due && !matches!(request.command, Command::Erase(_)) {
         clock = forget::what_is_due(draft, clock, &mut producers, &mut trail)?;
     }
     producers.put(draft);
