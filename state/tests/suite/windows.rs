@@ -94,7 +94,8 @@ fn row((card, ago, x, n, late): &Fact, position: usize) -> IncomingRow {
     IncomingRow {
         key: vec![Value::String(format!("c{card}"))],
         event_time,
-        created_time: created_time.plus_micros(position as i64),
+        // Further apart than the least delay, so that no delay makes up for a position.
+        created_time: created_time.plus_micros(8 * position as i64),
         values: vec![
             x.map_or(Value::Null, Value::Float64),
             n.map_or(Value::Null, Value::Int64),
