@@ -134,6 +134,11 @@ impl Host {
         }
     }
 
+    /// The same for a replica that differs from the others. Its files are sound, so it may be rebuilt any number of times without a restart.
+    pub fn condemn(&self, group: GroupId, reason: &str) {
+        groups::condemn(&self.inner, group, reason);
+    }
+
     /// Compares the replicas of a group on `nodes`, all at one position in the log, and reports to `progress`. It changes nothing.
     ///
     /// # Errors

@@ -257,10 +257,7 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::CondemnRequest>,
     ) -> Result<Response<node_v1::CondemnReply>, Status> {
         let node_v1::CondemnRequest { group, reason } = request.into_inner();
-        self.context
-            .groups
-            .host()
-            .found_damaged(GroupId::new(group), &reason);
+        self.context.groups.host().condemn(GroupId::new(group), &reason);
         Ok(Response::new(node_v1::CondemnReply {}))
     }
 

@@ -162,7 +162,7 @@ async fn report_damage(context: &Context, caller: &Caller, found: &Verification)
         tracing::warn!(group = %found.position.group, %node, reason, "a damaged replica is rebuilt on an operator's word");
         if *node == context.groups.node() {
             let host = context.groups.host();
-            host.found_damaged(found.position.group, &reason);
+            host.condemn(found.position.group, &reason);
             continue;
         }
         let caller = caller.clone().by_deadline(Instant::now() + REPORT_LIMIT);

@@ -26,8 +26,12 @@ use tonic::transport::Endpoint;
 use nodes::{Node, Nodes, until};
 
 const G1: GroupId = GroupId::new(1);
-/// Enough models that the middle of a file has their records.
+/// Enough models that each kind of records fills several blocks of a file.
 const MODELS: usize = 300;
+/// After how many percent of that file stand the catalog, the answers that are remembered, and the audit trail.
+const CATALOG: usize = 0;
+const ANSWERS: usize = 30;
+const AUDIT_TRAIL: usize = 75;
 
 fn covey(node: &Node, arguments: &[&str]) -> Output {
     let endpoint = format!("http://{}", node.api());
@@ -135,42 +139,62 @@ async fn a_replica_that_differs_is_named_and_rebuilt_when_an_operator_says_so() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flipped_bit_in_the_state_of_one_node_is_found_in_the_background_and_repaired() {
+    flip_and_repair(AUDIT_TRAIL).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_meets_the_damaged_block_of_the_one_before_is_not_rebuilt_without_end() {
+    let log = flip_and_repair(ANSWERS).await;
+    assert!(log.contains("is stopped by a damaged block"), "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_catalog_is_not_read_again_and_again() {
+    let log = flip_and_repair(CATALOG).await;
+    let reads = log.matches("the catalog could not be read").count();
+    assert!((1..100).contains(&reads), "{reads} reads");
+}
+
+/// Flips a bit at this percentage of a node's largest table, and waits until nothing of the damage is left. Returns the node's log.
+async fn flip_and_repair(percent: usize) -> String {
     let mut cluster = Nodes::start_with(3, 1, &["--verify-every", "2s"]).await;
     create_models(cluster.node(0)).await;
+    all_equal(cluster.node(0)).await;
     assert!(cluster.node_mut(1).stop().await);
     drop(open_state(cluster.node(1)).await);
-    flip_in_largest(&cluster.node(1).dir().join("state").join("db"));
+    flip_in_largest(&cluster.node(1).dir().join("state").join("db"), percent);
     cluster.node_mut(1).start(None);
 
-    // The comparison of replicas finds the damage, or RocksDB does during compaction. The node then ends and expects to be
-    // restarted.
-    until("the node says what is damaged, and where", || {
-        let node = cluster.node_mut(1);
-        let log = node.log();
-        let named = log.contains("the store of this group is damaged on this node")
-            || log.contains("is stopped by a damaged block");
-        std::future::ready((named && log.contains(".sst")).then_some(()))
-    })
-    .await;
-    until("all replicas are the same", || {
+    // The comparison of replicas finds the damage, or a read does, or RocksDB during compaction. The node may then end, and expects to
+    // be restarted.
+    let request = cluster.node(1).dir().join("state").join("db.rewrite");
+    let is_rewritten = |node: &Node| node.log().contains("rewriting the database");
+    until("the node knows that it has a damaged block", || {
         keep_running(cluster.node_mut(1));
-        let (code, _, _) = verify(cluster.node(0), &[]);
-        std::future::ready((code == Some(0)).then_some(()))
+        std::future::ready((request.exists() || is_rewritten(cluster.node(1))).then_some(()))
     })
     .await;
+    until("all three replicas are the same", || {
+        keep_running(cluster.node_mut(1));
+        let (code, rows, _) = verify(cluster.node(0), &[]);
+        let is_whole = |row: &Value| row["compared"].as_array().unwrap().len() == 3;
+        let equal = code == Some(0) && rows.as_array().unwrap().iter().all(is_whole);
+        std::future::ready(equal.then_some(()))
+    })
+    .await;
+    assert!(cluster.node(1).log().contains(".sst"), "the file is named");
 
     // If the damaged block is still in its file, the next start rewrites the database.
-    keep_running(cluster.node_mut(1));
-    cluster.node_mut(1).stop().await;
+    cluster.node_mut(1).kill();
     cluster.node_mut(1).start(None);
     cluster.settled(3).await;
-    assert!(!cluster.node(1).dir().join("state").join("db.rewrite").exists());
-    assert!(cluster.node(1).log().contains("rewriting the database"));
+    assert!(!request.exists() && is_rewritten(cluster.node(1)));
     all_equal(cluster.node(2)).await;
     let models = RegistryClient::new(cluster.node(1).channel())
         .list_models(v1::ListModelsRequest {})
         .await;
     assert_eq!(models.unwrap().into_inner().models.len(), MODELS);
+    cluster.node(1).log()
 }
 
 /// Restarts a node whose process has ended on its own, like a supervisor.
@@ -180,8 +204,8 @@ fn keep_running(node: &mut Node) {
     }
 }
 
-/// Flips a bit in the middle of the largest table.
-fn flip_in_largest(directory: &Path) {
+/// Flips a bit in the largest table, after so many percent of it.
+fn flip_in_largest(directory: &Path, percent: usize) {
     let files = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
@@ -190,8 +214,8 @@ fn flip_in_largest(directory: &Path) {
         .max_by_key(|path| fs::metadata(path).unwrap().len())
         .unwrap();
     let mut bytes = fs::read(&largest).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 0x04;
+    let place = bytes.len() * percent / 100;
+    bytes[place] ^= 0x04;
     fs::write(&largest, bytes).unwrap();
 }
 

@@ -159,7 +159,7 @@ impl Shared {
         if source.kind() != rocksdb::ErrorKind::Corruption {
             return Error::Database { action, source };
         }
-        Rewrite::of(self.db.path()).stopped(&source);
+        Rewrite::of(self.db.path()).stopped(source.as_ref());
         Error::Corrupt {
             place: Place::Database {
                 path: self.db.path().to_owned(),

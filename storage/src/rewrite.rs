@@ -65,8 +65,8 @@ impl Rewrite {
     }
 
     /// Requests the rewrite because a damaged block has stopped the database, and logs it.
-    pub(crate) fn stopped(&self, source: &rocksdb::Error) {
-        let (path, damage) = (self.current.display(), source.to_string());
+    pub(crate) fn stopped(&self, damage: &str) {
+        let path = self.current.display();
         tracing::error!(%path, damage, "the database is stopped by a damaged block; the next start writes it anew");
         if let Err(error) = self.request() {
             tracing::error!(%error, "that could not be written down");

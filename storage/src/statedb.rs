@@ -151,6 +151,12 @@ impl StateDb {
         self.0.rewrite().request()
     }
 
+    /// Stops the database, because reads still meet a damaged block. The next start rewrites it.
+    pub fn stop_for_rewrite(&self, damage: &str) {
+        self.0.rewrite().stopped(damage);
+        self.0.stopped.store(true, Ordering::Relaxed);
+    }
+
     /// How the files of the database are written, and those of snapshots that are made of it or become part of it.
     pub fn encryption(&self) -> &Encryption {
         &self.0.config.encryption
@@ -237,7 +243,7 @@ impl Shared {
             return self.stop(Error::Database { action, source });
         }
         if !self.stopped.load(Ordering::Relaxed) {
-            self.rewrite().stopped(&source);
+            self.rewrite().stopped(source.as_ref());
         }
         let path = self.db.path().to_owned();
         self.stop(Error::Corrupt {

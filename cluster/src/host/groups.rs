@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use covey_state::GroupId;
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -199,9 +199,10 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
     match wipe {
         Wipe::Keep => Ok(()),
         Wipe::Erase => {
-            if slot.is_some_and(|slot| slot.status(group).damaged.is_some()) {
-                // Until that rewrite, the damaged bytes stay in a file that is read only by compactions. It is asked for first, because
-                // nobody may rewrite the files of the erased group before.
+            let damage = slot.and_then(|slot| slot.status(group).damaged);
+            if damage.is_some() {
+                // Until that rewrite, the damaged bytes stay in a file. It is asked for first, because nobody may rewrite the files of
+                // the erased group before.
                 let Stores { raftdb, statedb, .. } = &inner.stores;
                 let asked = raftdb
                     .rewrite_at_next_start()
@@ -209,9 +210,27 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
                 asked.map_err(Error::storage("ask for a rewrite", group))?;
             }
             erase_log(inner, group).await?;
-            erase_state(inner, group).await
+            erase_state(inner, group).await?;
+            // A read may look into a block before it learns that all of it is deleted, so the next replica can meet the same damage,
+            // and so would every one after it.
+            if let Some(damage) = damage.filter(|_| !once_damaged(inner).insert(group)) {
+                inner.stores.statedb.stop_for_rewrite(&damage);
+            }
+            Ok(())
         }
     }
+}
+
+/// See [`super::Host::condemn`].
+pub(super) fn condemn(inner: &Inner, group: GroupId, reason: &str) {
+    if let Some(replica) = inner.replica(group) {
+        once_damaged(inner).remove(&group);
+        replica.found_damaged(reason);
+    }
+}
+
+fn once_damaged(inner: &Inner) -> MutexGuard<'_, BTreeSet<GroupId>> {
+    inner.once_damaged.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn erase_log(inner: &Inner, group: GroupId) -> Result<(), Error> {
