@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::ControlState;
-use crate::error::Failure;
+use crate::error::{Failure, chain};
 
 /// How often to check for a replica of group 0, while this node has none.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -22,7 +22,9 @@ const LONG_COPY: Duration = Duration::from_millis(5);
 pub async fn feed(host: Host, statedb: StateDb, copies: watch::Sender<Arc<ControlState>>) {
     let mut newest = 0;
     while !copies.is_closed() {
-        let Some(mut applied) = host.applied(GroupId::CONTROL) else {
+        // A replica that a fault has stopped is still there, and applies nothing any more.
+        let is_running = |applied: &watch::Receiver<u64>| applied.has_changed().is_ok();
+        let Some(mut applied) = host.applied(GroupId::CONTROL).filter(is_running) else {
             // sleep: no event reports a new replica.
             sleep(LOOK_EVERY).await;
             continue;
@@ -52,7 +54,8 @@ async fn feed_once(statedb: &StateDb, index: u64, copies: &watch::Sender<Arc<Con
     match read {
         Ok(Ok(copy)) => drop(copies.send_replace(Arc::new(copy))),
         Ok(Err(failure)) => {
-            tracing::error!(%failure, "the catalog could not be read; the last copy stays")
+            let failure = chain(&failure);
+            tracing::error!(failure, "the catalog could not be read; the last copy stays");
         }
         Err(error) => tracing::error!(%error, "the catalog could not be read; the last copy stays"),
     }
