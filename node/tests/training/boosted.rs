@@ -6,8 +6,9 @@ use crate::TRIES;
 use crate::lesson::Lesson;
 use crate::nodes::{Nodes, until};
 
-/// Enough trees to lose a node while they grow.
-const TREES: f64 = 600.0;
+/// Enough trees to lose a node while they grow, with [`SLOW`] on any machine.
+const TREES: f64 = 60.0;
+const SLOW: &str = "training::round=sleep(30)";
 /// Steps of a job before its first tree: it looks at the features, and chooses the bins with what it sees.
 const STEPS_BEFORE: u64 = 1;
 
@@ -24,6 +25,22 @@ async fn submit(lesson: &Lesson, id: &str) {
 async fn train(lesson: &Lesson, id: &str) -> String {
     submit(lesson, id).await;
     lesson.finished(id).await
+}
+
+/// A cluster on which each round of trees takes some time.
+async fn slow(count: usize, groups: u64) -> Nodes {
+    let plan = |nodes: &Nodes| {
+        let mut node = nodes.plan();
+        node.break_at(SLOW);
+        node
+    };
+    let mut nodes = Nodes::empty();
+    nodes.found(plan(&nodes), groups, 3);
+    for _ in 1..count {
+        nodes.join_as(plan(&nodes));
+    }
+    nodes.settled(count).await;
+    nodes
 }
 
 /// The position of the node that coordinates a job.
@@ -67,7 +84,7 @@ async fn one_two_and_three_nodes_grow_the_same_trees_and_so_do_those_that_are_le
     assert_eq!(train(&Lesson::prepare(&two, 0).await, "both").await, expected);
     drop(two);
 
-    let mut three = Nodes::start(3, 4).await;
+    let mut three = slow(3, 4).await;
     let lesson = Lesson::prepare(&three, 0).await;
     assert_eq!(train(&lesson, "together").await, expected);
     // First the node of the coordinator is lost, then one that only works.
@@ -110,7 +127,7 @@ async fn five_nodes_grow_the_trees_of_one_although_one_joins_and_coordinator_and
     let expected = train(&Lesson::prepare(&one, 0).await, "alone").await;
     drop(one);
 
-    let mut nodes = Nodes::start(4, 2).await;
+    let mut nodes = slow(4, 2).await;
     let lesson = Lesson::prepare(&nodes, 0).await;
     submit(&lesson, "joined").await;
     nodes.join();
