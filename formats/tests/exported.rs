@@ -17,7 +17,8 @@ use serde_json::{Value, json};
 /// The Python that has the libraries.
 const PYTHON: &str = "COVEY_PARITY_PYTHON";
 const ROWS: usize = 3_000;
-const TOWNS: usize = 90;
+/// More than there are bins, so that the rare ones share some.
+const TOWNS: usize = 500;
 
 /// Numbers with gaps, texts with rare ones, and labels of several kinds.
 fn rows() -> Frame {

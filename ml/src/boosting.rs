@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! every partition   Summary::of ──────────── add in any order ──▶ Summary::bins ─▶ Plan, the same for all
+//!                   Tallies::of ──────────── if categories are more than bins ─▶ pools::pool
 //! coordinator       Coordinator::new(plan, finished rounds)
 //!     │ order()  ─▶ every worker: Shard::answer(order) ─▶ Answer::add in any order ─▶ advance(answer)
 //!     └ rounds() grows by one small entry per round; forest() when there is no order any more
@@ -15,7 +16,7 @@
 //!    answers arrive, or how often the coordinator was replaced. All that workers send are whole sums and maxima.
 //! 2. A finished [`coordinator::Round`] is all that has to be kept: from the plan and the rounds any coordinator goes on.
 //! 3. A worker without history is brought up to date by [`coordinator::Coordinator::past`], in the middle of a tree, too.
-//! 4. A forest answers for values what its trees answered for their bins.
+//! 4. A forest answers for values what its trees answered for their bins, those of rows that they learnt from in [`pools`] apart.
 
 mod accumulator;
 pub mod binned;
@@ -32,6 +33,7 @@ pub mod message;
 pub mod objective;
 pub mod partition;
 pub mod plan;
+pub mod pools;
 mod quantile;
 mod ranking;
 pub mod settings;
@@ -44,6 +46,7 @@ use crate::feature::FeatureSpec;
 use coordinator::Coordinator;
 use partition::Partition;
 use plan::Plan;
+use pools::{Crowded, Tallies};
 use settings::Settings;
 use shard::Shard;
 use summary::Summary;
@@ -75,9 +78,15 @@ pub fn prepare(
             Some(summary) => summary.add(&more)?,
         }
     }
+    let mut columns = summary.as_ref().map(Summary::bins).unwrap_or_default();
+    let crowded = summary.map(|summary| Crowded::all(&summary, settings.objective));
+    let crowded = crowded.unwrap_or_default();
+    let tally = |partition| Tallies::of(&crowded, features, partition);
+    let tallies = partitions.iter().map(tally).collect::<Result<Vec<_>>>()?;
+    pools::pool(&mut columns, &crowded, &tallies)?;
     let plan = Plan {
         features: features.to_vec(),
-        columns: summary.map(|summary| summary.bins()).unwrap_or_default(),
+        columns,
         settings,
     };
     Ok(Prepared {

@@ -99,7 +99,9 @@ impl Artifact {
         };
         let features = self.features.iter().zip(&forest.columns);
         let cut = features.filter_map(|(feature, bins)| match bins {
-            ColumnBins::Texts { names, others: true } => Some((feature.name.as_str(), names.len())),
+            ColumnBins::Texts {
+                names, others: true, ..
+            } => Some((feature.name.as_str(), names.len())),
             ColumnBins::Texts { .. } | ColumnBins::Numbers(_) => None,
         });
         cut.collect()

@@ -55,9 +55,7 @@ impl QuantileSketch {
 
     /// Adds the values of another summary.
     pub fn merge(&mut self, other: &QuantileSketch) {
-        let mut all: Vec<Point> = self.points.iter().chain(&other.points).copied().collect();
-        all.sort_by(|left, right| left.value.total_cmp(&right.value));
-        self.points = distinct(all.into_iter());
+        join(&mut self.points, &other.points);
         if self.points.len() > MERGED_POINTS_MAX {
             self.points = shrink(std::mem::take(&mut self.points), MERGED_POINTS_MAX / 2);
         }
@@ -130,6 +128,26 @@ pub(crate) fn distinct(sorted: impl Iterator<Item = Point>) -> Vec<Point> {
     points
 }
 
+/// Adds sorted points to others, in their place.
+pub(crate) fn join(points: &mut Vec<Point>, more: &[Point]) {
+    let (mut own, mut left) = (points.len(), more.len());
+    points.extend_from_slice(more);
+    while left > 0 {
+        if own > 0 && points[own - 1].value.total_cmp(&more[left - 1].value).is_gt() {
+            own -= 1;
+            points[own + left] = points[own];
+        } else {
+            left -= 1;
+            points[own + left] = more[left];
+        }
+    }
+    points.dedup_by(|point, before| {
+        let is_same = point.value == before.value;
+        before.weight += point.weight * u64::from(is_same);
+        is_same
+    });
+}
+
 /// At most `limit` points, each the median of an equal share of the weight.
 pub(crate) fn shrink(points: Vec<Point>, limit: usize) -> Vec<Point> {
     if points.len() <= limit {
@@ -162,6 +180,17 @@ fn share_start(total: u64, share: u64, shares: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn joined_points_are_those_of_all_values() {
+        let points = |values: &[f64]| QuantileSketch::of(values).points;
+        let (one, other) = ([-3.0, 1.0, 1.0, 4.0, 9.0], [-7.0, 1.0, 2.0, 9.0, 12.0]);
+        for (own, more) in [(&one[..], &other[..]), (&other, &one), (&[], &one), (&one, &[])] {
+            let mut joined = points(own);
+            join(&mut joined, &points(more));
+            assert_eq!(joined, points(&[own, more].concat()));
+        }
+    }
 
     #[test]
     fn numbers_are_sorted_by_their_total_order() {

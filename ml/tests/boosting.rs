@@ -8,6 +8,8 @@ mod edges;
 mod effects;
 #[path = "boosting/peers.rs"]
 mod peers;
+#[path = "boosting/pools.rs"]
+mod pools;
 #[path = "boosting/stored.rs"]
 mod stored;
 
@@ -117,9 +119,7 @@ impl Data {
     /// The columns that a forest reads.
     fn inputs(&self, part: usize, bins: &[ColumnBins]) -> Vec<Vec<f64>> {
         let input = |(column, bins): (&Column, &ColumnBins)| match (&column.values, bins) {
-            (ColumnValues::Text(values), ColumnBins::Texts { names, .. }) => {
-                ColumnBins::codes(names, values).collect()
-            }
+            (ColumnValues::Text(values), bins @ ColumnBins::Texts { .. }) => bins.codes(values).collect(),
             (ColumnValues::Float(values), _) => values.clone(),
             (ColumnValues::Text(_), ColumnBins::Numbers(_)) => unreachable!("texts have bins of texts"),
         };

@@ -108,12 +108,9 @@ struct Text {
     values: Vec<f64>,
     leaf_cover: Vec<f64>,
     cover: Vec<f64>,
-    /// Eight words of 32 categories for each split on categories.
-    sets: Vec<u32>,
+    /// For each split on categories those that go left, 32 in a word.
+    sets: Vec<Vec<u32>>,
 }
-
-/// The words of a set of categories.
-const SET_WORDS: usize = 8;
 
 impl Text {
     fn of(forest: &GrownForest, tree: &GrownTree, start: f64) -> Text {
@@ -166,13 +163,13 @@ impl Text {
                 (cut.map_or(f64::MAX, |cut| at_most(*cut)), decision)
             }
             (left, _) => {
-                let set = self.sets.len() / SET_WORDS;
-                // Bin 0 is for missing texts, and the first category has bin 1.
-                let codes = (1..256).filter(|bin| left.takes(*bin)).map(|bin| bin - 1);
-                let mut words = [0_u32; SET_WORDS];
-                codes.for_each(|code| words[code / 32] |= 1 << (code % 32));
-                self.sets.extend(words);
-                (set as f64, CATEGORY)
+                // For LightGBM a category is its place among the names.
+                let mut words = vec![0_u32; bins.texts().count() / 32 + 1];
+                for (place, (_, bin)) in bins.texts().enumerate() {
+                    words[place / 32] |= u32::from(left.takes(bin.into())) << (place % 32);
+                }
+                self.sets.push(words);
+                ((self.sets.len() - 1) as f64, CATEGORY)
             }
         };
         self.thresholds.push(threshold);
@@ -180,7 +177,7 @@ impl Text {
     }
 
     fn lines(&self) -> String {
-        let sets = self.sets.len() / SET_WORDS;
+        let sets = self.sets.len();
         let total = self.cover.first().copied().unwrap_or(1.0).max(f64::MIN_POSITIVE);
         let counts =
             |cover: &[f64]| spaced(cover.iter().map(|cover| (cover / total * ROWS).round().max(1.0)));
@@ -202,8 +199,12 @@ impl Text {
         line("internal_weight", spaced(self.cover.iter().map(shortest)));
         line("internal_count", counts(&self.cover));
         if sets > 0 {
-            line("cat_boundaries", spaced((0..=sets).map(|set| set * SET_WORDS)));
-            line("cat_threshold", spaced(&self.sets));
+            let ends = self.sets.iter().scan(0, |end, words| {
+                *end += words.len();
+                Some(*end)
+            });
+            line("cat_boundaries", spaced([0].into_iter().chain(ends)));
+            line("cat_threshold", spaced(self.sets.iter().flatten()));
         }
         line("is_linear", "0".to_owned());
         line("shrinkage", "1".to_owned());

@@ -63,15 +63,14 @@ pub fn write_onnx(model: &Artifact) -> Result<Vec<u8>, ExportError> {
 
 /// Declares the input of a feature, and returns the name of its numbers.
 fn column(graph: &mut Graph, (place, name): (usize, &str), bins: &ColumnBins) -> String {
-    let ColumnBins::Texts { names, .. } = bins else {
+    if matches!(bins, ColumnBins::Numbers(_)) {
         graph.input(name, DOUBLE);
         return name.to_owned();
-    };
+    }
     graph.input(name, TEXT);
     let (code, column) = (format!("{OWN}code {place}"), format!("{OWN}column {place}"));
-    let known = names.iter().enumerate().filter(|(_, name)| !name.is_empty());
-    let (codes, names): (Vec<f32>, Vec<&str>) =
-        known.map(|(code, name)| (code as f32, name.as_str())).unzip();
+    let known = bins.texts().filter(|(name, _)| !name.is_empty());
+    let (codes, names): (Vec<f32>, Vec<&str>) = known.map(|(name, bin)| (f32::from(bin - 1), name)).unzip();
     // An encoder without entries is refused.
     let (codes, names) = if names.is_empty() {
         (vec![f32::NAN], vec![""])

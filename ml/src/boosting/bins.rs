@@ -6,7 +6,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::histogram::BINS_MAX;
-use super::summary::ColumnSummary;
+use super::pools::{Pools, fold};
+use super::summary::{ColumnSummary, by_frequency};
 use crate::dictionary::places;
 use crate::error::{Error, Result};
 use crate::frame::ColumnValues;
@@ -22,12 +23,15 @@ const VALUES_MIN: u64 = 3;
 pub enum ColumnBins {
     /// Numbers, cut apart at these ascending places: a number is in bin 1 plus the cuts that are not above it.
     Numbers(Vec<f64>),
-    /// Texts: each of these, in ascending order, has a bin of its own, from 1 on.
+    /// Texts: each of these has a bin of its own, from 1 on, unless they are pooled.
     Texts {
-        /// The texts that have one.
+        /// The texts that have a bin, ascending.
         names: Vec<String>,
         /// Whether there are others, which count as missing.
         others: bool,
+        /// Which texts share a bin.
+        #[serde(default)]
+        pools: Pools,
     },
 }
 
@@ -37,14 +41,14 @@ impl ColumnBins {
         match summary {
             ColumnSummary::Numbers(points) => ColumnBins::Numbers(cuts(points)),
             ColumnSummary::Texts(counts) => {
-                let mut frequent: Vec<(&String, u64)> =
-                    counts.iter().map(|(name, count)| (name, *count)).collect();
-                let others = frequent.len() >= BINS_MAX;
-                frequent.sort_by(|one, other| other.1.cmp(&one.1).then(one.0.cmp(other.0)));
-                frequent.truncate(BINS_MAX - 1);
-                let mut names: Vec<String> = frequent.into_iter().map(|(name, _)| name.clone()).collect();
+                let frequent = by_frequency(counts).into_iter().take(BINS_MAX - 1);
+                let mut names: Vec<String> = frequent.cloned().collect();
                 names.sort_unstable();
-                ColumnBins::Texts { names, others }
+                ColumnBins::Texts {
+                    names,
+                    others: counts.len() >= BINS_MAX,
+                    pools: Pools::default(),
+                }
             }
         }
     }
@@ -63,6 +67,16 @@ impl ColumnBins {
                 reason: "they do not ascend".to_owned(),
             });
         }
+        if let ColumnBins::Texts { names, pools, .. } = self
+            && (pools.bins.contains(&MISSING)
+                || ![0, names.len()].contains(&pools.bins.len())
+                || ![0, pools.bins.len()].contains(&pools.folds.len()))
+        {
+            return Err(Error::Artifact {
+                what: "bins",
+                reason: "their pools are those of other texts".to_owned(),
+            });
+        }
         if self.count() > BINS_MAX {
             return Err(Error::Limit {
                 what: "bins".to_owned(),
@@ -77,24 +91,45 @@ impl ColumnBins {
     pub fn count(&self) -> usize {
         match self {
             ColumnBins::Numbers(cuts) => cuts.len() + 2,
-            ColumnBins::Texts { names, .. } => names.len() + 1,
+            ColumnBins::Texts { names, pools, .. } => {
+                let last = pools.bins.iter().chain(pools.folds.as_flattened()).max();
+                last.map_or(names.len(), |last| usize::from(*last)) + 1
+            }
         }
     }
 
-    /// Writes the bin of every value.
+    /// The texts that have a bin, ascending, each with that bin; none for numbers.
+    pub fn texts(&self) -> impl Iterator<Item = (&str, u8)> {
+        let names = self.names().iter().enumerate();
+        names.map(|(place, name)| (name.as_str(), self.text(place)))
+    }
+
+    /// The same without what only training needs.
+    pub(super) fn finished(&self) -> ColumnBins {
+        let mut finished = self.clone();
+        if let ColumnBins::Texts { pools, .. } = &mut finished {
+            pools.folds = Vec::new();
+        }
+        finished
+    }
+
+    /// Writes the bin of every value of a partition, of whose rows these are held out.
     ///
     /// # Errors
     /// [`Error::Shape`] if these are the bins of other values.
-    pub(super) fn encode(&self, values: &ColumnValues, bins: &mut [u8]) -> Result<()> {
+    pub(super) fn encode(&self, values: &ColumnValues, held_out: &[bool], bins: &mut [u8]) -> Result<()> {
         match (self, values) {
             (ColumnBins::Numbers(cuts), ColumnValues::Float(values)) => {
                 for (bin, value) in bins.iter_mut().zip(values) {
                     *bin = ColumnBins::number(cuts, *value);
                 }
             }
-            (ColumnBins::Texts { names, .. }, ColumnValues::Text(values)) => {
-                for (bin, place) in bins.iter_mut().zip(places(names, values)) {
-                    *bin = ColumnBins::text(place);
+            (ColumnBins::Texts { names, pools, .. }, ColumnValues::Text(values)) => {
+                for (row, (bin, place)) in bins.iter_mut().zip(places(names, values)).enumerate() {
+                    *bin = place.map_or(MISSING, |place| match pools.folds.get(place) {
+                        Some(folds) if held_out.get(row) != Some(&true) => folds[fold(row)],
+                        _ => self.text(place),
+                    });
                 }
             }
             (ColumnBins::Numbers(_), ColumnValues::Text(_))
@@ -116,17 +151,25 @@ impl ColumnBins {
         1 + cuts.partition_point(|cut| *cut <= value) as u8
     }
 
-    /// What a forest is given for texts: their places among those that have a bin, NaN for others.
-    pub fn codes<'a>(
-        names: &'a [String],
-        values: &'a [Option<String>],
-    ) -> impl Iterator<Item = f64> + use<'a> {
-        places(names, values).map(|place| place.map_or(f64::NAN, |place| place as f64))
+    /// What a forest is given for texts: their bins less 1, NaN for those that have none.
+    pub fn codes<'a>(&'a self, values: &'a [Option<String>]) -> impl Iterator<Item = f64> + use<'a> {
+        let code = |place| f64::from(self.text(place) - 1);
+        places(self.names(), values).map(move |place| place.map_or(f64::NAN, code))
     }
 
-    /// The bin of a text with this place.
-    fn text(place: Option<usize>) -> u8 {
-        place.map_or(MISSING, |place| 1 + place as u8)
+    fn names(&self) -> &[String] {
+        match self {
+            ColumnBins::Numbers(_) => &[],
+            ColumnBins::Texts { names, .. } => names,
+        }
+    }
+
+    /// The bin of the text with this place among the names.
+    fn text(&self, place: usize) -> u8 {
+        match self {
+            ColumnBins::Texts { pools, .. } if !pools.bins.is_empty() => pools.bins[place],
+            ColumnBins::Texts { .. } | ColumnBins::Numbers(_) => 1 + place as u8,
+        }
     }
 }
 
@@ -243,15 +286,16 @@ mod tests {
     fn a_text_without_a_bin_is_missing() {
         let names = ["a".to_owned(), "c".to_owned()];
         let texts = [None, Some("a"), Some("b"), Some("c")].map(|text| text.map(str::to_owned));
-        let codes: Vec<f64> = ColumnBins::codes(&names, &texts).collect();
-        assert!(codes[0].is_nan() && codes[2].is_nan());
-        assert_eq!((codes[1], codes[3]), (0.0, 1.0));
-        let (mut bins, column) = ([9; 4], ColumnValues::Text(texts.to_vec()));
         let rule = ColumnBins::Texts {
             names: names.to_vec(),
             others: true,
+            pools: Pools::default(),
         };
-        rule.encode(&column, &mut bins).unwrap();
+        let codes: Vec<f64> = rule.codes(&texts).collect();
+        assert!(codes[0].is_nan() && codes[2].is_nan());
+        assert_eq!((codes[1], codes[3]), (0.0, 1.0));
+        let (mut bins, column) = ([9; 4], ColumnValues::Text(texts.to_vec()));
+        rule.encode(&column, &[], &mut bins).unwrap();
         assert_eq!(bins, [0, 1, 0, 2]);
     }
 }

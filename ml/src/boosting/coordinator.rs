@@ -7,6 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::bins::ColumnBins;
 use super::calibration::Method;
 use super::forest::GrownForest;
 use super::grown::GrownTree;
@@ -369,7 +370,7 @@ impl Coordinator {
             0
         };
         GrownForest {
-            columns: self.plan.columns.clone(),
+            columns: self.plan.columns.iter().map(ColumnBins::finished).collect(),
             objective: self.plan.settings.objective,
             averaged: averaged as u32,
             scores: self.scores.clone(),

@@ -109,8 +109,8 @@ impl GrownForest {
             let column = frame.column_near(&feature.name, position)?;
             column.check_kind(feature.kind.values())?;
             Ok(match (&column.values, bins) {
-                (ColumnValues::Text(values), ColumnBins::Texts { names, .. }) => {
-                    Cow::Owned(ColumnBins::codes(names, values).collect())
+                (ColumnValues::Text(values), ColumnBins::Texts { .. }) => {
+                    Cow::Owned(bins.codes(values).collect())
                 }
                 (ColumnValues::Float(values), _) if values.iter().any(|value| value.is_infinite()) => {
                     let finite = |value: &f64| if value.is_finite() { *value } else { f64::NAN };

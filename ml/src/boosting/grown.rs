@@ -38,16 +38,16 @@ pub enum Left {
 impl Left {
     /// Whether a bin goes left.
     pub fn takes(&self, bin: usize) -> bool {
-        bin < BINS_MAX && self.table()[bin]
+        match self {
+            Left::UpTo { missing, .. } if bin == usize::from(MISSING) => *missing,
+            Left::UpTo { bin: last, .. } => bin <= usize::from(*last),
+            Left::Among(bits) => bin < BINS_MAX && bits[bin / 64] >> (bin % 64) & 1 == 1,
+        }
     }
 
     /// Whether each bin goes left.
     pub(super) fn table(&self) -> [bool; BINS_MAX] {
-        std::array::from_fn(|bin| match self {
-            Left::UpTo { missing, .. } if bin == usize::from(MISSING) => *missing,
-            Left::UpTo { bin: last, .. } => bin <= usize::from(*last),
-            Left::Among(bits) => bits[bin / 64] >> (bin % 64) & 1 == 1,
-        })
+        std::array::from_fn(|bin| self.takes(bin))
     }
 }
 

@@ -80,7 +80,7 @@ impl Rows {
             let (labels, held_out) = (partition.labels, partition.held_out);
             self.queries.add(first, partition.queries, labels, held_out)?;
         }
-        self.encode(plan, partition.frame)?;
+        self.encode(plan, partition)?;
         self.partitions.push((partition.number, first));
         self.labels.extend_from_slice(partition.labels);
         self.held_out.extend_from_slice(partition.held_out);
@@ -167,14 +167,18 @@ impl Rows {
         u64::from(number) << 32 | (row - first) as u64
     }
 
-    /// Writes down the bins of a frame whose rows come next.
-    fn encode(&mut self, plan: &Plan, frame: &Frame) -> Result<()> {
-        let size = frame.rows();
+    /// Writes down the bins of a partition whose rows come next.
+    fn encode(&mut self, plan: &Plan, partition: &Partition<'_>) -> Result<()> {
+        let (frame, size) = (partition.frame, partition.frame.rows());
         let mut columns = vec![0; self.width * size];
         for (place, (feature, rule)) in plan.features.iter().zip(&plan.columns).enumerate() {
             let column = frame.column_near(&feature.name, place)?;
             column.check_kind(feature.kind.values())?;
-            rule.encode(&column.values, &mut columns[place * size..][..size])?;
+            rule.encode(
+                &column.values,
+                partition.held_out,
+                &mut columns[place * size..][..size],
+            )?;
         }
         self.bins.put(self.labels.len(), &columns)
     }

@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use super::grown::{Left, Question};
-use super::histogram::{Histogram, Scale, Sums};
+use super::histogram::{BINS_MAX, Histogram, Scale, Sums};
 use super::settings::{Monotone, Settings};
 
 /// A question and what it does.
@@ -226,8 +226,13 @@ impl Search<'_> {
         let enough = |bin: &usize| single || rows(bins[*bin]) >= SET_SMOOTHING;
         let mut order: Vec<usize> = (1..bins.len()).filter(enough).collect();
         if !single {
-            let answer = |bin: usize| smooth.leaf(bins[bin]);
-            order.sort_by(|one, other| answer(*one).total_cmp(&answer(*other)).then(one.cmp(other)));
+            let mut answers = [0.0; BINS_MAX];
+            order
+                .iter()
+                .for_each(|bin| answers[*bin] = smooth.leaf(bins[*bin]));
+            order.sort_unstable_by(|one, other| {
+                answers[*one].total_cmp(&answers[*other]).then(one.cmp(other))
+            });
         }
         let longest = if single {
             1

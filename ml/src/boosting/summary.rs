@@ -11,7 +11,7 @@ use crate::dictionary::counts;
 use crate::error::{Error, Result};
 use crate::feature::FeatureSpec;
 use crate::frame::{ColumnValues, Frame};
-use crate::sketch::{Point, distinct, shrink, sort};
+use crate::sketch::{Point, distinct, join, shrink, sort};
 
 /// The points that a partition keeps of a column of numbers.
 pub const POINTS_MAX: usize = 512;
@@ -58,6 +58,13 @@ impl ColumnSummary {
     }
 }
 
+/// Texts by their rows, the most frequent first; of equally frequent ones the first by its bytes.
+pub(super) fn by_frequency(counts: &BTreeMap<String, u64>) -> Vec<&String> {
+    let mut ranked: Vec<(&String, &u64)> = counts.iter().collect();
+    ranked.sort_by(|one, other| other.1.cmp(one.1));
+    ranked.into_iter().map(|(name, _)| name).collect()
+}
+
 /// The distributions of all features in some partitions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
@@ -97,11 +104,7 @@ impl Summary {
         }
         for (column, more) in self.columns.iter_mut().zip(&other.columns) {
             match (column, more) {
-                (ColumnSummary::Numbers(points), ColumnSummary::Numbers(more)) => {
-                    points.extend(more);
-                    points.sort_by(|one, other| one.value.total_cmp(&other.value));
-                    *points = distinct(std::mem::take(points).into_iter());
-                }
+                (ColumnSummary::Numbers(points), ColumnSummary::Numbers(more)) => join(points, more),
                 (ColumnSummary::Texts(counts), ColumnSummary::Texts(more)) => {
                     for (name, count) in more {
                         *counts.entry(name.clone()).or_default() += count;

@@ -3,10 +3,11 @@
 //! Invariant: an answer is a function of the task and the rows. What is kept from an earlier one only makes it faster.
 
 use super::TrainingSpec;
-use super::growing::{Place, judging};
+use super::growing::{Place, judging, with_rows};
 use super::task::{Partial, Ready, Task};
 use crate::algorithm::Algorithm;
 use crate::bayes::ClassMoments;
+use crate::boosting::pools::Tallies;
 use crate::boosting::summary::Summary;
 use crate::clusters::sums::Clustered;
 use crate::error::{Error, Result};
@@ -86,15 +87,12 @@ impl Ready {
                 fitting.run(&mut |_| {}).map(Partial::Local)
             }
             Task::Bins { spec } => {
-                let rows = spec.rows(partition)?;
-                Summary::of(&spec.features, &rows.frame).map(Partial::Bins)
+                Summary::of(&spec.features, &spec.rows(partition)?.frame).map(Partial::Bins)
             }
-            Task::Moments { spec, preprocessor } => {
-                let rows = spec.rows(partition)?;
-                let design = Encoder::new(preprocessor).encode(&rows.frame)?;
-                let classes = spec.algorithm.classes().len().max(2);
-                ClassMoments::partial(&design, &rows.labels, classes).map(Partial::Moments)
-            }
+            Task::Pool { spec, crowded } => with_rows(spec, (partition, place), |rows| {
+                Tallies::of(crowded, &spec.features, rows).map(Partial::Pool)
+            }),
+            Task::Moments { spec, preprocessor } => moments(spec, preprocessor, partition),
             Task::Sample {
                 spec,
                 preprocessor,
@@ -167,6 +165,14 @@ fn preprocess(spec: &TrainingSpec, partition: &Frame) -> Result<Partial> {
     }
     let sums = PreprocessSums::of(&spec.features, &rows.frame)?;
     Ok(Partial::Preprocess { sums, positives })
+}
+
+/// The moments of each class.
+fn moments(spec: &TrainingSpec, preprocessor: &Preprocessor, partition: &Frame) -> Result<Partial> {
+    let rows = spec.rows(partition)?;
+    let design = Encoder::new(preprocessor).encode(&rows.frame)?;
+    let classes = spec.algorithm.classes().len().max(2);
+    ClassMoments::partial(&design, &rows.labels, classes).map(Partial::Moments)
 }
 
 /// The sums of a logistic regression at a point.

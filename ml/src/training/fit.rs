@@ -11,6 +11,7 @@ use crate::bayes::ClassMoments;
 use crate::boosting::coordinator::Coordinator;
 use crate::boosting::objective::Objective;
 use crate::boosting::plan::Plan;
+use crate::boosting::pools::{Crowded, pool};
 use crate::boosting::summary::Summary;
 use crate::clusters::Clustering;
 use crate::clusters::sums::ClusterSums;
@@ -45,6 +46,8 @@ pub(super) enum Fit {
     Classes { descent: Descent, classes: usize },
     /// One round for the first centres, then one each time they move.
     Clusters(Clustering),
+    /// One round for the bins of the columns that have more categories.
+    Pools(Plan, Vec<Crowded>),
 }
 
 /// How far a search of many rounds has come.
@@ -129,7 +132,7 @@ impl Fit {
     /// The same with the bins of trees, if these are known and needed.
     pub(super) fn with_bins(self, summary: Option<&Summary>) -> Fit {
         match (self, summary) {
-            (Fit::Bins(plan), Some(summary)) => Fit::Trees(growing(plan, summary)),
+            (Fit::Bins(plan), Some(summary)) => binned(plan, summary),
             (fit, _) => fit,
         }
     }
@@ -145,6 +148,10 @@ impl Fit {
             },
             Fit::Local => Task::Local { spec, preprocessor },
             Fit::Bins(_) => Task::Bins { spec },
+            Fit::Pools(_, crowded) => Task::Pool {
+                spec,
+                crowded: crowded.clone(),
+            },
             Fit::Trees(growing) => Task::Grow {
                 spec,
                 plan: growing.plan.clone(),
@@ -172,6 +179,7 @@ impl Fit {
             Fit::Descent(_) | Fit::Classes { .. } => "gradient",
             Fit::Local => "local",
             Fit::Bins(_) => "bins",
+            Fit::Pools(..) => "pool",
             Fit::Trees(_) => "grow",
             Fit::Moments { .. } => "moments",
             Fit::Clusters(clustering) if clustering.centres().is_empty() => "sample",
@@ -192,9 +200,12 @@ impl Fit {
                 objective: clustering.inertia(),
                 gradient_max: None,
             },
-            Fit::Gram { .. } | Fit::Local | Fit::Bins(_) | Fit::Trees(_) | Fit::Moments { .. } => {
-                Told::default()
-            }
+            Fit::Gram { .. }
+            | Fit::Local
+            | Fit::Bins(_)
+            | Fit::Pools(..)
+            | Fit::Trees(_)
+            | Fit::Moments { .. } => Told::default(),
         }
     }
 
@@ -208,8 +219,11 @@ impl Fit {
             Fit::Clusters(clustering) => step_clusters(clustering, partials),
             Fit::Local => step_local(partials).map(Some),
             Fit::Bins(plan) => {
-                let growing = step_bins(plan, partials)?;
-                *self = Fit::Trees(growing);
+                *self = step_bins(plan, partials)?;
+                Ok(None)
+            }
+            Fit::Pools(plan, crowded) => {
+                *self = step_pools(plan.clone(), crowded, partials)?;
                 Ok(None)
             }
             // Its answers go to the coordinator of the trees.
@@ -315,23 +329,36 @@ fn step_clusters(clustering: &mut Clustering, partials: Vec<Partial>) -> Result<
     }))
 }
 
-fn step_bins(plan: &Plan, partials: Vec<Partial>) -> Result<Growing> {
+fn step_bins(plan: &Plan, partials: Vec<Partial>) -> Result<Fit> {
     let take = |partial| match partial {
         Partial::Bins(summary) => Ok(summary),
         other => Err(unexpected("bins", &other)),
     };
     let summary = merge_in_order(partials, take, |summary: &mut Summary, next| summary.add(&next))?;
-    Ok(growing(plan.clone(), &summary))
+    Ok(binned(plan.clone(), &summary))
 }
 
-fn growing(plan: Plan, summary: &Summary) -> Growing {
-    Growing {
-        plan: Plan {
-            columns: summary.bins(),
-            ..plan
-        },
-        rounds: Vec::new(),
+fn step_pools(mut plan: Plan, crowded: &[Crowded], partials: Vec<Partial>) -> Result<Fit> {
+    let tallies = partials.into_iter().map(|partial| match partial {
+        Partial::Pool(tallies) => Ok(tallies),
+        other => Err(unexpected("pool", &other)),
+    });
+    pool(&mut plan.columns, crowded, &tallies.collect::<Result<Vec<_>>>()?)?;
+    Ok(growing(plan))
+}
+
+/// What follows when the distributions of the features are known.
+fn binned(mut plan: Plan, summary: &Summary) -> Fit {
+    plan.columns = summary.bins();
+    match Crowded::all(summary, plan.settings.objective) {
+        crowded if crowded.is_empty() => growing(plan),
+        crowded => Fit::Pools(plan, crowded),
     }
+}
+
+fn growing(plan: Plan) -> Fit {
+    let rounds = Vec::new();
+    Fit::Trees(Growing { plan, rounds })
 }
 
 fn step_local(partials: Vec<Partial>) -> Result<Found> {

@@ -107,21 +107,28 @@ pub fn take_in<F: Borrow<Frame>>(
     let room = places.iter().map(|place| place.rows).sum();
     let mut intake = Intake::new(plan.clone(), room, keep)?;
     for place in places {
-        let partition = read(place)?;
-        let partition = partition.borrow();
-        let learnt = learnt(spec, place.rows_of_all).saturating_sub(place.first);
-        let held_out = held_out(spec, partition, learnt)?;
-        let rows = spec.rows_that(partition, |side| side != Side::Rests)?;
-        intake.take(&Partition {
-            number: place.number as u32,
-            frame: &rows.frame,
-            labels: &rows.labels,
-            weights: if spec.weight.is_some() { &rows.weights } else { &[] },
-            held_out: &held_out,
-            queries: &queries(spec, &rows.frame)?,
-        })?;
+        with_rows(spec, (read(place)?.borrow(), place), |rows| intake.take(rows))?;
     }
     Ok(intake.finish())
+}
+
+/// Does something with the rows of a partition as trees see them.
+pub(super) fn with_rows<T>(
+    spec: &TrainingSpec,
+    (partition, place): (&Frame, &Place),
+    work: impl FnOnce(&Partition<'_>) -> Result<T>,
+) -> Result<T> {
+    let learnt = learnt(spec, place.rows_of_all).saturating_sub(place.first);
+    let held_out = held_out(spec, partition, learnt)?;
+    let rows = spec.rows_that(partition, |side| side != Side::Rests)?;
+    work(&Partition {
+        number: place.number as u32,
+        frame: &rows.frame,
+        labels: &rows.labels,
+        weights: if spec.weight.is_some() { &rows.weights } else { &[] },
+        held_out: &held_out,
+        queries: &queries(spec, &rows.frame)?,
+    })
 }
 
 /// The rows of a partition that judge the finished model: those held out, or all if none are. Returns whether they were held out.

@@ -9,6 +9,7 @@ use super::TrainingSpec;
 use super::answer::fitting;
 use crate::bayes::ClassMoments;
 use crate::boosting::plan::Plan;
+use crate::boosting::pools::{Crowded, Tallies};
 use crate::boosting::summary::Summary;
 use crate::classes::ClassCounts;
 use crate::clusters::Draw;
@@ -124,6 +125,13 @@ pub enum Task {
         /// Its profile, whose categories and bins the report uses.
         profile: ReferenceProfile,
     },
+    /// Which labels do the rare categories of these columns have?
+    Pool {
+        /// What is trained.
+        spec: TrainingSpec,
+        /// The columns.
+        crowded: Vec<Crowded>,
+    },
 }
 
 /// The answer of one partition. Here, too, a new variant comes last.
@@ -177,6 +185,8 @@ pub enum Partial {
         /// What the bins are chosen from.
         bins: Summary,
     },
+    /// To `Task::Pool`.
+    Pool(Tallies),
 }
 
 impl Task {
@@ -195,6 +205,7 @@ impl Task {
             Task::Sample { .. } => "sample",
             Task::Cluster { .. } => "cluster",
             Task::Report { .. } => "report",
+            Task::Pool { .. } => "pool",
         }
     }
 
@@ -262,6 +273,7 @@ impl Partial {
             Partial::Sample(_) => "sample",
             Partial::Cluster(_) => "cluster",
             Partial::Report(_) => "report",
+            Partial::Pool(_) => "pool",
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The coordinator's state machine. One `advance` is one log entry: the state afterwards is small (no row, no
 //! sum, no sketch), and a copy of it, read back anywhere, goes on to the same bytes.
 //!
-//! Stages: preprocess → (gram | gradient … gradient | local | bins → grow | moments | sample → cluster … cluster) → evaluate → profile
+//! Stages: preprocess → (gram | gradient … gradient | local | pool → grow | moments | sample → cluster … cluster) → evaluate → profile
 //! → trained. Before all of them stands one more preprocess if the label column holds the names of classes.
 //!
 //! Invariant: partials are merged in the order given, which must be partition order; partials of another task

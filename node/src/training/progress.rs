@@ -71,7 +71,7 @@ pub(super) fn of_task(task: &Task, rows: u64) -> Option<v1::JobProgress> {
             Algorithm::LogisticRegression { iterations_max, .. } => ("iterations", *round, *iterations_max),
             _ => ("iterations", *round, 0),
         },
-        Task::Bins { .. } | Task::Sample { .. } => ("reading", 0, 0),
+        Task::Bins { .. } | Task::Pool { .. } | Task::Sample { .. } => ("reading", 0, 0),
         Task::Moments { .. } => ("fitting", 0, 0),
         Task::Cluster {
             rounds: (done, total),

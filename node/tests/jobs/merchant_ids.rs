@@ -59,15 +59,15 @@ fn orders() -> String {
     csv
 }
 
-/// The number of values in a column that occur in at least five rows; the training treats rarer ones as one value.
-fn frequent(column: usize) -> u64 {
+/// The number of values in a column that occur in at least so many rows; the training treats rarer ones as one value.
+fn frequent(column: usize, least: u64) -> u64 {
     let mut rows: BTreeMap<String, u64> = BTreeMap::new();
     for line in orders().lines().skip(1) {
         *rows
             .entry(line.split(',').nth(column).unwrap().to_owned())
             .or_default() += 1;
     }
-    rows.values().filter(|rows| **rows >= 5).count() as u64
+    rows.values().filter(|rows| **rows >= least).count() as u64
 }
 
 /// A node with the training set `returns`.
@@ -90,10 +90,14 @@ fn prediction(answer: &Value) -> f64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ids_of_thousands_of_values_are_cut_to_the_frequent_ones_and_the_job_says_how_many() {
     let terminal = with_orders().await;
-    // Trees tell the 255 most frequent values apart, however rare they are.
-    let of_trees = [255; 3];
+    // Trees tell the 255 most frequent values apart, however rare they are, and beyond these all that have four rows.
+    let of_trees = [2, 3, 4].map(|column| frequent(column, 4).max(255));
     for (algorithm, settings, expected) in [
-        ("logistic_regression", "", [2, 3, 4].map(frequent)),
+        (
+            "logistic_regression",
+            "",
+            [2, 3, 4].map(|column| frequent(column, 5)),
+        ),
         ("random_forest", "--set trees=5", of_trees),
     ] {
         let trained = terminal.json(&format!(

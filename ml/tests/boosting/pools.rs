@@ -1,0 +1,60 @@
+//! Columns with more categories than bins.
+
+use std::collections::BTreeMap;
+
+use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Model, TrainingSpec, metrics, train};
+
+use crate::chance;
+
+const MERCHANTS: u64 = 2_000;
+const ROWS: u64 = 20_000;
+
+/// Payments at merchants that are all equally frequent. `risk` is the chance of the label 1 at each.
+fn payments(part: u64, risk: impl Fn(u64) -> f64) -> Frame {
+    let rows = || part * ROWS..(part + 1) * ROWS;
+    let merchant = |row: u64| (chance(row << 2) * MERCHANTS as f64) as u64;
+    let label = |row: u64| f64::from(u8::from(chance(row << 2 | 1) < risk(merchant(row))));
+    let names = rows().map(|row| Some(format!("m{}", merchant(row))));
+    let columns = vec![
+        Column::text("merchant", names.collect()),
+        Column::float("label", rows().map(label).collect()),
+    ];
+    Frame::new(columns).unwrap()
+}
+
+/// The labels of later payments, and what trees that learnt from earlier ones say of them.
+fn predicted(numbers: &[(&str, f64)], risk: impl Fn(u64) -> f64) -> (Vec<f64>, Vec<f64>) {
+    let numbers: BTreeMap<String, f64> = numbers
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), *value))
+        .collect();
+    let spec = TrainingSpec {
+        algorithm: Algorithm::named("gradient_boosting", &numbers, 1).unwrap(),
+        features: vec![FeatureSpec::categorical("merchant")],
+        label: Some("label".to_owned()),
+        weight: None,
+    };
+    let trained = train(&spec, &[payments(0, &risk), payments(1, &risk)]).unwrap();
+    let later = payments(2, &risk);
+    let answers = Model::new(trained.artifact).unwrap().predict(&later).unwrap();
+    (later.floats("label").unwrap().to_vec(), answers)
+}
+
+#[test]
+fn categories_beyond_the_255_most_frequent_are_not_all_taken_for_missing() {
+    let risk = |merchant: u64| if merchant.is_multiple_of(3) { 0.7 } else { 0.1 };
+    for numbers in [&[][..], &[("early_stopping_rounds", 10.0)]] {
+        let (labels, answers) = predicted(numbers, risk);
+        // Whoever knows the risks reaches 0.821, and 0.57 who knows those of 255 merchants.
+        let auc = metrics::auc(&labels, &answers).unwrap();
+        assert!(auc > 0.805, "{auc} with {numbers:?}");
+    }
+}
+
+#[test]
+fn a_pool_does_not_give_away_the_labels_of_its_rows() {
+    let (labels, answers) = predicted(&[], |_| 0.5);
+    // Nothing can be learnt, which costs 0.693. Trusting the means of twenty rows costs 0.72.
+    let loss = metrics::log_loss(&labels, &answers).unwrap();
+    assert!(loss < 0.699, "{loss}");
+}
