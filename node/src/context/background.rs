@@ -104,7 +104,7 @@ impl Background {
 }
 
 /// Lowers the priority of this thread. If that fails, the work is done as fast as any other.
-fn give_way() {
+pub(super) fn give_way() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
         tracing::debug!(%error, "background work has the priority of requests");

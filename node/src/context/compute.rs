@@ -1,15 +1,18 @@
 //! A bounded pool for work that keeps a CPU or RocksDB busy for more than about a millisecond.
 //!
 //! Invariants: at most as many jobs run concurrently as there are CPUs; others wait in order of arrival. What a request waits for has as
-//! many slots of its own, so that no job holds it up. Only work that nobody waits for any more comes on top.
+//! many slots of its own, so that no job holds it up. Only work that nobody waits for any more comes on top. Jobs run in threads of a low
+//! priority, so that a request that wants a CPU gets it.
 
 use std::sync::Arc;
 
+use tokio::runtime::{self, Handle, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinError;
 use tokio::time::{Instant, timeout_at};
 use tracing::Span;
 
+use super::background::give_way;
 use super::slot::{Overdue, Slot};
 
 /// The pool. Clones share it.
@@ -17,6 +20,35 @@ use super::slot::{Overdue, Slot};
 pub struct ComputePool {
     jobs: Arc<Semaphore>,
     requests: Arc<Semaphore>,
+    job_threads: Arc<JobThreads>,
+}
+
+/// A thread cannot get its priority back, so those of jobs are a pool of their own. Nothing else of this runtime is used.
+#[derive(Debug)]
+struct JobThreads {
+    pool: Handle,
+    runtime: Option<Runtime>,
+}
+
+impl JobThreads {
+    fn new() -> Self {
+        let mut builder = runtime::Builder::new_current_thread();
+        let runtime = builder.thread_name("jobs").on_thread_start(give_way).build();
+        let runtime = runtime.expect("a runtime without drivers asks nothing of the system");
+        Self {
+            pool: runtime.handle().clone(),
+            runtime: Some(runtime),
+        }
+    }
+}
+
+impl Drop for JobThreads {
+    fn drop(&mut self) {
+        // Dropping it would wait for its threads, which a task must not do.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
 }
 
 impl ComputePool {
@@ -26,6 +58,7 @@ impl ComputePool {
         Self {
             jobs: slots(),
             requests: slots(),
+            job_threads: Arc::new(JobThreads::new()),
         }
     }
 
@@ -40,16 +73,16 @@ impl ComputePool {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        run(permit(&self.jobs).await, work).await
+        run(&self.job_threads.pool, permit(&self.jobs).await, work).await
     }
 
-    /// The same for work that a request waits for.
+    /// The same for work that a request or the cluster waits for.
     pub async fn run_now<T, F>(&self, work: F) -> T
     where
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        run(permit(&self.requests).await, work).await
+        run(&Handle::current(), permit(&self.requests).await, work).await
     }
 
     /// The same until `deadline`, or until `is_over` ends, which begins with the work. Work that has not ended by then cannot be stopped,
@@ -88,13 +121,13 @@ async fn permit(slots: &Arc<Semaphore>) -> OwnedSemaphorePermit {
     permit.expect("the semaphore is never closed")
 }
 
-async fn run<T, F>(permit: OwnedSemaphorePermit, work: F) -> T
+async fn run<T, F>(threads: &Handle, permit: OwnedSemaphorePermit, work: F) -> T
 where
     T: Send + 'static,
     F: FnOnce() -> T + Send + 'static,
 {
     let span = Span::current();
-    let job = tokio::task::spawn_blocking(move || {
+    let job = threads.spawn_blocking(move || {
         let _permit = permit;
         span.in_scope(work)
     });
@@ -152,6 +185,15 @@ mod tests {
         assert_eq!(pool.run_until((soon, pending()), || 1).await.unwrap(), 1);
         release.send(()).unwrap();
         busy.await.unwrap().unwrap();
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_job_has_a_lower_priority_than_a_request() {
+        let pool = ComputePool::new(1);
+        let niceness = || rustix::process::getpriority_process(None).unwrap();
+        assert_eq!(pool.run(niceness).await, (niceness() + 10).min(19));
+        assert_eq!(pool.run_now(niceness).await, niceness());
     }
 
     #[tokio::test]

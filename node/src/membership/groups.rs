@@ -161,7 +161,7 @@ pub async fn rebalance(
     let start: BTreeMap<GroupId, Placement> = before.iter().map(loose).collect();
     let (after, moves) = context
         .compute
-        .run({
+        .run_now({
             let before = before.clone();
             move || {
                 let after = place(&problem, &start);

@@ -190,7 +190,7 @@ pub async fn fresh_catalog(context: &Context, caller: &Caller) -> Result<Control
     let (view, point) = read.await?;
     context
         .compute
-        .run(move || ControlState::read(&view, point.index))
+        .run_now(move || ControlState::read(&view, point.index))
         .await
         .map_err(Failure::from)
 }

@@ -57,7 +57,7 @@ impl Membership {
             return Ok(());
         }
         let (of, from) = (problem.clone(), before.clone());
-        let after = self.context.compute.run(move || place(&of, &from)).await;
+        let after = self.context.compute.run_now(move || place(&of, &from)).await;
         if after == before {
             *solved = Some((problem, before));
             return Ok(());
