@@ -4,9 +4,12 @@ import sys
 from pathlib import Path
 
 import mlflow
+import pandas as pd
 
 AFTERWARDS = 15
 """Steps that are logged once the node is dead."""
+SELDOM = 2
+"""One of so many steps makes all other calls, too."""
 
 folder = Path(sys.argv[1]).parent
 run_id = Path(sys.argv[1]).read_text()
@@ -21,6 +24,40 @@ def log(step: int) -> None:
     mlflow.log_text(str(step), f"notes/{step}.txt")
     with mlflow.start_run(run_name=f"part {step}", nested=True):
         mlflow.log_metric("auc", step)
+        if step % SELDOM == 0:
+            log_the_rest(step)
+
+
+def log_the_rest(step: int) -> None:
+    """What else the fluent API writes: to the run, its experiment and the registry."""
+    rows = pd.DataFrame({"step": [step]})
+    mlflow.log_params({"step": step, "kind": "part"})
+    mlflow.set_tags({"kept": step, "dropped": step})
+    mlflow.delete_tag("dropped")
+    mlflow.log_input(mlflow.data.from_pandas(rows, name=f"rows {step}"), context="training")
+    mlflow.log_dict({"step": step}, "model/step.json")
+    mlflow.log_table(rows, "rows.json")
+    mlflow.log_artifact(sys.argv[1], "files")
+    mlflow.set_experiment_tags({f"step {step}": "done"})
+    mlflow.create_experiment(f"experiment {step}")
+    version = mlflow.register_model(mlflow.get_artifact_uri("model"), "parts")
+    client.set_registered_model_alias("parts", "newest", version.version)
+
+
+def check_the_rest(parts: list[mlflow.entities.Run]) -> None:
+    """Each of these runs has written all of it once."""
+    steps = sorted(int(part.data.params["step"]) for part in parts)
+    for part in parts:
+        step = int(part.data.params["step"])
+        assert part.data.tags["kept"] == str(step) and "dropped" not in part.data.tags
+        assert [each.dataset.name for each in part.inputs.dataset_inputs] == [f"rows {step}"]
+        assert {file.path for file in client.list_artifacts(part.info.run_id)} == {"model", "rows.json", "files"}
+    assert {f"step {step}" for step in steps} <= set(mlflow.get_experiment("0").tags)
+    named = mlflow.search_experiments(filter_string="name LIKE 'experiment %'")
+    assert sorted(each.name for each in named) == sorted(f"experiment {step}" for step in steps)
+    versions = mlflow.search_model_versions(filter_string="name = 'parts'")
+    assert sorted(int(each.version) for each in versions) == list(range(1, len(steps) + 1)), versions
+    assert mlflow.artifacts.load_dict("models:/parts@newest/step.json") == {"step": steps[-1]}
 
 
 def main() -> None:
@@ -46,6 +83,7 @@ def main() -> None:
     assert mlflow.artifacts.load_text(f"{run.info.artifact_uri}/notes/{steps - 1}.txt") == str(steps - 1)
     parts = client.search_runs(["0"], f"tags.`mlflow.parentRunId` = '{run_id}' AND status = 'FINISHED'")
     assert sorted(part.data.metrics["auc"] for part in parts) == list(range(steps)), parts
+    check_the_rest([part for part in parts if part.data.metrics["auc"] % SELDOM == 0])
 
 
 if __name__ == "__main__":

@@ -45,6 +45,6 @@ async fn a_client_that_logs_while_the_leader_dies_loses_and_doubles_nothing() {
     until("the client to log", || async { begun.exists().then_some(()) }).await;
     cluster.node_mut(leader).kill();
     std::fs::write(killed, "").unwrap();
-    let done = tokio::time::timeout(Duration::from_secs(60), logging).await;
+    let done = tokio::time::timeout(Duration::from_secs(180), logging).await;
     done.expect("the client goes on with another leader").unwrap();
 }

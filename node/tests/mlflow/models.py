@@ -1,7 +1,9 @@
 """Logs models of XGBoost and LightGBM and one that only Python can read, registers them, and writes what they predict."""
 
 import json
+import re
 import sys
+from pathlib import Path
 
 import lightgbm
 import mlflow
@@ -43,6 +45,11 @@ def main():
         mlflow.pyfunc.log_model(
             python_model=Constant(), **place("constant"), registered_model_name=models["python"], **common
         )
+    if RELEASE == "3":
+        page = Path(__file__).parents[3].joinpath("docs/mlflow.md").read_text()
+        exec(re.search(r"```python\n(.*?)```", page, re.DOTALL)[1], {"mlflow": mlflow, "model": boosted})
+        mlflow.end_run()
+        assert mlflow.MlflowClient().get_model_version("fraud", "1").status == "READY"
     again = mlflow.xgboost.load_model(f"models:/{models['xgboost']}/1")
     predictions = boosted.predict(xgboost.DMatrix(some))
     assert np.array_equal(again.predict(xgboost.DMatrix(some)), predictions), "the files come back as they were"
