@@ -38,8 +38,10 @@ pub(crate) use repair::keep_repaired;
 pub(crate) use stored::{KEPT_BYTES, Stored};
 pub(crate) use upload::Upload;
 
-/// The largest file that can be stored, in bytes.
+/// The largest file that a node reads itself, in bytes.
 pub const ARTIFACT_BYTES_MAX: u64 = 1 << 30;
+/// The largest file of a run, which a node only passes on. Its manifest, a hash for each chunk, is one entry of 2 MiB.
+const RUN_FILE_BYTES_MAX: u64 = 64 << 30;
 /// The timeout for transferring one chunk to or from a peer, while others are transferred at the same time.
 const CHUNK_LIMIT: Duration = Duration::from_secs(30);
 /// Chunks of one file that are transferred concurrently: enough to fill a connection of 1 Gbit/s with a latency of 130 ms.

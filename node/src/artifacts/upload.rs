@@ -10,7 +10,7 @@ use covey_storage::artifacts::CHUNK_BYTES;
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
 
-use super::{ARTIFACT_BYTES_MAX, Artifacts, CHUNKS_AT_ONCE};
+use super::{ARTIFACT_BYTES_MAX, Artifacts, CHUNKS_AT_ONCE, RUN_FILE_BYTES_MAX};
 use crate::error::Failure;
 
 /// A file that is being received.
@@ -19,6 +19,7 @@ pub(crate) struct Upload {
     name: String,
     hash: Sha256,
     bytes: u64,
+    bytes_max: u64,
     tail: BytesMut,
     /// The number of complete chunks so far.
     cut: usize,
@@ -36,6 +37,7 @@ impl Upload {
             name,
             hash: Sha256::new(),
             bytes: 0,
+            bytes_max: ARTIFACT_BYTES_MAX,
             tail: BytesMut::new(),
             cut: 0,
             storing: JoinSet::new(),
@@ -43,11 +45,19 @@ impl Upload {
         }
     }
 
+    /// Begins the upload of a file of a run, which may be larger than any other.
+    pub(crate) fn of_run(artifacts: Artifacts, name: &str) -> Self {
+        Self {
+            bytes_max: RUN_FILE_BYTES_MAX,
+            ..Self::new(artifacts, name)
+        }
+    }
+
     /// Adds bytes to the end of the file.
     pub(crate) async fn push(&mut self, bytes: Bytes) -> Result<(), Failure> {
         self.bytes += bytes.len() as u64;
-        if self.bytes > ARTIFACT_BYTES_MAX {
-            let reason = format!("`{}` is larger than {ARTIFACT_BYTES_MAX} bytes", self.name);
+        if self.bytes > self.bytes_max {
+            let reason = format!("`{}` is larger than {} bytes", self.name, self.bytes_max);
             return Err(Failure::invalid("data", reason));
         }
         self.hash.update(&bytes);

@@ -59,7 +59,7 @@ pub(super) async fn upload(
         return Err(Refused::invalid(reason));
     }
     let name: String = escaped(name_of(&path)).chars().take(FILE_BYTES_MAX).collect();
-    let mut upload = Upload::new(context.artifacts.clone(), &name);
+    let mut upload = Upload::of_run(context.artifacts.clone(), &name);
     let mut parts = body.into_data_stream();
     while let Some(part) = parts.next().await {
         upload.push(part.map_err(broken)?).await?;
