@@ -42,6 +42,15 @@ pub(super) enum Slot {
     Damaged(String),
 }
 
+/// What has happened to a group on this node since the start.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Past {
+    /// A replica was erased because of damage, which may still be in a file.
+    Damaged,
+    /// The replica is to be erased because it differs from the others; its files are sound.
+    Condemned,
+}
+
 /// Opens every group that has anything on disk.
 pub(super) async fn reopen(inner: &Arc<Inner>) -> Result<(), Error> {
     let logged = inner
@@ -211,26 +220,35 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
             }
             erase_log(inner, group).await?;
             erase_state(inner, group).await?;
-            // A read may look into a block before it learns that all of it is deleted, so the next replica can meet the same damage,
-            // and so would every one after it.
-            if let Some(damage) = damage.filter(|_| !once_damaged(inner).insert(group)) {
-                inner.stores.statedb.stop_for_rewrite(&damage);
+            if let Some(damage) = damage {
+                note_damaged(inner, group, &damage);
             }
             Ok(())
         }
     }
 }
 
+/// Stops the stores if the replica before this one was damaged, too. A read may look into a block before it learns that all of it is
+/// deleted, so a replica can meet the damage of the one before, and so would every one after it.
+fn note_damaged(inner: &Inner, group: GroupId, damage: &str) {
+    let mut pasts = pasts(inner);
+    match pasts.remove(&group) {
+        None => drop(pasts.insert(group, Past::Damaged)),
+        Some(Past::Damaged) => inner.stores.statedb.stop_for_rewrite(damage),
+        Some(Past::Condemned) => {}
+    }
+}
+
 /// See [`super::Host::condemn`].
 pub(super) fn condemn(inner: &Inner, group: GroupId, reason: &str) {
     if let Some(replica) = inner.replica(group) {
-        once_damaged(inner).remove(&group);
+        pasts(inner).insert(group, Past::Condemned);
         replica.found_damaged(reason);
     }
 }
 
-fn once_damaged(inner: &Inner) -> MutexGuard<'_, BTreeSet<GroupId>> {
-    inner.once_damaged.lock().unwrap_or_else(PoisonError::into_inner)
+fn pasts(inner: &Inner) -> MutexGuard<'_, BTreeMap<GroupId, Past>> {
+    inner.pasts.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn erase_log(inner: &Inner, group: GroupId) -> Result<(), Error> {

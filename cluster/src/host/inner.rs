@@ -1,6 +1,6 @@
 //! The state that the parts of a host share: its groups, its transport, and what is known about leaders.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use covey_state::{GroupId, NodeId};
@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use super::Stores;
-use super::groups::Slot;
+use super::groups::{Past, Slot};
 use crate::admission::Admission;
 use crate::config::HostConfig;
 use crate::error::Error;
@@ -48,8 +48,7 @@ pub(crate) struct Inner {
     /// Limits the requests for checksums that are worked on at one time.
     pub(crate) sums: Semaphore,
     pub(super) slots: RwLock<BTreeMap<GroupId, Slot>>,
-    /// The groups whose replicas were erased because of damage since the start, so that a damaged block may still be in a file.
-    pub(super) once_damaged: Mutex<BTreeSet<GroupId>>,
+    pub(super) pasts: Mutex<BTreeMap<GroupId, Past>>,
     /// Held while a group is opened or closed, so that only one is at a time.
     pub(super) turn: tokio::sync::Mutex<()>,
     /// The node on which the leader of a group was found last.
@@ -99,7 +98,7 @@ impl Inner {
             pinned: Arc::default(),
             sums: Semaphore::new(SUMS_MAX),
             slots: RwLock::default(),
-            once_damaged: Mutex::default(),
+            pasts: Mutex::default(),
             turn: tokio::sync::Mutex::default(),
             leaders: Mutex::default(),
             closing: watch::Sender::new(false),
