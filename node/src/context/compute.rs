@@ -5,6 +5,7 @@
 //! priority, so that a request that wants a CPU gets it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::{self, Handle, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -14,6 +15,9 @@ use tracing::Span;
 
 use super::background::give_way;
 use super::slot::{Overdue, Slot};
+
+/// How long a node that stops waits for the work that has begun.
+const LAST_WORK: Duration = Duration::from_secs(10);
 
 /// The pool. Clones share it.
 #[derive(Debug, Clone)]
@@ -44,9 +48,9 @@ impl JobThreads {
 
 impl Drop for JobThreads {
     fn drop(&mut self) {
-        // Dropping it would wait for its threads, which a task must not do.
+        // Work that reads the stores must not go on while the process ends. A runtime cannot be waited for within another one.
         if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+            std::thread::scope(|scope| drop(scope.spawn(|| runtime.shutdown_timeout(LAST_WORK))));
         }
     }
 }
@@ -149,7 +153,6 @@ async fn ended<T>(job: Result<T, JoinError>) -> T {
 mod tests {
     use std::future::pending;
     use std::sync::mpsc;
-    use std::time::Duration;
 
     use super::*;
 
