@@ -23,6 +23,8 @@ use crate::feature::FeatureSpec;
 /// The categories that a column tells apart, at most, and all such columns of a model together.
 pub const CATEGORIES_MAX: usize = 5_000;
 const CATEGORIES_OF_ALL_MAX: usize = 50_000;
+/// The bytes of their names together, which the log keeps.
+const NAMES_BYTES_MAX: usize = 2 << 20;
 /// So many categories keep a bin of their own.
 const FREQUENT: usize = 127;
 const POOLS: usize = 32;
@@ -81,9 +83,15 @@ impl Crowded {
             ColumnSummary::Numbers(_) => None,
         });
         let crowded: Vec<_> = crowded.collect();
-        let most = (CATEGORIES_OF_ALL_MAX / crowded.len().max(1)).clamp(BINS_MAX, CATEGORIES_MAX);
+        let [most, room] = [CATEGORIES_OF_ALL_MAX, NAMES_BYTES_MAX].map(|all| all / crowded.len().max(1));
         let divide = |(column, names, all): (usize, Vec<&String>, usize)| {
-            let mut frequent: Vec<String> = names.into_iter().take(most).cloned().collect();
+            let ends = names.iter().scan(0, |bytes, name| {
+                *bytes += name.len();
+                Some(*bytes)
+            });
+            let fitting = ends.take(most).take_while(|bytes| *bytes <= room).count();
+            let kept = names.into_iter().take(fitting.clamp(BINS_MAX, CATEGORIES_MAX));
+            let mut frequent: Vec<String> = kept.cloned().collect();
             let others = frequent.len() < all;
             let mut rare = frequent.split_off(FREQUENT);
             rare.sort_unstable();
@@ -200,4 +208,20 @@ fn cuts(mut values: Vec<(f64, u64)>) -> Vec<f64> {
         below += rows;
     }
     cuts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_names_do_not_make_a_plan_larger_than_the_log_takes() {
+        let kept = |bytes: usize| {
+            let counts = (0..6_000).map(|number| (format!("{number:bytes$}"), ROWS_MIN));
+            let columns = vec![ColumnSummary::Texts(counts.collect()); 2];
+            let crowded = Crowded::all(&Summary { columns }, Objective::Logistic);
+            crowded[0].frequent.len() + crowded[0].rare.len()
+        };
+        assert_eq!([kept(10), kept(1_024)], [CATEGORIES_MAX, 1_024]);
+    }
 }
