@@ -1,5 +1,6 @@
 //! The trainer for trees beside LightGBM and XGBoost: what a hundred trees of 63 leaves cost and how good they are, on a year of flights
-//! and on made rows that are hard in one way each. Where labels are rare, a single tree and a forest are compared with those of scikit-learn, too.
+//! and on made rows that are hard in one way each. Where labels are rare, a single tree and a forest are compared with those of scikit-learn, too,
+//! and on one set k-means.
 //!
 //! Each training has a process of its own, which takes in the rows, trains, and says what that cost. Ours does the tasks of a job on a
 //! node, with the same code. All libraries get the same rows and the same parameters.
@@ -25,6 +26,7 @@ const LIGHTGBM: &str = "lightgbm";
 const TRAINERS: [&str; 3] = [OURS, LIGHTGBM, "xgboost"];
 const BOOSTING: &str = "gradient_boosting";
 const FOREST: &str = "random_forest";
+const CLUSTERING: &str = "k_means";
 const THREADS: [usize; 2] = [1, 2];
 /// The last set is trained on with so many times its rows, too, which shows whether the cost of a row stays the same.
 const MORE: usize = 10;
@@ -82,6 +84,9 @@ fn compare() -> Result<Vec<(String, f64)>> {
         }
         if set.starts_with("rare") {
             others.extend(averaged(&trainers, set, &labels)?);
+        }
+        if *set == "rare_3_percent" {
+            others.extend(clustered(&trainers)?);
         }
     }
     println!("{}", table(&lines));
@@ -173,6 +178,23 @@ fn averaged(trainers: &Trainers<'_>, set: &str, labels: &[f64]) -> Result<Vec<(S
         }
     }
     Ok(figures)
+}
+
+/// The processor time of 50 rounds of k-means with 16 clusters on the rows that the trainers have been given, ours and scikit-learn's.
+fn clustered(trainers: &Trainers<'_>) -> Result<Vec<(String, f64)>> {
+    let measure = |trainer: &str| {
+        let (cost, _) = trainers.train(&Request {
+            trainer: trainer.to_owned(),
+            algorithm: CLUSTERING.to_owned(),
+            threads: 1,
+            categories: 0,
+        })?;
+        Ok((format!("{CLUSTERING}_{trainer}_cpu_s"), cost.cpu_seconds))
+    };
+    let present = [OURS, "sklearn"]
+        .into_iter()
+        .filter(|trainer| trainers.has(trainer));
+    present.map(measure).collect()
 }
 
 /// What ten times the rows of the last set cost us with one thread, divided by ten times what its rows cost.

@@ -9,13 +9,14 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use covey_ml::boosting::coordinator::Coordinator;
 use covey_ml::boosting::message::{Answer, Order};
-use covey_ml::training::growing::{Growing, shard};
+use covey_ml::training::answer::Kept;
+use covey_ml::training::growing::{Growing, Place, shard};
 use covey_ml::training::task::Ready;
 use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Model, Partial, Trained, Trainer, TrainingSpec};
 
 use super::rows::{self, INPUTS, Rows};
 use super::trainer::{ANSWERS, Cost, LEARNT, MEASURED, Request};
-use super::{BOOSTING, FOREST};
+use super::{BOOSTING, CLUSTERING, FOREST};
 use crate::bench::process::{forget_peak, use_of};
 
 /// The rows of a partition, as nodes divide a training set.
@@ -24,6 +25,9 @@ const PARTITIONS_MAX: usize = 64;
 /// Leaves that are divided at a time, as on a node that is alone.
 const AHEAD: usize = 2;
 const LABEL: &str = "label";
+
+/// A partition, with what its worker keeps from round to round.
+type Held<'a> = (&'a Frame, Place, Kept);
 
 /// Trains on the rows in the working directory.
 pub(super) fn measure(request: &Request) -> Result<Cost> {
@@ -82,6 +86,7 @@ fn train(partitions: &[Frame], request: &Request) -> Result<Trained> {
     let parameters: &[(&str, f64)] = match request.algorithm.as_str() {
         BOOSTING => &[("num_leaves", 63.0)],
         FOREST => &[("trees", 30.0), ("column_share", 1.0), ("max_features", 0.25)],
+        CLUSTERING => &[("n_clusters", 16.0), ("max_iter", 50.0)],
         _ => &[],
     };
     let parameters = parameters
@@ -97,26 +102,36 @@ fn train(partitions: &[Frame], request: &Request) -> Result<Trained> {
     let spec = TrainingSpec {
         algorithm: Algorithm::worded(&request.algorithm, &parameters.collect(), &BTreeMap::new(), 0)?,
         features: (0..INPUTS).map(feature).collect(),
-        label: Some(LABEL.to_owned()),
+        label: (request.algorithm != CLUSTERING).then(|| LABEL.to_owned()),
         weight: None,
     };
     let mut trainer = Trainer::new(spec, partitions.len())?;
+    let places = Place::of_all(partitions.iter().map(Frame::rows)).into_iter();
+    let held = partitions
+        .iter()
+        .zip(places)
+        .map(|(frame, place)| (frame, place, Kept::default()));
+    let mut held: Vec<Held<'_>> = held.collect();
     while let Some(task) = trainer.next_task() {
         if let Some(growing) = trainer.growing() {
             let grown = grow(trainer.spec(), growing, (partitions, request.threads))?;
             trainer.grown(&grown)?;
         } else {
-            trainer.advance(answer(&task.ready()?, partitions, request.threads)?)?;
+            trainer.advance(answer(&task.ready()?, &mut held, request.threads)?)?;
         }
     }
     trainer.into_trained().context("nothing was trained")
 }
 
 /// The answers of all partitions to a task, in their order.
-fn answer(task: &Ready, partitions: &[Frame], threads: usize) -> Result<Vec<Partial>> {
-    let parts = partitions.chunks(partitions.len().div_ceil(threads));
+fn answer(task: &Ready, partitions: &mut [Held<'_>], threads: usize) -> Result<Vec<Partial>> {
+    let parts = partitions.chunks_mut(partitions.len().div_ceil(threads));
     let answers = std::thread::scope(|scope| {
-        let answer = |part: &[Frame]| part.iter().map(|frame| task.answer(frame)).collect();
+        let answer = |part: &mut [Held<'_>]| {
+            let part = part.iter_mut();
+            part.map(|(frame, place, kept)| task.answer_in((frame, place), kept))
+                .collect()
+        };
         let threads: Vec<_> = parts.map(|part| scope.spawn(move || answer(part))).collect();
         let answers = threads.into_iter().map(|thread| {
             let answers: std::thread::Result<Vec<_>> = thread.join();

@@ -84,6 +84,17 @@ def sklearn(threads: int, algorithm: str) -> Callable[[Floats, Floats], Trained]
     return train
 
 
+def k_means(threads: int) -> Callable[[Floats, Floats], Trained]:
+    from sklearn.cluster import KMeans
+    from threadpoolctl import threadpool_limits
+
+    def train(x: Floats, _: Floats) -> Trained:
+        with threadpool_limits(threads):
+            return KMeans(16, max_iter=50, tol=0, random_state=0).fit(x).predict
+
+    return train
+
+
 def read(path: str) -> tuple[Floats, Floats]:
     columns = np.fromfile(path).reshape(INPUTS + 1, -1)
     return columns[:-1].T.copy(), columns[-1].copy()
@@ -100,7 +111,9 @@ def main() -> None:
     output = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)
     request = json.load(sys.stdin)
-    if request["trainer"] == "sklearn":
+    if request["algorithm"] == "k_means":
+        train = k_means(request["threads"])
+    elif request["trainer"] == "sklearn":
         train = sklearn(request["threads"], request["algorithm"])
     else:
         library = {"lightgbm": lightgbm, "xgboost": xgboost}[request["trainer"]]
