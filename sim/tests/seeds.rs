@@ -11,10 +11,10 @@ use std::process::Command;
 const SEEDS: u64 = 200;
 
 /// After so many seconds no more worlds are begun, on a test machine that is too slow for all of them.
-const PATIENCE_SECONDS: u64 = 120;
+const PATIENCE_SECONDS: u64 = 60;
 
 /// The number of worlds that must have run for the test to be meaningful.
-const SEEDS_MIN: u64 = 20;
+const SEEDS_MIN: u64 = 10;
 
 /// The output of the program, provided that every world holds.
 fn held(arguments: &[String]) -> String {

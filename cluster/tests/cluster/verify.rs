@@ -325,7 +325,7 @@ async fn a_state_that_lost_what_its_log_no_longer_has_does_not_go_on_with_a_hole
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_with_a_flipped_bit_is_not_sent_to_its_end_but_made_anew() {
     let slow = HostConfig {
-        snapshot_bytes_per_second: 10_000,
+        snapshot_bytes_per_second: 40_000,
         snapshot_chunk_bytes: 200,
         ..config()
     };
