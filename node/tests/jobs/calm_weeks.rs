@@ -119,6 +119,19 @@ async fn a_week_without_failures_is_named_changes_nothing_and_keeps_no_run_waiti
     assert_eq!((&run["stage"], &run["champion"]), (&"promoted".into(), &1.into()));
     let said = terminal.refused(&start("2024-04-22"));
     assert!(said.contains("cooling down after run 5"), "{said}");
+
+    // Each run of the pipeline is among the runs of an experiment, too.
+    let of_pipeline = |runs: &Value| {
+        let runs = runs.as_array().unwrap().iter();
+        let runs = runs.filter(|run| run["name"].as_str().unwrap().starts_with("retrain/"));
+        runs.map(|run| run["status"].as_str().unwrap().to_owned())
+            .collect::<Vec<_>>()
+    };
+    let runs = terminal
+        .eventually("run list", |runs| of_pipeline(runs).len() == 5)
+        .await;
+    let failed = of_pipeline(&runs).into_iter().filter(|status| status == "failed");
+    assert_eq!(failed.count(), 3, "{runs}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
