@@ -145,6 +145,11 @@ SECONDS ?= 60
 fuzz: prerequisites ## change model files at random for SECONDS=60 a format, and read them
 	@COVEY_FUZZ_SECONDS=$(SECONDS) $(CARGO) test $(WORKSPACE) --test hostile fuzz:: -- --nocapture --test-threads=1
 
+.PHONY: deb
+deb: prerequisites ## build the Debian package in the folder of the build
+	@$(CARGO) build --release $(WORKSPACE)
+	@deploy/package.sh $(TARGET_DIR)/release/covey $(TARGET_DIR)
+
 .PHONY: containers
 containers: ## build the image and try three nodes, where docker or podman is there
 	@deploy/try-containers.sh

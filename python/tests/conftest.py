@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
+from manual import Reader
 
 import covey
 
@@ -24,3 +26,11 @@ def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
     """A client of a node with nothing in it."""
     with covey.start(tmp_path_factory.mktemp("nodes") / "node", timeout=60) as client:
         yield client
+
+
+@pytest.fixture
+def reader(tmp_path: Path) -> Iterator[Reader]:
+    """Somebody who types the commands of the manual, and whose nodes end with the test."""
+    reader = Reader(tmp_path)
+    yield reader
+    reader.stop()

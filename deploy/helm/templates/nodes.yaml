@@ -1,0 +1,120 @@
+{{- if eq (not .Values.tlsSecret) (not .Values.insecure) }}
+{{- fail "set either tlsSecret, or insecure=true to run without TLS" }}
+{{- end }}
+{{- $domain := printf "%s-nodes.%s.svc" .Release.Name .Release.Namespace }}
+{{- $scheme := ternary "HTTP" "HTTPS" .Values.insecure -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "covey.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ .Release.Name }}-nodes
+  replicas: {{ .Values.nodes }}
+  # After a stop of all nodes, none gets ready without the others.
+  podManagementPolicy: Parallel
+  # Time for a node to catch up before the next one is replaced.
+  minReadySeconds: 30
+  selector:
+    matchLabels: {{- include "covey.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "covey.labels" . | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      # A Service called covey would set variables that begin like those of `covey start`.
+      enableServiceLinks: false
+      # A node that stops hands its leaderships over.
+      terminationGracePeriodSeconds: 60
+      imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 7400
+        runAsGroup: 7400
+        fsGroup: 7400
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      topologySpreadConstraints:
+        {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+        - topologyKey: {{ . }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "covey.selector" $ | nindent 14 }}
+        {{- end }}
+      containers:
+        - name: covey
+          image: {{ required "set image.repository" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          command:
+            - sh
+            - -ec
+            - |
+              if [ -n "$INIT" ] && [ "$POD" = {{ .Release.Name }}-0 ]; then set -- --init "$INIT"; else set -- --join "$JOIN"; fi
+              exec covey start --zone "${ZONE:-a}" "$@"
+          env:
+            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
+            - {name: INIT, value: {{ .Values.init | quote }}}
+            # The first three, however many there are: more nodes are no reason to restart those that run.
+            - name: JOIN
+              value: {{ range $number := until 3 }}{{ if $number }},{{ end }}{{ $.Release.Name }}-{{ $number }}.{{ $domain }}:7400{{ end }}
+            - {name: COVEY_DATA_DIR, value: /var/lib/covey/node}
+            - {name: COVEY_API_LISTEN, value: "0.0.0.0:7400"}
+            - {name: COVEY_PEER_LISTEN, value: "0.0.0.0:7401"}
+            - {name: COVEY_API_ADVERTISE, value: "$(POD).{{ $domain }}:7400"}
+            - {name: COVEY_PEER_ADVERTISE, value: "$(POD).{{ $domain }}:7401"}
+            - {name: COVEY_REGION, value: {{ .Values.region | quote }}}
+            - {name: COVEY_LOG_FORMAT, value: json}
+            {{- if .Values.insecure }}
+            - {name: COVEY_INSECURE, value: "true"}
+            {{- else }}
+            - {name: COVEY_TLS_CA, value: /etc/covey/tls/ca.crt}
+            - {name: COVEY_TLS_CERT, value: /etc/covey/tls/$(POD).crt}
+            - {name: COVEY_TLS_KEY, value: /etc/covey/tls/$(POD).key}
+            {{- end }}
+            {{- range .Values.env }}
+            - {{ toJson . }}
+            {{- end }}
+          ports:
+            - {name: api, containerPort: 7400}
+            - {name: peers, containerPort: 7401}
+          # A start after damage rewrites the databases, which may take an hour.
+          startupProbe:
+            httpGet: {path: /v2/health/live, port: api, scheme: {{ $scheme }}}
+            periodSeconds: 5
+            failureThreshold: 720
+          livenessProbe:
+            httpGet: {path: /v2/health/live, port: api, scheme: {{ $scheme }}}
+            timeoutSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /v2/health/ready, port: api, scheme: {{ $scheme }}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/covey}
+            - {name: tmp, mountPath: /tmp}
+            {{- if .Values.tlsSecret }}
+            - {name: tls, mountPath: /etc/covey/tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - {name: tmp, emptyDir: {}}
+        {{- with .Values.tlsSecret }}
+        - {name: tls, secret: {secretName: {{ . | quote }}, defaultMode: 0440}}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . | quote }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.storage.size }}}
