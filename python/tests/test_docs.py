@@ -1,4 +1,4 @@
-"""The commands and the Python of the manual run as they stand, one after the other."""
+"""The first commands and the Python of the manual run as they stand, one after the other."""
 
 from __future__ import annotations
 
@@ -6,29 +6,23 @@ import json
 import os
 import re
 import runpy
-import socket
 import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).parents[2]
+from manual import ROOT, blocks, free_address
+
 EXAMPLE = ROOT / "examples" / "quickstart"
 _DEFAULT = "127.0.0.1:7400"
 # What has made the environment of these tests, or runs them.
 _RUN_ALREADY = ("make ", "python3 -m venv ", "pip install ")
 
 
-def _blocks(page: str, language: str) -> list[tuple[str, str]]:
-    """The language and the text of each block in one of these languages."""
-    text = (ROOT / page).read_text()
-    return re.findall(rf"^```({language})\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
-
-
 def _commands(page: str) -> list[str]:
     """What a reader types, in order; Python is typed into a Python of its own."""
     commands = []
-    for language, text in _blocks(page, "console|python"):
+    for language, text in blocks(page, "console|python"):
         if language == "python":
             commands.append(f"python - <<'END'\n{text}END")
         else:
@@ -46,16 +40,10 @@ def _answers(text: str) -> list[dict[str, Any]]:
     return answers
 
 
-def _free_address() -> str:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{probe.getsockname()[1]}"
-
-
 def test_every_block_of_the_page_about_python_runs(tmp_path: Path) -> None:
-    blocks = [text for _, text in _blocks("docs/python.md", "python")]
-    assert len(blocks) > 5
-    (tmp_path / "page.py").write_text("\n".join(blocks))
+    texts = [text for _, text in blocks("docs/python.md", "python")]
+    assert len(texts) > 5
+    (tmp_path / "page.py").write_text("\n".join(texts))
     run = subprocess.run(
         [sys.executable, "page.py"], cwd=tmp_path, capture_output=True, text=True, check=False
     )
@@ -69,12 +57,12 @@ def test_the_first_prediction_and_the_calls_without_a_client_run_as_they_stand(t
     here = [command for command in commands if not command.startswith(_RUN_ALREADY)]
     assert len(here) == len(commands) - 5, commands
     (tmp_path / "examples").symlink_to(ROOT / "examples")
-    address = _free_address()
+    address = free_address()
     script = "\n".join(["set -e", "trap 'kill $(jobs -p)' EXIT", *here]).replace(_DEFAULT, address)
     environment = os.environ | {
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         "COVEY_API_LISTEN": address,
-        "COVEY_PEER_LISTEN": _free_address(),
+        "COVEY_PEER_LISTEN": free_address(),
         "COVEY_ENDPOINT": f"http://{address}",
     }
     run = subprocess.run(

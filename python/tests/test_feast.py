@@ -6,17 +6,19 @@ import importlib.metadata
 import json
 import os
 import subprocess
-import sys
-import venv
 from pathlib import Path
 from typing import Any
 
+import environments
 import pytest
+from manual import Reader, commands
 
 import covey
 
 HERE = Path(__file__).parent
 REQUIREMENTS = HERE / "feast-requirements.txt"
+# Without -O, Feast takes ten seconds to build the checks of its own types; what Python compiles is kept.
+QUICK = {"PYTHONOPTIMIZE": "1", "PYTHONDONTWRITEBYTECODE": ""}
 AT = "2026-03-01 12:30:15.250000+00:00"
 
 
@@ -30,21 +32,15 @@ def wheel() -> str:
 @pytest.fixture(scope="module")
 def feast_python() -> str:
     """The Python of an environment with Feast and the package, which is kept for later runs."""
-    folder = Path(sys.prefix).parent / "feast"
-    python, installed = folder / "environment" / "bin" / "python", folder / "installed.txt"
-    install = [str(python), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
-    if not installed.exists() or installed.read_text() != REQUIREMENTS.read_text():
-        venv.create(folder / "environment", clear=True, with_pip=True)
-        # What the package needs beside what Feast does.
-        subprocess.run([*install, "-r", str(REQUIREMENTS), "grpcio"], check=True)
-        installed.write_text(REQUIREMENTS.read_text())
-    subprocess.run([*install, "--force-reinstall", "--no-deps", wheel()], check=True)
+    pinned = [line for line in REQUIREMENTS.read_text().splitlines() if line and not line.startswith("#")]
+    # With what the package needs beside what Feast does.
+    python = environments.kept("feast", [*pinned, "grpcio"])
+    subprocess.run([python, *environments.INSTALL, "--force-reinstall", "--no-deps", wheel()], check=True)
     return str(python)
 
 
 def run(command: list[str], folder: Path) -> subprocess.CompletedProcess[str]:
-    # Without -O, Feast takes ten seconds to build the checks of its own types; what Python compiles is kept.
-    environment = os.environ | {"PYTHONOPTIMIZE": "1", "PYTHONDONTWRITEBYTECODE": ""}
+    environment = os.environ | QUICK
     done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return done
@@ -92,9 +88,15 @@ def test_a_repository_becomes_definitions_and_what_cannot_is_named(
 ) -> None:
     feast = str(Path(feast_python).with_name("feast"))
     run([feast, "init", "rides"], tmp_path)
-    repository = tmp_path / "rides" / "feature_repo"
-    command = [feast_python, "-m", "covey.feast", "import", str(repository), "--to", "definitions.yaml"]
-    told = run(command, tmp_path).stderr
+    assert client.node
+    reader = Reader(tmp_path)
+    reader.environment |= {
+        "PATH": f"{Path(feast_python).parent}{os.pathsep}{os.environ['PATH']}",
+        "COVEY_ENDPOINT": f"http://{client.node.endpoint}",
+        **QUICK,
+    }
+    importing, applying = commands("docs/feast.md")
+    told = reader.type(importing.replace("path/to", "rides") + " 2>&1")
     for left_out in (
         "`driver_profile`",
         "on-demand view `transformed_conv_rate`",
@@ -102,9 +104,7 @@ def test_a_repository_becomes_definitions_and_what_cannot_is_named(
         "data source",
     ):
         assert left_out in told
-    assert client.node
-    apply = [covey.node.find_program(), "apply", "-f", "definitions.yaml"]
-    run([*apply, "--endpoint", f"http://{client.node.endpoint}"], tmp_path)
+    reader.type(applying)
     rows = {"driver_id": [1], "conv_rate": [0.5], "acc_rate": [0.25], "avg_daily_trips": [3]}
     client.push("driver_hourly_stats", rows, event_time="2026-03-01")
     found = client.features("driver_activity_v2", {"driver_id": [1]}, as_of="2026-03-01T12:00:00Z")

@@ -1,0 +1,23 @@
+"""Environments for clients whose requirements are not those of the other tests."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import venv
+from collections.abc import Sequence
+from pathlib import Path
+
+INSTALL = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
+
+
+def kept(name: str, requirements: Sequence[str]) -> Path:
+    """The Python of an environment with these requirements, which is kept for later runs."""
+    folder = Path(sys.prefix).parent / name
+    python, installed = folder / "environment" / "bin" / "python", folder / "installed.txt"
+    wanted = "\n".join(requirements)
+    if not installed.exists() or installed.read_text() != wanted:
+        venv.create(folder / "environment", clear=True, with_pip=True)
+        subprocess.run([str(python), *INSTALL, *requirements], check=True)
+        installed.write_text(wanted)
+    return python
