@@ -57,7 +57,10 @@ impl TableBuilder {
 
     /// The table.
     pub fn build(self) -> v1::Table {
-        v1::Table { columns: self.0 }
+        v1::Table {
+            columns: self.0,
+            ..v1::Table::default()
+        }
     }
 
     fn column(mut self, name: &str, kinds: impl Iterator<Item = Option<Kind>>) -> Self {

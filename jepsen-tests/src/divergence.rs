@@ -93,6 +93,7 @@ async fn held(
         service: service.to_owned(),
         entities: Some(v1::Table {
             columns: vec![column("item", items.iter().map(|item| text(item)).collect())],
+            ..v1::Table::default()
         }),
         as_of_micros: vec![EVENT_TIME + 1],
         consistency: Some(consistency(Kind::Local(Local {}))),

@@ -1,6 +1,7 @@
 //! The two ports of a node: one for clients (gRPC and HTTP), one for peers. Here each request gets its caller, its span and its
 //! metrics.
 
+mod arrow_table;
 mod connection;
 mod front;
 mod health;

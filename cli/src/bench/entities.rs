@@ -198,6 +198,7 @@ async fn read(features: &mut FeaturesClient<Transport>, entities: usize, rows: u
             service: NAME.to_owned(),
             entities: Some(v1::Table {
                 columns: vec![ids(chosen.iter().copied())],
+                ..v1::Table::default()
             }),
             ..v1::GetOnlineFeaturesRequest::default()
         };

@@ -79,6 +79,7 @@ impl Client {
     ) -> Result<Features, Trouble> {
         let entities = v1::Table {
             columns: vec![column("item", items.iter().map(|item| text(item)).collect())],
+            ..v1::Table::default()
         };
         let request = v1::GetOnlineFeaturesRequest {
             service: service.to_owned(),
@@ -212,6 +213,7 @@ pub(crate) fn rows(items: &[String], columns: &[(&str, Vec<i64>)]) -> v1::Table 
         .map(|(name, numbers)| column(name, numbers.iter().map(|number| integer(*number)).collect()));
     v1::Table {
         columns: [keys, times].into_iter().chain(values).collect(),
+        ..v1::Table::default()
     }
 }
 

@@ -79,6 +79,7 @@ fn no_rows(view: &str) -> v1::Table {
     let columns = names.map(|name| crate::client::column(name, Vec::new()));
     v1::Table {
         columns: columns.collect(),
+        ..v1::Table::default()
     }
 }
 

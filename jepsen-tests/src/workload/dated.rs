@@ -29,6 +29,7 @@ pub(crate) async fn write(fleet: &Fleet, number: usize) -> Result<()> {
             column("value", vec![integer(fleet.clocks()?.ahead()); items.len()]),
             column("item", items),
         ],
+        ..v1::Table::default()
     };
     let request = v1::PushRequest {
         view: CELLS.to_owned(),

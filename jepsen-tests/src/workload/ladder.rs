@@ -41,6 +41,7 @@ async fn write(fleet: &Fleet, rungs: RangeInclusive<i64>) -> Result<()> {
             ),
             column("rung", rungs.iter().map(|rung| integer(*rung)).collect()),
         ],
+        ..v1::Table::default()
     };
     let request = v1::PushRequest {
         view: LADDER.to_owned(),
@@ -68,6 +69,7 @@ pub(crate) async fn clock_ahead(fleet: &Fleet, number: usize) -> Result<i64> {
         service: LADDER.to_owned(),
         entities: Some(v1::Table {
             columns: vec![column("item", vec![text(LADDER)])],
+            ..v1::Table::default()
         }),
         ..v1::GetOnlineFeaturesRequest::default()
     };

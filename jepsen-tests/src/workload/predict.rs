@@ -106,6 +106,7 @@ async fn ask(client: &mut Client, item: &str, positions: Vec<v1::LogPosition>) -
         deployment: DEPLOYMENT.to_owned(),
         rows: Some(v1::Table {
             columns: vec![column("item", vec![text(item)])],
+            ..v1::Table::default()
         }),
         // The request has no time, because rows of this column never expire: the newest one is read whatever the node's date is.
         consistency: Some(consistency(Kind::AtLeast(AtLeast { positions }))),

@@ -15,6 +15,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use tracing::Instrument;
 use uuid::Uuid;
 
+use super::arrow_table::{self, Form};
 use super::front::Guard;
 use super::masked;
 use crate::access::Sight;
@@ -41,6 +42,11 @@ pub(crate) struct FeaturesApi {
 }
 
 impl FeaturesApi {
+    /// Turns a table that came as Arrow into columns.
+    fn unpack(&self, caller: &Caller, field: &str, table: &mut Option<v1::Table>) -> Result<Form, Failure> {
+        arrow_table::unpack((&self.ctx.memory.requests, caller), field, table)
+    }
+
     /// The gRPC service of a running node.
     pub(crate) fn server(ctx: Context) -> FeaturesServer<Self> {
         FeaturesServer::new(Self { ctx }).max_decoding_message_size(REQUEST_BYTES_MAX)
@@ -91,7 +97,9 @@ impl Features for FeaturesApi {
 
     async fn push(&self, request: Request<v1::PushRequest>) -> Result<Response<v1::PushReply>, Status> {
         let caller = Caller::of(&request);
-        let batch = push_of(request.into_inner(), caller.request_id)?;
+        let mut request = request.into_inner();
+        self.unpack(&caller, "rows", &mut request.rows)?;
+        let batch = push_of(request, caller.request_id)?;
         let pushed = push::push(&self.ctx, &caller, batch).await?;
         Ok(Response::new(push_reply(pushed)))
     }
@@ -101,10 +109,12 @@ impl Features for FeaturesApi {
         request: Request<Streaming<v1::PushRequest>>,
     ) -> Result<Response<v1::PushReply>, Status> {
         let caller = Caller::of(&request);
-        // Each batch is a separate request. If the client gave it no id, it gets a new one.
-        let batches = request.into_inner().map(|batch| match batch {
-            Ok(batch) => push_of(batch, Uuid::new_v4().as_u128()),
-            Err(status) => Err(broken_stream(status)),
+        let room = (&self.ctx.memory.requests, &caller);
+        let batches = request.into_inner().then(move |batch| async move {
+            let mut batch = batch.map_err(broken_stream)?;
+            arrow_table::unpack_in_turn(room, "rows", &mut batch.rows).await?;
+            // Each batch is a separate request. If the client gave it no id, it gets a new one.
+            push_of(batch, Uuid::new_v4().as_u128())
         });
         let pushed = push::push_all(&self.ctx, &caller, batches).await?;
         Ok(Response::new(push_reply(pushed)))
@@ -115,7 +125,8 @@ impl Features for FeaturesApi {
         request: Request<v1::GetOnlineFeaturesRequest>,
     ) -> Result<Response<v1::GetOnlineFeaturesReply>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
-        let request = request.into_inner();
+        let mut request = request.into_inner();
+        let form = self.unpack(&caller, "entities", &mut request.entities)?;
         let wanted = OnlineRead {
             service: &request.service,
             rows: &TableRows::from_wire("entities", request.entities.unwrap_or_default())?,
@@ -128,7 +139,10 @@ impl Features for FeaturesApi {
             model: None,
         };
         let rows = online::read(&self.ctx, &caller, wanted).await?;
-        Ok(Response::new(vectors::reply(rows, request.packed, &sight)))
+        Ok(Response::new(match form {
+            Form::Arrow => vectors::arrow((&self.ctx.memory.requests, &caller), rows, &sight)?,
+            Form::Columns => vectors::reply(rows, request.packed, &sight),
+        }))
     }
 
     async fn list_dead_letters(
@@ -159,7 +173,11 @@ impl Features for FeaturesApi {
         request: Request<v1::FindNearestRequest>,
     ) -> Result<Response<v1::FindNearestReply>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
-        let request = request.into_inner();
+        let mut request = request.into_inner();
+        let form = self.unpack(&caller, "entity", &mut request.entity)?;
+        request
+            .entity
+            .take_if(|entity| form == Form::Arrow && entity.columns.is_empty());
         // Who is near to whom tells as much as the vectors.
         if masked::hides(&sight, Some(&request.view), &request.column) {
             let reason = format!(
@@ -168,7 +186,8 @@ impl Features for FeaturesApi {
             );
             return Err(Failure::Denied { reason }.into());
         }
-        let found = nearest::find(&self.ctx, &caller, request).await?;
+        let mut found = nearest::find(&self.ctx, &caller, request).await?;
+        found.entities = form.give(found.entities)?;
         Ok(Response::new(found))
     }
 
@@ -231,7 +250,9 @@ impl Features for FeaturesApi {
         request: Request<v1::EraseEntitiesRequest>,
     ) -> Result<Response<v1::EraseEntitiesReply>, Status> {
         let caller = Caller::of(&request);
-        let entities = TableRows::from_wire("entities", request.into_inner().entities.unwrap_or_default())?;
+        let mut entities = request.into_inner().entities;
+        self.unpack(&caller, "entities", &mut entities)?;
+        let entities = TableRows::from_wire("entities", entities.unwrap_or_default())?;
         Ok(Response::new(
             erasure::erase(&self.ctx, &caller, &entities).await?,
         ))

@@ -239,6 +239,7 @@ mod tests {
         };
         let rows = Some(v1::Table {
             columns: vec![column],
+            ..v1::Table::default()
         });
         let request = v1::PushRequest {
             rows,

@@ -7,6 +7,7 @@ use covey_state::rollout::Order;
 use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status};
 
+use super::arrow_table;
 use super::front::Guard;
 use super::masked;
 use crate::caller::Caller;
@@ -71,9 +72,14 @@ impl Serving for ServingApi {
             .replica_table
             .get_or_try_init(|| serving::replica_table(&self.context))
             .await?;
-        let query = PredictQuery::from_wire(request.into_inner())?;
+        let mut request = request.into_inner();
+        let room = (&self.context.memory.requests, &caller);
+        let form = arrow_table::unpack(room, "rows", &mut request.rows)?;
+        let query = PredictQuery::from_wire(request)?;
         let reply = serving::predict(&self.context, replica_table, &caller, &query).await?;
-        Ok(Response::new(masked::prediction(reply, &sight)))
+        let mut reply = masked::prediction(reply, &sight);
+        reply.features = form.give(reply.features)?;
+        Ok(Response::new(reply))
     }
 
     async fn steer_rollout(

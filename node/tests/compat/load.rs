@@ -281,6 +281,7 @@ fn table(values: Vec<(&str, Kind)>) -> v1::Table {
     };
     v1::Table {
         columns: values.into_iter().map(column).collect(),
+        ..v1::Table::default()
     }
 }
 

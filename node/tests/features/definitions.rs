@@ -117,6 +117,7 @@ pub(crate) fn table<const N: usize>(columns: [(&str, Vec<v1::Value>); N]) -> v1:
     };
     v1::Table {
         columns: columns.into_iter().map(column).collect(),
+        ..v1::Table::default()
     }
 }
 

@@ -116,6 +116,7 @@ fn push(
         view: view.to_owned(),
         rows: Some(v1::Table {
             columns: columns.into_iter().chain(others).collect(),
+            ..v1::Table::default()
         }),
         ..v1::PushRequest::default()
     }
@@ -142,7 +143,10 @@ pub(crate) fn nulls(count: usize) -> v1::PushRequest {
     let nulls = column("f0", vec![v1::Value::default(); count]);
     v1::PushRequest {
         view: NARROW.to_owned(),
-        rows: Some(v1::Table { columns: vec![nulls] }),
+        rows: Some(v1::Table {
+            columns: vec![nulls],
+            ..v1::Table::default()
+        }),
         ..v1::PushRequest::default()
     }
 }
@@ -153,6 +157,7 @@ pub(crate) fn read(service: &str, count: usize) -> v1::GetOnlineFeaturesRequest 
         service: service.to_owned(),
         entities: Some(v1::Table {
             columns: vec![items(0..count)],
+            ..v1::Table::default()
         }),
         ..v1::GetOnlineFeaturesRequest::default()
     }

@@ -315,6 +315,7 @@ async fn a_training_set_is_predicted_for_as_of_the_times_of_its_examples() {
         ..crate::request(
             v1::Table {
                 columns: vec![world::column("trip", &some, key)],
+                ..v1::Table::default()
             },
             false,
         )

@@ -196,7 +196,13 @@ async fn an_imported_model_is_explained_as_its_library_does(cluster: &Cluster, k
     let columns = columns(known).into_iter().map(column).collect();
     let asked = v1::PredictRequest {
         deployment: "sample".to_owned(),
-        ..request(v1::Table { columns }, true)
+        ..request(
+            v1::Table {
+                columns,
+                ..v1::Table::default()
+            },
+            true,
+        )
     };
     let reply = explained(cluster, 1, asked).await;
     close(&reply.explanations.unwrap().values, &numbers(&known["values"]));

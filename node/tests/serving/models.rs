@@ -225,6 +225,7 @@ async fn rows_without_an_answer_have_a_reason_and_a_removed_deployment_leaves_no
         };
         v1::Table {
             columns: (0..LINEAR_INPUTS).map(column).collect(),
+            ..v1::Table::default()
         }
     };
     let asked = |row_by_row| v1::PredictRequest {

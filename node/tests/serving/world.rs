@@ -60,6 +60,7 @@ pub(crate) fn column<T>(name: &str, items: &[T], value: impl Fn(&T) -> Kind) -> 
 pub(crate) fn keys(trips: &[Trip]) -> v1::Table {
     v1::Table {
         columns: vec![column("trip", trips, |trip| Kind::StringValue(trip.id.clone()))],
+        ..v1::Table::default()
     }
 }
 
@@ -71,6 +72,7 @@ pub(crate) fn inputs(trips: &[Trip]) -> v1::Table {
     });
     v1::Table {
         columns: vec![wind, origin],
+        ..v1::Table::default()
     }
 }
 

@@ -166,12 +166,19 @@ impl Lesson {
 
     /// Waits until the job has succeeded and returns the digest of its model file.
     pub(crate) async fn finished(&self, id: &str) -> String {
-        let job = until(&format!("job {id} is final"), || async {
-            let is_final =
-                |job: &v1::Job| !matches!(job.state(), v1::JobState::Pending | v1::JobState::Running);
-            self.job(id).await.filter(is_final)
-        })
-        .await;
+        let is_final = |job: &v1::Job| !matches!(job.state(), v1::JobState::Pending | v1::JobState::Running);
+        // The time limit is for each step, so a slow machine may take as long as it needs.
+        let mut step = 0;
+        let job = loop {
+            let job = until(&format!("job {id} goes on after step {step}"), || async {
+                self.job(id).await.filter(|job| is_final(job) || job.step > step)
+            })
+            .await;
+            if is_final(&job) {
+                break job;
+            }
+            step = job.step;
+        };
         assert_eq!(job.state(), v1::JobState::Succeeded, "{}", job.reason);
         let version = self.version(job.version).await;
         version.spec.expect("a specification").artifacts.remove(0).sha256
@@ -355,6 +362,7 @@ fn trips(numbers: std::ops::Range<i64>) -> v1::Table {
             column("late", &|number| Kind::BoolValue(late(number))),
             column("outcome", &|number| Kind::StringValue(outcome(number))),
         ],
+        ..v1::Table::default()
     }
 }
 

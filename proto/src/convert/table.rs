@@ -33,6 +33,7 @@ pub fn to_wire(names: Vec<String>, columns: Vec<Vec<Value>>) -> v1::Table {
     };
     v1::Table {
         columns: names.into_iter().zip(columns).map(column).collect(),
+        ..v1::Table::default()
     }
 }
 
@@ -71,7 +72,8 @@ mod tests {
         };
         assert_eq!(
             from_wire(v1::Table {
-                columns: vec![column]
+                columns: vec![column],
+                ..v1::Table::default()
             })
             .unwrap_err()
             .field,

@@ -60,6 +60,7 @@ fn push() -> v1::PushRequest {
         view: "card_payments".to_owned(),
         rows: Some(v1::Table {
             columns: vec![column],
+            ..v1::Table::default()
         }),
         sequence: u64::MAX,
         request_id: vec![0, 255, 254].into(),

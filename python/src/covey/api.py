@@ -1,7 +1,4 @@
-"""The calls of the API that the client makes, and what each answers with.
-
-The answers to reads and predictions hold columns, which `store` and `serving` read in their own way.
-"""
+"""The calls of the API that the client makes, and what each answers with."""
 
 from __future__ import annotations
 
@@ -24,7 +21,7 @@ PUT_NAMESPACE = method("Cluster/PutNamespace", cluster.PutNamespaceReply)
 APPLY_CATALOG = method("Features/ApplyCatalog", features.ApplyCatalogReply)
 GET_CATALOG = method("Features/GetCatalog", features.Catalog)
 PUSH = method("Features/Push", features.PushReply)
-GET_ONLINE_FEATURES = "/covey.v1.Features/GetOnlineFeatures"
+GET_ONLINE_FEATURES = method("Features/GetOnlineFeatures", features.GetOnlineFeaturesReply)
 FIND_NEAREST = method("Features/FindNearest", features.FindNearestReply)
 LIST_DEAD_LETTERS = method("Features/ListDeadLetters", features.ListDeadLettersReply)
 BUILD_DATASET = method("Features/BuildDataset", features.BuildDatasetProgress)
@@ -44,7 +41,7 @@ WATCH_JOB = method("Training/WatchJob", training.Job)
 
 APPLY_DEPLOYMENT = method("Serving/ApplyDeployment", serving.Deployment)
 LIST_DEPLOYMENTS = method("Serving/ListDeployments", serving.ListDeploymentsReply)
-PREDICT = "/covey.v1.Serving/Predict"
+PREDICT = method("Serving/Predict", serving.PredictReply)
 
 APPLY_MONITOR = method("Monitoring/ApplyMonitor", monitoring.Monitor)
 APPLY_PIPELINE = method("Monitoring/ApplyPipeline", monitoring.Pipeline)

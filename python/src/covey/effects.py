@@ -92,9 +92,7 @@ class Timeout:
     """Gives the client's timeout in seconds."""
 
 
-def ask(
-    method: Method[R], request: Message | bytes, *, is_long: bool = False, is_first: bool = False
-) -> Plan[R]:
+def ask(method: Method[R], request: Message, *, is_long: bool = False, is_first: bool = False) -> Plan[R]:
     """The answer to one request."""
     answer: R = yield Ask(method, encoded(request), is_long, is_first)
     return answer
@@ -102,7 +100,7 @@ def ask(
 
 def ask_each(
     method: Method[R],
-    requests: Iterable[Message | bytes],
+    requests: Iterable[Message],
     take: Callable[[R], None],
     *,
     in_flight: int = IN_FLIGHT,
@@ -139,6 +137,6 @@ def timeout() -> Plan[float]:
     return seconds
 
 
-def encoded(message: Message | bytes) -> bytes:
+def encoded(message: Message) -> bytes:
     """The bytes of a message."""
-    return message if isinstance(message, bytes) else message.SerializeToString()
+    return message.SerializeToString()

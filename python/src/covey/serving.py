@@ -9,9 +9,9 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from . import api, column_reader, columns, effects, freshness
+from . import api, columns, effects, freshness
 from .declared import EVENT_TIME, Inputs, deployment_inputs, forget
-from .effects import Method, Plan
+from .effects import Plan
 from .errors import InvalidError
 from .frame import Frame, joined
 from .freshness import Consistency, by_group, staleness
@@ -70,11 +70,13 @@ class _Options:
     row_by_row: bool
     consistency: common.Consistency
 
-    def request(self, times: Moments, start: int, rows: int) -> serving.PredictRequest:
-        """The request for these rows, without them."""
+    def request(self, times: Moments, start: int, page: pa.Table) -> serving.PredictRequest:
+        """The request for these rows, which begin at `start`."""
+        rows = page.num_rows
         ids = [] if self.ids is None else self.ids.slice(start, rows).to_pylist()
         return serving.PredictRequest(
             deployment=self.deployment,
+            rows=columns.message(page),
             raw=self.raw,
             as_of_micros=times.page(start, rows),
             ids=["" if each is None else each for each in ids],
@@ -161,30 +163,23 @@ def _ids(ids: str | Iterable[object] | None, table: pa.Table) -> pa.ChunkedArray
 
 
 def _predictions(options: _Options, given: pa.Table, times: Moments) -> Plan[Predictions]:
-    def requests() -> Iterator[bytes]:
+    def requests() -> Iterator[serving.PredictRequest]:
         start = 0
         for page in pages(given, _ROWS_EXPLAINED if options.explain else _ROWS_MAX):
-            request = options.request(times, start, page.num_rows)
+            yield options.request(times, start, page)
             start += page.num_rows
-            yield request.SerializeToString() + columns.field(2, columns.table_bytes(page))
 
     replies: list[serving.PredictReply] = []
     tables: list[pa.Table] = []
     explanations: list[pa.Table] = []
 
-    def take(answer: tuple[serving.PredictReply, pa.Table]) -> None:
-        reply, scored = answer
+    def take(reply: serving.PredictReply) -> None:
         replies.append(reply)
-        tables.append(_table(reply, scored))
+        tables.append(_table(reply, columns.read(reply.features)))
         explanations.append(_explained(reply.explanations))
 
-    yield from effects.ask_each(Method(api.PREDICT, _read), requests(), take)
+    yield from effects.ask_each(api.PREDICT, requests(), take)
     return Predictions(joined(tables), replies, joined(explanations))
-
-
-def _read(message: bytes) -> tuple[serving.PredictReply, pa.Table]:
-    scored, rest = column_reader.take_field(message, 6)
-    return serving.PredictReply.FromString(rest), column_reader.read_table(scored)
 
 
 def _table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:

@@ -11,10 +11,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from . import api, column_reader, columns, effects
-from .columns import TIMESTAMP, Flags
+from . import api, columns, effects
+from .columns import TIMESTAMP
 from .declared import CREATED_TIME, EVENT_TIME, Inputs, forget, service_inputs, view_columns
-from .effects import Method, Plan
+from .effects import Plan
 from .errors import InvalidError, remark
 from .frame import Frame, joined
 from .freshness import Consistency, by_group, consistency, has_written, staleness
@@ -157,14 +157,16 @@ def _differ(table: pa.Table, names: list[str]) -> bool:
     return bool(names) and table.group_by(names).aggregate([]).num_rows == table.num_rows
 
 
-def _push_requests(view: str, table: pa.Table, copies: _Copies | None, tally: _Tally) -> Iterator[bytes]:
+def _push_requests(
+    view: str, table: pa.Table, copies: _Copies | None, tally: _Tally
+) -> Iterator[features.PushRequest]:
     start = 0
     for page in pages(table, _ROWS_MAX):
         numbers = copies.numbers.slice(start, page.num_rows).to_pylist() if copies else []
-        request = features.PushRequest(view=view, request_id=uuid.uuid4().bytes, copies=numbers)
         tally.starts.append(start)
         start += page.num_rows
-        yield request.SerializeToString() + columns.field(2, columns.table_bytes(page))
+        rows = columns.message(page)
+        yield features.PushRequest(view=view, rows=rows, request_id=uuid.uuid4().bytes, copies=numbers)
 
 
 class _Tally:
@@ -201,41 +203,11 @@ def _positions(positions: dict[int, int]) -> list[common.LogPosition]:
     return [common.LogPosition(group=group, index=index) for group, index in positions.items()]
 
 
-@dataclass(frozen=True)
-class _Read:
-    """An answer with feature vectors."""
-
-    table: pa.Table
-    codes: pa.Table
-    rest: features.GetOnlineFeaturesReply
-
-
-def _read_features(message: bytes) -> _Read:
-    table, rest = column_reader.take_field(message, 1)
-    reply = features.GetOnlineFeaturesReply.FromString(rest)
-    if reply.packed:
-        return _read_packed(reply)
-    # Nodes of release 0.1 know this form only.
-    codes = [column_reader.read_numbers(statuses.SerializeToString()) for statuses in reply.statuses]
-    present: list[Flags] = [column == features.FEATURE_STATUS_PRESENT for column in codes]
-    names = [str(place) for place in range(len(codes))]
-    return _Read(
-        column_reader.read_table(table, present), pa.table(dict(zip(names, codes, strict=True))), reply
-    )
-
-
-def _read_packed(reply: features.GetOnlineFeaturesReply) -> _Read:
-    values, codes = [], []
-    for feature in reply.packed:
-        statuses = np.array(feature.statuses, np.uint8)
-        column = column_reader.read_packed(feature, statuses == features.FEATURE_STATUS_PRESENT)
-        values.append(column)
-        codes.append(
-            statuses if len(statuses) else np.full(len(column), features.FEATURE_STATUS_PRESENT, np.uint8)
-        )
-    names = [str(place) for place in range(len(codes))]
-    table = pa.Table.from_arrays(values, names=[feature.name for feature in reply.packed])
-    return _Read(table, pa.table(dict(zip(names, codes, strict=True))), reply)
+def _codes(reply: features.GetOnlineFeaturesReply, rows: int) -> pa.Table:
+    """The status of each value of an answer. A feature that has a value in every row has none."""
+    present = np.full(rows, features.FEATURE_STATUS_PRESENT, np.uint8)
+    codes = [np.array(each.statuses, np.uint8) if each.statuses else present for each in reply.statuses]
+    return pa.table({str(place): column for place, column in enumerate(codes)})
 
 
 def features_of(
@@ -270,22 +242,29 @@ def _features(
     fresh = yield from consistency(wanted)
     given = typed(inputs.of(table), inputs.types)
 
-    def requests() -> Iterator[bytes]:
+    def requests() -> Iterator[features.GetOnlineFeaturesRequest]:
         start = 0
         for page in pages(given, _ROWS_MAX):
             micros = times.page(start, page.num_rows)
-            request = features.GetOnlineFeaturesRequest(
-                service=service, as_of_micros=micros, consistency=fresh, packed=True
-            )
             start += page.num_rows
-            yield request.SerializeToString() + columns.field(2, columns.table_bytes(page))
+            yield features.GetOnlineFeaturesRequest(
+                service=service, entities=columns.message(page), as_of_micros=micros, consistency=fresh
+            )
 
-    parts: list[_Read] = []
-    yield from effects.ask_each(Method(api.GET_ONLINE_FEATURES, _read_features), requests(), parts.append)
-    points = [part.rest.read_point for part in parts]
+    tables: list[pa.Table] = []
+    codes: list[pa.Table] = []
+    points: list[common.ReadPoint] = []
+
+    def take(reply: features.GetOnlineFeaturesReply) -> None:
+        tables.append(columns.read(reply.features))
+        codes.append(_codes(reply, tables[-1].num_rows))
+        # A part of a message keeps all of it in memory.
+        points.append(common.ReadPoint.FromString(reply.read_point.SerializeToString()))
+
+    yield from effects.ask_each(api.GET_ONLINE_FEATURES, requests(), take)
     return Features(
-        joined([part.table for part in parts]),
-        joined([part.codes for part in parts]),
+        joined(tables),
+        joined(codes),
         by_group(position for point in points for position in point.positions),
         staleness(points),
     )
@@ -312,15 +291,20 @@ def nearest(
     """
     if (vector is None) == (entity is None):
         raise InvalidError("nearest to what?", "give a `vector` or an `entity`")
-    request = features.FindNearestRequest(
-        view=view, column=column, vector=vector or (), similarity=f"SIMILARITY_{by.upper()}", count=count
-    ).SerializeToString()
+    given = pa.table({})
     if entity is not None:
         given = table_of(entity)
-        types = yield from view_columns(view, given.column_names)
-        request += columns.field(4, columns.table_bytes(typed(given, types)))
+        given = typed(given, (yield from view_columns(view, given.column_names)))
+    request = features.FindNearestRequest(
+        view=view,
+        column=column,
+        vector=vector or (),
+        entity=columns.message(given),
+        similarity=f"SIMILARITY_{by.upper()}",
+        count=count,
+    )
     reply = yield from effects.ask(api.FIND_NEAREST, request)
-    found = column_reader.read_table(reply.entities.SerializeToString())
+    found = columns.read(reply.entities)
     return Frame(found.append_column("similarity", pa.array(list(reply.scores), pa.float64())))
 
 

@@ -26,7 +26,7 @@ Types: TypeAlias = Mapping[str, pa.DataType]
 
 # Bytes of the values in one request; a node takes 4 MiB.
 PAGE_BYTES = 1 << 20
-# What a value needs on the wire beyond its content.
+# What a value needs beyond its content, once a node has read it.
 _VALUE_BYTES = 5
 # Rows in one piece of a file.
 _ROWS_OF_GROUP = 16_384

@@ -164,6 +164,7 @@ impl Predictor {
             deployment: self.deployment.to_owned(),
             rows: Some(v1::Table {
                 columns: flights.columns.iter().map(column).collect(),
+                ..v1::Table::default()
             }),
             as_of_micros: times[first..first + count].to_vec(),
             ..v1::PredictRequest::default()

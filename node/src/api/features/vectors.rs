@@ -1,12 +1,15 @@
-//! Feature vectors as answers: a message for each value, or a list for each feature.
+//! Feature vectors as answers: a message for each value, a list for each feature, or Arrow.
 
 use covey_proto::convert::packed;
 use covey_proto::v1;
 
 use crate::access::Sight;
-use crate::api::masked;
+use crate::api::{arrow_table, masked};
+use crate::caller::Caller;
+use crate::error::Failure;
 use crate::features::group::FeatureStatus;
 use crate::features::online::OnlineRows;
+use crate::memory::Budget;
 
 /// The answer in the form that was asked for, without the personal data that the caller may not see.
 pub(super) fn reply(rows: OnlineRows, is_packed: bool, sight: &Sight) -> v1::GetOnlineFeaturesReply {
@@ -14,6 +17,38 @@ pub(super) fn reply(rows: OnlineRows, is_packed: bool, sight: &Sight) -> v1::Get
         true => lists(rows, sight),
         false => masked::online(tables(rows), sight),
     }
+}
+
+/// The same as Arrow. A feature has no statuses if every row has a value.
+pub(super) fn arrow(
+    (budget, caller): (&Budget, &Caller),
+    rows: OnlineRows,
+    sight: &Sight,
+) -> Result<v1::GetOnlineFeaturesReply, Failure> {
+    let (names, columns) = rows.features.into_parts();
+    let weights = rows.plan.data_types.iter().zip(&columns);
+    let weights = weights.map(|(data_type, values)| arrow_table::packing_weight(*data_type, values));
+    caller.take(budget, arrow_table::PACKING, weights.sum())?;
+    let features = names.into_iter().zip(columns);
+    let kinds = rows.plan.data_types.iter().zip(rows.statuses);
+    let mut all_statuses = Vec::new();
+    let columns = features
+        .zip(kinds)
+        .map(|((name, values), (data_type, statuses))| {
+            let is_hidden = masked::hides(sight, None, &name);
+            let statuses = match is_hidden {
+                true => vec![v1::FeatureStatus::Masked.into(); values.len()],
+                false => unless_whole(&statuses),
+            };
+            all_statuses.push(v1::FeatureStatuses { statuses });
+            (name, (!is_hidden).then_some(*data_type), values)
+        });
+    Ok(v1::GetOnlineFeaturesReply {
+        features: Some(arrow_table::pack(columns)?),
+        statuses: all_statuses,
+        read_point: Some(rows.read_point.into_wire()),
+        packed: Vec::new(),
+    })
 }
 
 fn tables(rows: OnlineRows) -> v1::GetOnlineFeaturesReply {
@@ -42,9 +77,8 @@ fn lists(rows: OnlineRows, sight: &Sight) -> v1::GetOnlineFeaturesReply {
                     ..v1::PackedFeature::default()
                 };
             }
-            let is_whole = statuses.iter().all(|status| *status == FeatureStatus::Present);
             v1::PackedFeature {
-                statuses: if is_whole { Vec::new() } else { numbers(&statuses) },
+                statuses: unless_whole(&statuses),
                 ..packed::feature(name, *data_type, values)
             }
         });
@@ -53,6 +87,12 @@ fn lists(rows: OnlineRows, sight: &Sight) -> v1::GetOnlineFeaturesReply {
         read_point: Some(rows.read_point.into_wire()),
         ..v1::GetOnlineFeaturesReply::default()
     }
+}
+
+/// Nothing if every row has a value.
+fn unless_whole(statuses: &[FeatureStatus]) -> Vec<i32> {
+    let is_whole = statuses.iter().all(|status| *status == FeatureStatus::Present);
+    if is_whole { Vec::new() } else { numbers(statuses) }
 }
 
 fn numbers(statuses: &[FeatureStatus]) -> Vec<i32> {

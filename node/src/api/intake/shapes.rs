@@ -269,6 +269,7 @@ mod tests {
             let request = v1::GetOnlineFeaturesRequest {
                 entities: Some(v1::Table {
                     columns: vec![column],
+                    ..v1::Table::default()
                 }),
                 ..v1::GetOnlineFeaturesRequest::default()
             };

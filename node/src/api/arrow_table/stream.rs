@@ -1,0 +1,162 @@
+//! An Arrow IPC stream from a client. The library believes what a stream says of itself, so that is checked here before it reads a batch.
+//!
+//! Invariant: opening a stream takes time and memory in proportion to its bytes, and reading it no more than [`Stream::weight`].
+
+use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::buffer::Buffer;
+use arrow::datatypes::SchemaRef;
+use arrow_ipc::convert::fb_to_schema;
+use arrow_ipc::reader::read_record_batch;
+use arrow_ipc::{Message, MetadataVersion, root_as_message_with_opts};
+use flatbuffers::VerifierOptions;
+
+/// What every message begins with, before the length of its description.
+const MARK: [u8; 4] = [0xff; 4];
+/// Parts of a description may be named many times. Counted that often, they have at most so many times its bytes.
+const REPEATS_MAX: usize = 8;
+const DEPTH_MAX: usize = 12;
+/// The memory of a value, as it comes from the wire and as the node holds it.
+const VALUE_BYTES: u64 = 64;
+/// That of an item of a list, beside its bytes.
+const ITEM_BYTES: u64 = 12;
+/// The bytes of a text are in the batch, in a wider array at times, and in its value.
+const COPIES: u64 = 3;
+
+/// A stream whose batches are not read yet.
+pub(super) struct Stream<'a> {
+    schema: SchemaRef,
+    batches: Vec<Batch<'a>>,
+}
+
+struct Batch<'a> {
+    description: arrow_ipc::RecordBatch<'a>,
+    version: MetadataVersion,
+    body: &'a [u8],
+    rows: u64,
+    /// Those of all columns, and the items of their lists.
+    values: u64,
+}
+
+impl<'a> Stream<'a> {
+    /// Finds the schema and the batches. The error says what is wrong.
+    pub(super) fn open(mut bytes: &'a [u8]) -> Result<Self, String> {
+        let schema = next(&mut bytes)?.and_then(|(message, _)| message.header_as_schema());
+        let schema = schema.ok_or("it does not begin with a schema")?;
+        let schema = Arc::new(contained(|| Ok(fb_to_schema(schema)))?);
+        let mut batches = Vec::new();
+        while let Some((message, body)) = next(&mut bytes)? {
+            let description = message.header_as_record_batch();
+            let description = description.ok_or("it has dictionaries; cast their columns to their values")?;
+            batches.push(Batch {
+                rows: count(description.length())?,
+                values: values(description, body)?,
+                version: message.version(),
+                description,
+                body,
+            });
+        }
+        Ok(Self { schema, batches })
+    }
+
+    pub(super) fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    pub(super) fn rows(&self) -> u64 {
+        self.batches
+            .iter()
+            .map(|batch| batch.rows)
+            .fold(0, u64::saturating_add)
+    }
+
+    /// The memory that its values take, in bytes.
+    pub(super) fn weight(&self) -> u64 {
+        let weight = |batch: &Batch<'_>| {
+            let values = batch.rows.saturating_mul(self.schema.fields().len() as u64);
+            let items = batch.values.saturating_sub(values).saturating_mul(ITEM_BYTES);
+            let bytes = COPIES * batch.body.len() as u64;
+            values
+                .saturating_mul(VALUE_BYTES)
+                .saturating_add(items)
+                .saturating_add(bytes)
+        };
+        self.batches.iter().map(weight).fold(0, u64::saturating_add)
+    }
+
+    /// Reads the batches, and checks all their values.
+    pub(super) fn batches(&self) -> Result<Vec<RecordBatch>, String> {
+        let read = |batch: &Batch<'_>| {
+            let (body, schema) = (Buffer::from_slice_ref(batch.body), Arc::clone(&self.schema));
+            let read = read_record_batch(
+                &body,
+                batch.description,
+                schema,
+                &HashMap::new(),
+                None,
+                &batch.version,
+            );
+            read.map_err(|error| error.to_string())
+        };
+        contained(|| self.batches.iter().map(read).collect())
+    }
+}
+
+/// Takes the next message off the bytes: its description and its body.
+fn next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'a>, &'a [u8])>, String> {
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    let mut take = |length: Option<usize>| {
+        let taken = length.and_then(|length| bytes.split_off(..length));
+        taken.ok_or("it ends in the middle of a message")
+    };
+    if take(Some(MARK.len()))? != MARK {
+        return Err("it is no stream in Arrow's IPC format; the format for files is not read".to_owned());
+    }
+    let length = take(Some(4))?.try_into().map(u32::from_le_bytes);
+    let description = take(length.ok().and_then(|length| length.try_into().ok()))?;
+    if description.is_empty() {
+        return Ok(None);
+    }
+    let options = VerifierOptions {
+        max_depth: DEPTH_MAX,
+        max_apparent_size: REPEATS_MAX * description.len(),
+        ..VerifierOptions::default()
+    };
+    let message = root_as_message_with_opts(&options, description).map_err(|_| "a message cannot be read")?;
+    Ok(Some((message, take(message.bodyLength().try_into().ok())?)))
+}
+
+/// The number of a batch's values, if its buffers lie in its body and are together no longer than that.
+fn values(batch: arrow_ipc::RecordBatch<'_>, body: &[u8]) -> Result<u64, String> {
+    if batch.compression().is_some() {
+        return Err("it is compressed; let gRPC or HTTP compress the request instead".to_owned());
+    }
+    let (room, mut taken) = (body.len() as u64, 0_u64);
+    for buffer in batch.buffers().iter().flatten() {
+        let length = count(buffer.length())?;
+        taken = taken.saturating_add(length);
+        if count(buffer.offset())? + length > room || taken > room {
+            return Err("a batch names more bytes than it has".to_owned());
+        }
+    }
+    let mut values = 0_u64;
+    for node in batch.nodes().iter().flatten() {
+        values = values.saturating_add(count(node.length())?);
+    }
+    Ok(values)
+}
+
+fn count(number: i64) -> Result<u64, &'static str> {
+    u64::try_from(number).map_err(|_| "a batch has a length below 0")
+}
+
+/// The library panics at some things that no writer writes.
+fn contained<T>(read: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    let read = catch_unwind(AssertUnwindSafe(read));
+    read.unwrap_or_else(|_| Err("its parts do not fit together".to_owned()))
+}

@@ -1,0 +1,177 @@
+//! Tables as Arrow: the same values as in columns, and nothing believed that a stream says of itself.
+
+use arrow::array::{
+    DictionaryArray, LargeStringArray, ListArray, TimestampNanosecondArray, UInt8Array, UInt64Array,
+};
+use arrow::datatypes::{Int32Type, Int64Type};
+use covey_proto::v1::value::Kind;
+
+use super::*;
+use crate::error::chain;
+
+fn of_arrays(columns: Vec<(&str, ArrayRef)>) -> v1::Table {
+    let arrow = written(&RecordBatch::try_from_iter(columns).unwrap()).unwrap();
+    v1::Table {
+        arrow: arrow.into(),
+        ..v1::Table::default()
+    }
+}
+
+/// The table in columns, if it takes at most a megabyte.
+fn unpacked(table: v1::Table) -> Result<v1::Table, String> {
+    let (budget, mut table) = (Budget::new("requests", 1 << 20, 1 << 20), Some(table));
+    unpack((&budget, &Caller::internal("test")), "rows", &mut table).map_err(|failure| chain(&failure))?;
+    Ok(table.unwrap())
+}
+
+/// A column for every kind of value, with a null in each.
+fn every_kind() -> v1::Table {
+    let floats = || {
+        Box::new(v1::Float32List {
+            values: vec![0.5, -2.0],
+        })
+    };
+    let (int32, int64) = (
+        || Box::new(v1::Int32List { values: vec![3, -4] }),
+        || {
+            Box::new(v1::Int64List {
+                values: vec![1 << 40],
+            })
+        },
+    );
+    let kinds = [
+        Kind::BoolValue(true),
+        Kind::Int64Value(i64::MIN),
+        Kind::Float64Value(0.1),
+        Kind::StringValue("Zürich".to_owned()),
+        Kind::TimestampMicros(-1),
+        Kind::Int32Value(-7),
+        Kind::Float32Value(0.1),
+        Kind::BytesValue(Box::new(v1::Binary {
+            value: vec![0, 255].into(),
+        })),
+        Kind::DateDays(20_000),
+        Kind::Vector(floats()),
+        Kind::BoolList(Box::new(v1::BoolList {
+            values: vec![true, false],
+        })),
+        Kind::Int64List(int64()),
+        Kind::Float64List(Box::default()),
+        Kind::StringList(Box::new(v1::StringList {
+            values: vec![String::new()],
+        })),
+        Kind::TimestampList(int64()),
+        Kind::Int32List(int32()),
+        Kind::Float32List(floats()),
+        Kind::BytesList(Box::new(v1::BytesList {
+            values: vec![vec![1].into()],
+        })),
+        Kind::DateList(int32()),
+    ];
+    let column = |(place, kind): (usize, Option<Kind>)| v1::TableColumn {
+        name: format!("c{place}"),
+        values: vec![v1::Value::default(), v1::Value { kind }],
+    };
+    let kinds = kinds.into_iter().map(Some).chain([None]);
+    v1::Table {
+        columns: kinds.enumerate().map(column).collect(),
+        ..v1::Table::default()
+    }
+}
+
+#[test]
+fn every_kind_of_value_is_the_same_after_its_way_as_arrow() {
+    let packed = Form::Arrow.give(Some(every_kind())).unwrap().unwrap();
+    assert!(packed.columns.is_empty());
+    assert_eq!(unpacked(packed).unwrap(), every_kind());
+    assert_eq!(
+        Form::Columns.give(Some(every_kind())).unwrap(),
+        Some(every_kind())
+    );
+}
+
+#[test]
+fn the_types_that_data_frames_have_are_read_as_those_of_the_api() {
+    let moments = TimestampNanosecondArray::from(vec![1_999]).with_timezone("Europe/Zurich");
+    let table = unpacked(of_arrays(vec![
+        ("small", Arc::new(UInt8Array::from(vec![200]))),
+        ("text", Arc::new(LargeStringArray::from(vec!["a"]))),
+        ("at", Arc::new(moments)),
+    ]));
+    let kinds = table
+        .unwrap()
+        .columns
+        .into_iter()
+        .map(|mut column| column.values.remove(0).kind);
+    let expected = [
+        Kind::Int64Value(200),
+        Kind::StringValue("a".to_owned()),
+        Kind::TimestampMicros(1),
+    ];
+    assert!(kinds.eq(expected.map(Some)));
+}
+
+#[test]
+fn what_cannot_be_read_as_it_is_meant_is_refused_with_the_reason() {
+    let lists = ListArray::from_iter_primitive::<Int64Type, _, _>([Some(vec![]), Some(vec![None])]);
+    let cases: [(ArrayRef, &str); 5] = [
+        (
+            Arc::new(UInt64Array::from(vec![u64::MAX])),
+            "column `x`: Cast error",
+        ),
+        (Arc::new(lists), "column `x`: the list of row 1 has a null"),
+        (
+            Arc::new(DictionaryArray::<Int32Type>::from_iter(["a"])),
+            "it has dictionaries",
+        ),
+        // Nulls take no bytes, however many they are.
+        (Arc::new(NullArray::new(1 << 30)), "it has 1073741824 rows"),
+        (Arc::new(NullArray::new(100_000)), "reading these Arrow rows"),
+    ];
+    for (array, reason) in cases {
+        let refused = unpacked(of_arrays(vec![("x", array)])).unwrap_err();
+        assert!(refused.contains(reason), "{refused}");
+    }
+    let both = v1::Table {
+        arrow: vec![1].into(),
+        ..every_kind()
+    };
+    assert!(unpacked(both).unwrap_err().contains("give one of them"));
+}
+
+#[test]
+fn a_stream_that_is_cut_or_has_any_byte_changed_is_read_or_refused() {
+    let whole = Form::Arrow.give(Some(every_kind())).unwrap().unwrap().arrow;
+    let is_read = |bytes: Vec<u8>| {
+        let table = v1::Table {
+            arrow: bytes.into(),
+            ..v1::Table::default()
+        };
+        unpacked(table).is_ok()
+    };
+    // It may end after its schema, and without the mark of its end.
+    let ends = (1..whole.len()).filter(|end| is_read(whole[..*end].to_vec()));
+    assert_eq!(ends.count(), 2);
+    let changed = |(place, bits): (usize, u8)| {
+        let mut bytes = whole.to_vec();
+        bytes[place] ^= bits;
+        bytes
+    };
+    let changes = (0..whole.len()).flat_map(|place| [(place, 0x01), (place, 0x80)]);
+    let refused = changes
+        .map(changed)
+        .filter(|bytes| !is_read(bytes.clone()))
+        .count();
+    assert!(refused > whole.len() / 4, "{refused} of {}", 2 * whole.len());
+}
+
+#[test]
+fn vectors_that_are_missing_are_paid_for_with_the_room_that_they_take() {
+    let (kind, missing) = (DataType::Vector(1_024), vec![Value::Null; 100]);
+    let weight = packing_weight(kind, &missing);
+    let packed = pack([("vector".to_owned(), Some(kind), missing)].into_iter()).unwrap();
+    assert!(
+        (400_000..weight / 2).contains(&(packed.arrow.len() as u64)),
+        "{weight}"
+    );
+}

@@ -1,0 +1,153 @@
+//! The values of the API that the columns of Arrow stand for.
+//!
+//! Invariant: no value becomes another one, but that a nanosecond becomes its microsecond.
+
+use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray as _};
+use arrow::compute::{CastOptions, cast_with_options};
+use arrow::datatypes::{
+    DataType as ArrowType, Date32Type, Field, Float32Type, Float64Type, Int32Type, Int64Type, TimeUnit,
+    TimestampMicrosecondType,
+};
+use bytes::Bytes;
+use covey_proto::v1;
+use covey_proto::v1::value::Kind;
+
+/// Refuses a column of a type that is not read.
+pub(super) fn check(field: &Field) -> Result<(), String> {
+    if plain(field.data_type()).is_some() {
+        return Ok(());
+    }
+    Err(format!(
+        "column `{}` is {}; cast it to numbers, texts, bytes, times, truth values or lists of these, without dictionaries and views",
+        field.name(),
+        field.data_type()
+    ))
+}
+
+/// The type as which a column is read.
+fn plain(given: &ArrowType) -> Option<ArrowType> {
+    Some(match given {
+        ArrowType::FixedSizeList(item, length) if item.data_type().is_floating() && *length > 0 => {
+            ArrowType::new_fixed_size_list(ArrowType::Float32, *length, true)
+        }
+        ArrowType::List(item) | ArrowType::LargeList(item) => {
+            let item = single(item.data_type()).filter(|item| !item.is_null())?;
+            ArrowType::new_list(item, true)
+        }
+        other => single(other)?,
+    })
+}
+
+fn single(given: &ArrowType) -> Option<ArrowType> {
+    Some(match given {
+        ArrowType::Null | ArrowType::Boolean | ArrowType::Int32 | ArrowType::Date32 => given.clone(),
+        ArrowType::Float16 | ArrowType::Float32 => ArrowType::Float32,
+        ArrowType::Float64 => ArrowType::Float64,
+        ArrowType::Utf8 | ArrowType::LargeUtf8 => ArrowType::Utf8,
+        ArrowType::Binary | ArrowType::LargeBinary => ArrowType::Binary,
+        ArrowType::Timestamp(_, zone) => ArrowType::Timestamp(TimeUnit::Microsecond, zone.clone()),
+        integer if integer.is_integer() => ArrowType::Int64,
+        _ => return None,
+    })
+}
+
+/// Adds the values of an array that has passed [`check`] to those of its column.
+pub(super) fn append(array: &ArrayRef, values: &mut Vec<v1::Value>) -> Result<(), String> {
+    let exact = CastOptions {
+        safe: false,
+        ..CastOptions::default()
+    };
+    let plain = plain(array.data_type()).ok_or("its type is not read")?;
+    let array = cast_with_options(array, &plain, &exact).map_err(|error| error.to_string())?;
+    values.reserve(array.len());
+    let mut add = |kind: &dyn Fn(usize) -> Option<Kind>| {
+        for row in 0..array.len() {
+            let is_missing = plain.is_null() || array.is_null(row);
+            let kind = match is_missing {
+                true => None,
+                false => {
+                    Some(kind(row).ok_or_else(|| format!("the list of row {} has a null", values.len()))?)
+                }
+            };
+            values.push(v1::Value { kind });
+        }
+        Ok(())
+    };
+    match &plain {
+        ArrowType::List(_) => add(&|row| list(&array.as_list::<i32>().value(row))),
+        ArrowType::FixedSizeList(..) => add(&|row| match list(&array.as_fixed_size_list().value(row))? {
+            Kind::Float32List(numbers) => Some(Kind::Vector(numbers)),
+            other => Some(other),
+        }),
+        ArrowType::Boolean => add(&|row| Some(Kind::BoolValue(array.as_boolean().value(row)))),
+        ArrowType::Int32 => add(&number::<Int32Type>(&array, Kind::Int32Value)),
+        ArrowType::Int64 => add(&number::<Int64Type>(&array, Kind::Int64Value)),
+        ArrowType::Float32 => add(&number::<Float32Type>(&array, Kind::Float32Value)),
+        ArrowType::Float64 => add(&number::<Float64Type>(&array, Kind::Float64Value)),
+        ArrowType::Date32 => add(&number::<Date32Type>(&array, Kind::DateDays)),
+        ArrowType::Timestamp(..) => add(&number::<TimestampMicrosecondType>(&array, Kind::TimestampMicros)),
+        ArrowType::Utf8 => {
+            add(&|row| Some(Kind::StringValue(array.as_string::<i32>().value(row).to_owned())))
+        }
+        ArrowType::Binary => add(&|row| {
+            let value = Bytes::copy_from_slice(array.as_binary::<i32>().value(row));
+            Some(Kind::BytesValue(Box::new(v1::Binary { value })))
+        }),
+        _ => add(&|_| None),
+    }
+}
+
+/// The value of each row of an array of this type.
+fn number<T: ArrowPrimitiveType>(
+    array: &ArrayRef,
+    kind: fn(T::Native) -> Kind,
+) -> impl Fn(usize) -> Option<Kind> {
+    let numbers = array.as_primitive::<T>();
+    move |row| Some(kind(numbers.value(row)))
+}
+
+/// The list with these items; nothing if one of them is null.
+fn list(items: &ArrayRef) -> Option<Kind> {
+    fn all<T: ArrowPrimitiveType>(items: &ArrayRef) -> Vec<T::Native> {
+        items.as_primitive::<T>().values().to_vec()
+    }
+    if items.null_count() > 0 {
+        return None;
+    }
+    let (int32, int64) = (
+        |values| Box::new(v1::Int32List { values }),
+        |values| Box::new(v1::Int64List { values }),
+    );
+    Some(match items.data_type() {
+        ArrowType::Int32 => Kind::Int32List(int32(all::<Int32Type>(items))),
+        ArrowType::Date32 => Kind::DateList(int32(all::<Date32Type>(items))),
+        ArrowType::Int64 => Kind::Int64List(int64(all::<Int64Type>(items))),
+        ArrowType::Timestamp(..) => Kind::TimestampList(int64(all::<TimestampMicrosecondType>(items))),
+        ArrowType::Float32 => Kind::Float32List(Box::new(v1::Float32List {
+            values: all::<Float32Type>(items),
+        })),
+        ArrowType::Float64 => Kind::Float64List(Box::new(v1::Float64List {
+            values: all::<Float64Type>(items),
+        })),
+        ArrowType::Boolean => Kind::BoolList(Box::new(v1::BoolList {
+            values: items.as_boolean().values().iter().collect(),
+        })),
+        ArrowType::Utf8 => Kind::StringList(Box::new(v1::StringList {
+            values: items
+                .as_string::<i32>()
+                .iter()
+                .flatten()
+                .map(str::to_owned)
+                .collect(),
+        })),
+        ArrowType::Binary => Kind::BytesList(Box::new(v1::BytesList {
+            values: items
+                .as_binary::<i32>()
+                .iter()
+                .flatten()
+                .map(Bytes::copy_from_slice)
+                .collect(),
+        })),
+        _ => return None,
+    })
+}
