@@ -116,7 +116,7 @@ impl Features for FeaturesApi {
             // Each batch is a separate request. If the client gave it no id, it gets a new one.
             push_of(batch, Uuid::new_v4().as_u128())
         });
-        let pushed = push::push_all(&self.ctx, &caller, batches).await?;
+        let pushed = push::push_all(&self.ctx, &caller, batches.boxed()).await?;
         Ok(Response::new(push_reply(pushed)))
     }
 
