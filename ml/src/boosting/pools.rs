@@ -54,7 +54,7 @@ pub struct Crowded {
     others: bool,
 }
 
-/// For each crowded column of a partition: the place of a rare category times [`FOLDS`] plus a fold, its rows, and the sum of their labels.
+/// For each crowded column of a partition, and each rare category in each fold: its number among these, its rows, and the sum of their labels.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Tallies(Vec<Vec<(u32, u32, f64)>>);
 
