@@ -3,7 +3,8 @@
 //! Invariant: a number's bin says on which side of every cut it lies, exactly as `value < cut` does, so a tree that was grown on bins
 //! sends every value where it sends its bin.
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStructVariant as _;
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::histogram::BINS_MAX;
 use super::pools::{Pools, fold};
@@ -19,7 +20,7 @@ pub const MISSING: u8 = 0;
 const VALUES_MIN: u64 = 3;
 
 /// The bins of one column. They are sealed before training begins.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 pub enum ColumnBins {
     /// Numbers, cut apart at these ascending places: a number is in bin 1 plus the cuts that are not above it.
     Numbers(Vec<f64>),
@@ -33,6 +34,29 @@ pub enum ColumnBins {
         #[serde(default)]
         pools: Pools,
     },
+}
+
+/// A model's file has `pools` only where there are some, so that other models keep their bytes. Messages know their fields by position, and
+/// have all of them.
+impl Serialize for ColumnBins {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        match self {
+            ColumnBins::Numbers(cuts) => {
+                serializer.serialize_newtype_variant("ColumnBins", 0, "Numbers", cuts)
+            }
+            ColumnBins::Texts { names, others, pools } => {
+                let has_pools = !(serializer.is_human_readable() && pools.bins.is_empty());
+                let count = 2 + usize::from(has_pools);
+                let mut fields = serializer.serialize_struct_variant("ColumnBins", 1, "Texts", count)?;
+                fields.serialize_field("names", names)?;
+                fields.serialize_field("others", others)?;
+                if has_pools {
+                    fields.serialize_field("pools", pools)?;
+                }
+                fields.end()
+            }
+        }
+    }
 }
 
 impl ColumnBins {
