@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn a_machine_path_is_reported() {
         assert_eq!(
-            lines("see /work/main\n\"/home/ann/covey\"\ncd /root/.cargo\n"),
+            lines("see /work/shop\n\"/home/ann/covey\"\ncd /root/.cargo\n"),
             [1, 2, 3]
         );
         assert!(lines("$HOME/work/a https://example.com/home/page network/work/a /workspace/a\n").is_empty());
