@@ -13,6 +13,8 @@ use crate::{catboost, lightgbm, onnx, xgboost};
 
 /// The largest file that is read.
 pub(crate) const FILE_BYTES_MAX: usize = 1 << 30;
+/// So many columns are handed to a forest without asking for memory.
+const FEW_COLUMNS: usize = 64;
 
 /// The format of a model file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -216,11 +218,34 @@ impl ImportedModel {
         Ok(columns)
     }
 
+    /// The columns in the given room, if they fit there and a forest reads them unchanged. That spares a single row two lists.
+    fn as_they_are<'frame, 'room>(
+        &self,
+        frame: &'frame Frame,
+        room: &'room mut [&'frame [f64]],
+    ) -> Option<&'room [&'frame [f64]]> {
+        let is_plain = matches!(self.scorer, Scorer::Forest(_)) && frame.columns().len() == self.inputs.len();
+        let room = room.get_mut(..self.inputs.len()).filter(|_| is_plain)?;
+        for (place, column) in room.iter_mut().zip(frame.columns()) {
+            let ColumnValues::Float(values) = &column.values else {
+                return None;
+            };
+            *place = values;
+        }
+        Some(room)
+    }
+
     fn score_forest(&self, forest: &Kernel, frame: &Frame) -> Result<Answers> {
-        let columns = self.forest_columns(frame)?;
-        let columns: Vec<&[f64]> = columns.iter().map(|column| &**column).collect();
         let mut values = vec![0.0; frame.rows() * forest.outputs()];
-        forest.predict(&columns, &mut values);
+        let mut room = [[].as_slice(); FEW_COLUMNS];
+        match self.as_they_are(frame, &mut room) {
+            Some(columns) => forest.predict(columns, &mut values),
+            None => {
+                let columns = self.forest_columns(frame)?;
+                let columns: Vec<&[f64]> = columns.iter().map(|column| &**column).collect();
+                forest.predict(&columns, &mut values);
+            }
+        }
         Ok(Answers {
             width: forest.outputs(),
             values,

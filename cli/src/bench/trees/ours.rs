@@ -101,8 +101,11 @@ impl Ours {
                 .predict(part)
                 .map(|answers| drop(std::hint::black_box(answers)))
         };
-        let [first, others @ ..] = parts else {
-            return Ok(());
+        let (first, others) = match parts {
+            [] => return Ok(()),
+            // A scope for threads takes time even without any.
+            [only] => return Ok(score(only)?),
+            [first, others @ ..] => (first, others),
         };
         std::thread::scope(|scope| {
             let others: Vec<_> = others
