@@ -80,6 +80,8 @@ fn models() -> Vec<(&'static str, Artifact)> {
         ("regression", trained("gradient_boosting", "regression", "amount")),
         ("quantile", trained("gradient_boosting", "quantile", "amount")),
         ("poisson", trained("gradient_boosting", "poisson", "amount")),
+        ("absolute", trained("gradient_boosting", "l1", "amount")),
+        ("tweedie", trained("gradient_boosting", "tweedie", "amount")),
         ("sigmoid", trained("gradient_boosting", "binary sigmoid", "two")),
         ("isotonic", trained("gradient_boosting", "binary isotonic", "two")),
         (
@@ -153,15 +155,18 @@ fn the_libraries_themselves_answer_the_same() {
         ColumnValues::Text(texts) => (column.name.clone(), json!(texts)),
     });
     let inputs: serde_json::Map<String, Value> = inputs.collect();
-    let mut expected = serde_json::Map::new();
+    let (mut expected, mut margins) = (serde_json::Map::new(), serde_json::Map::new());
+    let given = Frame::new(rows.columns()[..3].to_vec()).unwrap();
     for (name, model) in models() {
         fs::write(folder.join(format!("{name}.onnx")), write_onnx(&model).unwrap()).unwrap();
         if let Ok(text) = write_lightgbm(&model) {
+            let read = ImportedModel::read(text.as_bytes()).unwrap().into_margins();
+            margins.insert(name.to_owned(), json!(read.predict(&given).unwrap().values));
             fs::write(folder.join(format!("{name}.txt")), text).unwrap();
         }
         expected.insert(name.to_owned(), json!(answers(&model, &rows)));
     }
-    let all = json!({"inputs": inputs, "answers": expected});
+    let all = json!({"inputs": inputs, "answers": expected, "margins": margins});
     fs::write(folder.join("rows.json"), all.to_string()).unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/exported/answers.py");
     let done = Command::new(python).arg(script).arg(&folder).output().unwrap();

@@ -29,8 +29,8 @@ def by_onnx(path, inputs):
     return answers["prediction"]
 
 
-def by_lightgbm(path, inputs, width):
-    """The answers of LightGBM, for two classes both probabilities."""
+def by_lightgbm(path, inputs, width, margins):
+    """The answers of LightGBM, for two classes both probabilities. Its raw scores have to be these, to the last bit."""
     model = lgb.Booster(model_file=path)
     places = {name: place for place, name in enumerate(model.pandas_categorical[0])}
     columns = [
@@ -39,7 +39,9 @@ def by_lightgbm(path, inputs, width):
         else [np.nan if value is None else value for value in values]
         for values in inputs.values()
     ]
-    answers = model.predict(np.column_stack(columns).astype(float))
+    rows = np.column_stack(columns).astype(float)
+    assert model.predict(rows, raw_score=True).ravel().tolist() == margins, f"the raw scores of {path.name}"
+    answers = model.predict(rows)
     return np.column_stack([1.0 - answers, answers]) if answers.ndim == 1 and width == 2 else answers
 
 
@@ -55,9 +57,13 @@ def main():
             if not path.exists():
                 continue
             is_onnx = path.suffix == ".onnx"
-            found = by_onnx(path, known["inputs"]) if is_onnx else by_lightgbm(path, known["inputs"], wanted.shape[1])
+            if is_onnx:
+                found = by_onnx(path, known["inputs"])
+            else:
+                found = by_lightgbm(path, known["inputs"], wanted.shape[1], known["margins"][name])
             apart = np.abs(np.asarray(found, dtype=float).reshape(rows, -1) - wanted) / np.maximum(1.0, np.abs(wanted))
-            bound = 1e-6 if is_onnx else 1e-14
+            # Without a function after the trees, the answers of the model that was trained are its raw scores.
+            bound = 1e-6 if is_onnx else 0 if name in ("regression", "quantile", "absolute") else 1e-14
             far += apart.max() > bound
             print(f"{path.name}: {wanted.size} answers, at most {apart.max():.1e} apart")
     return int(far > 0)
