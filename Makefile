@@ -116,7 +116,7 @@ python-bench: wheel ## measure how fast data frames travel, beside Feast's SDK a
 	@$(PIP) install --force-reinstall --no-deps python/dist/*.whl
 	@$(PIP) install python/dist/*.whl pandas
 	@for system in covey parquet; do $(PYTHON)/environment/bin/python python/benchmarks/frames.py $$system || exit 1; done
-	@$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/covey/peers/feast/bin/python python/benchmarks/frames.py feast
+	@$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/covey/peers/feast/bin/python python/benchmarks/frames.py feast --rows 50000 --vectors 10000
 
 .PHONY: python-test
 python-test: build ## test the Python package with a real node

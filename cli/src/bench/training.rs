@@ -11,6 +11,8 @@ mod ours;
 mod rows;
 mod trainer;
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result};
 use comfy_table::Table;
 use covey_ml::metrics;
@@ -27,6 +29,9 @@ const TRAINERS: [&str; 3] = [OURS, LIGHTGBM, "xgboost"];
 const BOOSTING: &str = "gradient_boosting";
 const FOREST: &str = "random_forest";
 const CLUSTERING: &str = "k_means";
+/// On so many draws of the rows a single tree and a forest are compared.
+const TREE_DRAWS: u64 = 10;
+const FOREST_DRAWS: u64 = 3;
 const THREADS: [usize; 2] = [1, 2];
 /// The last set is trained on with so many times its rows, too, which shows whether the cost of a row stays the same.
 const MORE: usize = 10;
@@ -82,11 +87,11 @@ fn compare() -> Result<Vec<(String, f64)>> {
                 lines.push(line);
             }
         }
-        if set.starts_with("rare") {
-            others.extend(averaged(&trainers, set, &labels)?);
-        }
         if *set == "rare_3_percent" {
             others.extend(clustered(&trainers)?);
+        }
+        if let Some(recipe) = recipe.as_ref().filter(|_| set.starts_with("rare")) {
+            others.extend(averaged(&trainers, set, recipe)?);
         }
     }
     println!("{}", table(&lines));
@@ -158,24 +163,49 @@ fn ratios(lines: &[Line]) -> Vec<(String, f64)> {
     figures.into_iter().flatten().collect()
 }
 
-/// The AUC and the processor time of a single tree and of a forest on the rows that the trainers have been given, ours and scikit-learn's.
-fn averaged(trainers: &Trainers<'_>, set: &str, labels: &[f64]) -> Result<Vec<(String, f64)>> {
-    let mut figures = Vec::new();
-    for algorithm in ["decision_tree", FOREST] {
-        for trainer in [OURS, "sklearn"]
-            .into_iter()
-            .filter(|trainer| trainers.has(trainer))
-        {
-            let (cost, answers) = trainers.train(&Request {
-                trainer: trainer.to_owned(),
-                algorithm: algorithm.to_owned(),
-                threads: 2,
-                categories: 0,
-            })?;
-            let name = format!("{set}_{algorithm}_{trainer}");
-            figures.push((format!("{name}_auc"), metrics::auc(labels, &answers)?));
-            figures.push((format!("{name}_cpu_s"), cost.cpu_seconds));
+/// The mean AUC and processor time of a single tree and of a forest, ours and scikit-learn's, and the least and greatest amount by which our
+/// AUC is higher. Which question a tree asks first is often a near tie, so one draw of the rows says little.
+fn averaged(trainers: &Trainers<'_>, set: &str, recipe: &Recipe) -> Result<Vec<(String, f64)>> {
+    let mut measured: BTreeMap<String, Vec<f64>> = BTreeMap::new();
+    for draw in 0..TREE_DRAWS {
+        let labels = trainers.give(recipe.draw(ROWS, draw))?;
+        let algorithms = [("decision_tree", TREE_DRAWS), (FOREST, FOREST_DRAWS)];
+        for (algorithm, _) in algorithms.into_iter().filter(|(_, draws)| draw < *draws) {
+            let mut note = |what: String, value| {
+                measured
+                    .entry(format!("{set}_{algorithm}_{what}"))
+                    .or_default()
+                    .push(value)
+            };
+            let mut aucs = Vec::new();
+            for trainer in [OURS, "sklearn"]
+                .into_iter()
+                .filter(|trainer| trainers.has(trainer))
+            {
+                let (cost, answers) = trainers.train(&Request {
+                    trainer: trainer.to_owned(),
+                    algorithm: algorithm.to_owned(),
+                    threads: 2,
+                    categories: 0,
+                })?;
+                let auc = metrics::auc(&labels, &answers)?;
+                aucs.push(auc);
+                note(format!("{trainer}_auc"), auc);
+                note(format!("{trainer}_cpu_s"), cost.cpu_seconds);
+            }
+            if let [ours, theirs] = aucs[..] {
+                note("lead".to_owned(), ours - theirs);
+            }
         }
+    }
+    let mut figures = Vec::new();
+    for (name, mut values) in measured {
+        values.sort_by(f64::total_cmp);
+        if name.ends_with("lead") {
+            figures.push((format!("{name}_min"), values[0]));
+            figures.push((format!("{name}_max"), values[values.len() - 1]));
+        }
+        figures.push((name, values.iter().sum::<f64>() / values.len() as f64));
     }
     Ok(figures)
 }

@@ -84,8 +84,13 @@ pub(super) const MISSING: Recipe = Recipe {
 impl Recipe {
     /// So many rows to learn from, and a quarter as many to measure on.
     pub(super) fn rows(&self, learnt: usize) -> [Rows; 2] {
+        self.draw(learnt, 0)
+    }
+
+    /// The same, with other rows for each number.
+    pub(super) fn draw(&self, learnt: usize, number: u64) -> [Rows; 2] {
         let count = learnt * MEASURED / (MEASURED - 1);
-        let mut random = SmallRng::seed_from_u64(7);
+        let mut random = SmallRng::seed_from_u64(7 + number);
         let mut columns = vec![Vec::new(); INPUTS];
         let mut scores = Vec::with_capacity(count);
         for _ in 0..count {
