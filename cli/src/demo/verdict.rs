@@ -111,6 +111,10 @@ fn quality(report: &Report) -> Vec<String> {
     if windows.is_nan() || windows < WINDOWS_WORTH {
         broken.push(format!("windows worth {windows:.4} of AUC, not {WINDOWS_WORTH}"));
     }
+    let gained = mean(&report.auc_by_month_boosted) - mean(&report.auc_by_month_no_retrain);
+    if gained.is_nan() || gained <= 0.0 {
+        broken.push(format!("boosted trees gaining {gained:.4} of AUC"));
+    }
     let saved = mean(&report.logloss_by_month_no_retrain) - mean(&report.logloss_by_month);
     if saved.is_nan() || saved <= 0.0 {
         broken.push(format!("retraining lowering the log loss by {saved:.4}"));
@@ -183,6 +187,8 @@ mod tests {
             report.auc_by_month_no_windows = report.auc_by_month_no_retrain.clone();
         });
         assert!(windows.contains("windows worth 0.0000"), "{windows}");
+        let trees = broken(|report| report.auc_by_month_boosted = report.auc_by_month_no_retrain.clone());
+        assert!(trees.contains("boosted trees gaining 0.0000"), "{trees}");
         let retraining = broken(|report| {
             report.logloss_by_month = report.logloss_by_month_no_retrain.clone();
         });
