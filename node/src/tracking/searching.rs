@@ -21,8 +21,6 @@ pub const PAGE_POINTS_MAX: usize = 25_000;
 const PAGE_BYTES: usize = 16 << 20;
 /// Runs that are read at the same time.
 const RUNS_AT_ONCE: usize = 500;
-/// Each group is asked for its share of a page and so many places more, because none has exactly its share.
-const MARGIN: usize = 16;
 
 /// A page of an answer, and the token with which the next one is asked for; `None` for the last one.
 #[derive(Debug, Clone, PartialEq)]
@@ -87,7 +85,9 @@ async fn gather(
     (after, limit): (Option<&Place>, usize),
 ) -> Result<(Vec<Place>, bool), Failure> {
     let groups: Vec<GroupId> = context.groups.data_groups().collect();
-    let share = limit.min(limit / groups.len().max(1) * 9 / 8 + MARGIN);
+    // No group has exactly its share of a page, so each is asked for two standard deviations more. Few have to be asked again then.
+    let mean = limit.div_ceil(groups.len().max(1));
+    let share = limit.min(mean + 2 * mean.isqrt() + 1);
     let mut gathering = Gathering::new(groups, after, limit);
     loop {
         let wanted = gathering.wanted();
