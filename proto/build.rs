@@ -13,7 +13,7 @@ const ROOT: &str = "proto";
 const FOREIGN: &str = "etcdserverpb";
 
 /// The packages of the services for clients.
-const PUBLIC: [&str; 2] = ["covey.v1", "inference"];
+const PUBLIC: [&str; 3] = ["covey.v1", "inference", "arrow.flight.protocol"];
 
 /// The values that are messages: in a box, so that a table of numbers takes no more memory because of them.
 const LONG_VALUES: [&str; 11] = [

@@ -6,12 +6,14 @@ mod access;
 mod alert;
 mod catalog;
 mod ensemble;
+mod feed;
 mod local;
 mod namespace;
 mod operation;
 pub(crate) mod rollout;
 pub(crate) mod scaling;
 pub(crate) mod search;
+mod service;
 mod source;
 
 use std::collections::BTreeSet;
@@ -34,6 +36,8 @@ pub(crate) enum Kind {
     FeatureView,
     /// The features that a model is trained on and served with.
     FeatureService,
+    /// A place from which the cluster fetches rows.
+    Source,
     /// A model that another library has trained.
     Model,
     /// A point-in-time training set.
@@ -70,6 +74,7 @@ impl Kind {
             Self::Pipeline => "Pipeline",
             Self::Deployment => "Deployment",
             Self::Monitor => "Monitor",
+            Self::Source => "Source",
             Self::AlertRule => "AlertRule",
             Self::Role => "Role",
             Self::RoleBinding => "RoleBinding",
@@ -101,6 +106,8 @@ pub(crate) enum Object {
     Deployment(v1::DeploymentSpec),
     /// See [`Kind::Monitor`].
     Monitor(v1::Monitor),
+    /// See [`Kind::Source`].
+    Source(v1::Source),
     /// See [`Kind::AlertRule`].
     AlertRule(v1::AlertRule),
     /// See [`Kind::Role`].
@@ -125,6 +132,7 @@ impl Object {
             Self::Pipeline(_) => Kind::Pipeline,
             Self::Deployment(_) => Kind::Deployment,
             Self::Monitor(_) => Kind::Monitor,
+            Self::Source(_) => Kind::Source,
             Self::AlertRule(_) => Kind::AlertRule,
             Self::Role(_) => Kind::Role,
             Self::RoleBinding(_) => Kind::RoleBinding,
@@ -145,6 +153,7 @@ impl Object {
             Self::Pipeline(pipeline) => &pipeline.name,
             Self::Deployment(spec) => &spec.name,
             Self::Monitor(monitor) => &monitor.name,
+            Self::Source(source) => &source.name,
             Self::AlertRule(rule) => &rule.name,
             Self::Role(role) => &role.name,
             Self::RoleBinding(binding) => &binding.name,
@@ -197,7 +206,7 @@ fn object(document: &source::Document, folder: &Path) -> Result<Object, source::
             .try_into()
             .map(Object::FeatureView),
         Kind::FeatureService => document
-            .read::<catalog::ServiceDefinition>()?
+            .read::<service::ServiceDefinition>()?
             .try_into()
             .map(Object::FeatureService),
         Kind::Model => document
@@ -223,6 +232,10 @@ fn object(document: &source::Document, folder: &Path) -> Result<Object, source::
         Kind::Monitor => Ok(Object::Monitor(
             document.read::<operation::MonitorDefinition>()?.into(),
         )),
+        Kind::Source => document
+            .read::<feed::SourceDefinition>()?
+            .try_into()
+            .map(Object::Source),
         Kind::AlertRule => document
             .read::<alert::AlertDefinition>()?
             .try_into()

@@ -28,6 +28,8 @@ pub(crate) mod predictions;
 pub(crate) mod rebalance;
 pub(crate) mod rollout;
 pub(crate) mod run;
+pub(crate) mod source;
+pub(crate) mod sql;
 pub(crate) mod status;
 pub(crate) mod table_upload;
 pub(crate) mod token;
@@ -109,6 +111,11 @@ pub enum Verb {
             covey feature get flight_delay --file flights.csv"
     )]
     Feature(feature::Feature),
+    /// Look at the places from which the cluster fetches rows
+    #[command(subcommand, after_help = "Examples:\n  covey source list")]
+    Source(source::Source),
+    /// Ask a question about views, their history, dead letters and datasets in SQL
+    Sql(sql::Sql),
     /// Come over from Feast
     #[command(
         subcommand,
@@ -273,6 +280,8 @@ impl Verb {
             Self::Backup(verb) => verb.run(access).await,
             Self::Namespace(verb) => verb.run(access).await,
             Self::Feature(verb) => verb.run(access).await,
+            Self::Source(verb) => verb.run(access).await,
+            Self::Sql(verb) => verb.run(access).await,
             Self::Feast(verb) => verb.run(),
             Self::Dataset(verb) => verb.run(access).await,
             Self::Train(verb) => verb.run(access).await,

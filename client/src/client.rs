@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use covey_proto::flight::flight_service_client::FlightServiceClient;
 use covey_proto::v1::access_client::AccessClient;
 use covey_proto::v1::admin_client::AdminClient;
 use covey_proto::v1::alerting_client::AlertingClient;
@@ -11,6 +12,7 @@ use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::monitoring_client::MonitoringClient;
 use covey_proto::v1::registry_client::RegistryClient;
 use covey_proto::v1::serving_client::ServingClient;
+use covey_proto::v1::sources_client::SourcesClient;
 use covey_proto::v1::tracking_client::TrackingClient;
 use covey_proto::v1::training_client::TrainingClient;
 
@@ -64,6 +66,14 @@ impl Client {
     service!(
         /// Alert rules and their alerts.
         alerting, AlertingClient
+    );
+    service!(
+        /// Places from which the cluster fetches rows.
+        sources, SourcesClient
+    );
+    service!(
+        /// The rows of views by Arrow Flight.
+        flight, FlightServiceClient
     );
     service!(
         /// Roles, tokens, and who may do what.

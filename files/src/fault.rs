@@ -20,6 +20,15 @@ impl Fault {
         }
     }
 
+    /// A file or a folder that cannot be opened.
+    pub fn unreadable(path: &std::path::Path, error: &std::io::Error) -> Self {
+        let what = format!("file `{}`: {error}", path.display());
+        Self::new(
+            what,
+            "check the path and its permissions, then repeat the command",
+        )
+    }
+
     /// A file that breaks off or is damaged.
     pub(super) fn damaged(error: &dyn std::error::Error) -> Self {
         Self::new(

@@ -8,6 +8,7 @@ mod array;
 mod batch;
 mod cell;
 mod columnar;
+mod copies;
 mod delimited;
 pub mod encode;
 mod fault;
@@ -21,6 +22,7 @@ mod objects;
 pub mod pieces;
 mod regroup;
 mod sequence;
+mod sieve;
 mod table_file;
 mod truth;
 
@@ -28,10 +30,12 @@ pub use array::{Cell, Unread, arrow_array, arrow_type, cells, inputs, own_type, 
 pub use batch::{BadCell, BadRow, Batch, Place};
 pub use cell::{of_json, to_json};
 pub use columnar::head;
+pub use copies::{Copies, Numbered};
 pub use fault::Fault;
 pub use heading::{Names, Others, Types, Wanted};
 pub use moment::{of_text as moment_of_text, to_text as moment_text};
 pub use regroup::regroup;
+pub use sieve::{EVENT_TIME, Sieve, Sifted};
 pub use table_file::{TableFile, is_table};
 
 #[cfg(test)]

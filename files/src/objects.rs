@@ -19,11 +19,16 @@ pub(super) struct Objects {
     bytes: std::io::Bytes<BufReader<Letters>>,
     line: u64,
     rows: u64,
-    /// The keys of the latest object; `names` are those in the batch.
-    keys: Vec<String>,
-    names: Names,
+    keys: Keys,
     /// All columns so far: a later object may leave some out.
     columns: Vec<String>,
+}
+
+/// The keys of the latest object, and their names in the batch.
+#[derive(Default)]
+struct Keys {
+    found: Vec<String>,
+    names: Names,
 }
 
 /// A piece of the file that should be an object, and the line that it begins in.
@@ -32,21 +37,39 @@ struct Piece {
     line: u64,
 }
 
+impl Batch {
+    /// Rows from messages that are one JSON object each, given with their places. Whatever is wrong with one costs only its own row.
+    pub fn of_messages<'a>(messages: impl Iterator<Item = (Place, &'a [u8])>, wanted: &Wanted) -> Self {
+        let (mut batch, mut keys) = (Self::default(), Keys::default());
+        for (place, message) in messages {
+            let read = match serde_json::from_slice(message) {
+                Ok(object) => keys
+                    .read(&object, wanted, place, &mut batch)
+                    .map_err(|fault| fault.what),
+                Err(error) => Err(format!("it is no JSON object ({error})")),
+            };
+            batch
+                .bad_rows
+                .extend(read.err().map(|reason| BadRow { place, reason }));
+        }
+        batch
+    }
+}
+
 impl Objects {
     pub(super) fn open(letters: Letters) -> Self {
         Self {
             bytes: BufReader::new(letters).bytes(),
             line: 1,
             rows: 0,
-            keys: Vec::new(),
-            names: Vec::new(),
+            keys: Keys::default(),
             columns: Vec::new(),
         }
     }
 
     /// The keys of all objects so far.
     pub(super) fn found(&self) -> &[String] {
-        &self.keys
+        &self.keys.found
     }
 
     /// The next rows, or `None` at the end. Columns are in order of first appearance; what an object leaves out is null.
@@ -60,7 +83,7 @@ impl Objects {
             };
             self.rows += 1;
             match serde_json::from_str::<Map<String, Json>>(&text(&piece.text).0) {
-                Ok(object) => self.read(&object, wanted, place, &mut batch)?,
+                Ok(object) => self.keys.read(&object, wanted, place, &mut batch)?,
                 Err(error) => {
                     let shown = text(&piece.text).0.into_owned();
                     let reason = cell::about(&shown, &format!("is no JSON object ({error}); mend it"));
@@ -70,32 +93,6 @@ impl Objects {
         }
         self.columns.clone_from(&batch.names);
         Ok((batch.rows() + batch.bad_rows.len() > 0).then_some(batch))
-    }
-
-    fn read(
-        &mut self,
-        object: &Map<String, Json>,
-        wanted: &Wanted,
-        place: Place,
-        batch: &mut Batch,
-    ) -> Result<(), Fault> {
-        if !object.is_empty() && object.values().all(Json::is_object) {
-            return Err(Fault::new(
-                "the file holds its columns one after the other, not its rows",
-                "write one object per row: in pandas with to_json(orient=\"records\", lines=True)",
-            ));
-        }
-        if !self.keys.iter().eq(object.keys()) {
-            self.keys = object.keys().cloned().collect();
-            self.names = wanted.names(&self.keys)?;
-        }
-        batch.begin(place);
-        for (name, json) in self.names.iter().zip(object.values()) {
-            let Some(name) = name else { continue };
-            let shown = || json.as_str().map_or_else(|| json.to_string(), str::to_owned);
-            batch.put(name, cell::of_json(json, wanted.types.get(name).copied()), shown);
-        }
-        Ok(())
     }
 
     /// The next object, or whatever the file has in its place up to the end of the line.
@@ -146,5 +143,34 @@ impl Objects {
             }
         }
         Ok((!piece.text.is_empty()).then_some(piece))
+    }
+}
+
+impl Keys {
+    /// Adds an object to a batch.
+    fn read(
+        &mut self,
+        object: &Map<String, Json>,
+        wanted: &Wanted,
+        place: Place,
+        batch: &mut Batch,
+    ) -> Result<(), Fault> {
+        if !object.is_empty() && object.values().all(Json::is_object) {
+            return Err(Fault::new(
+                "the file holds its columns one after the other, not its rows",
+                "write one object per row: in pandas with to_json(orient=\"records\", lines=True)",
+            ));
+        }
+        if !self.found.iter().eq(object.keys()) {
+            let found: Vec<String> = object.keys().cloned().collect();
+            (self.names, self.found) = (wanted.names(&found)?, found);
+        }
+        batch.begin(place);
+        for (name, json) in self.names.iter().zip(object.values()) {
+            let Some(name) = name else { continue };
+            let shown = || json.as_str().map_or_else(|| json.to_string(), str::to_owned);
+            batch.put(name, cell::of_json(json, wanted.types.get(name).copied()), shown);
+        }
+        Ok(())
     }
 }

@@ -30,21 +30,22 @@ pub struct TableFile {
     wanted: Wanted,
     rows_per_batch: usize,
     notes: Notes,
+    /// What all rows have in columns that are not in the file.
+    constants: Batch,
 }
 
 impl TableFile {
     /// Opens a file. Its kind is recognised by its first bytes and its extension.
     pub fn open(path: &Path, wanted: Wanted, rows_per_batch: usize) -> Result<Self, Fault> {
+        let file = File::open(path).map_err(|error| Fault::unreadable(path, &error))?;
+        Self::of(file, path, wanted, rows_per_batch)
+    }
+
+    /// The same for a file that is open already, and is called `path`.
+    pub fn of(mut file: File, path: &Path, wanted: Wanted, rows_per_batch: usize) -> Result<Self, Fault> {
         let named =
             |fault: Fault| Fault::new(format!("file `{}`: {}", path.display(), fault.what), fault.next);
-        let unreadable = |error: std::io::Error| {
-            let what = format!("file `{}`: {error}", path.display());
-            Fault::new(
-                what,
-                "check the path and its permissions, then repeat the command",
-            )
-        };
-        let mut file = File::open(path).map_err(unreadable)?;
+        let unreadable = |error| Fault::unreadable(path, &error);
         let mut first = Vec::new();
         file.by_ref()
             .take(4)
@@ -69,7 +70,20 @@ impl TableFile {
             wanted,
             rows_per_batch,
             notes,
+            constants: Batch::default(),
         })
+    }
+
+    /// Gives all rows these texts, by column, where the file has no such column: what a table is partitioned by.
+    pub fn with_constants(mut self, constants: &[(String, String)]) -> Result<Self, Fault> {
+        self.constants = Batch::of_pairs(constants, &self.wanted)?;
+        match self.constants.trouble(0) {
+            None => Ok(self),
+            Some(reason) => Err(Fault::new(
+                reason,
+                "declare the column with the type that the table has",
+            )),
+        }
     }
 
     /// The number of rows, if the file says it.
@@ -87,11 +101,20 @@ impl TableFile {
 
     /// The next rows, or `None` at the end.
     pub fn next_batch(&mut self) -> Result<Option<Batch>, Fault> {
-        match &mut self.source {
+        let mut next = match &mut self.source {
             Source::Columnar(source) => source.next(),
             Source::Delimited(source) => source.next(&self.wanted, self.rows_per_batch, &mut self.notes),
             Source::Objects(source) => source.next(&self.wanted, self.rows_per_batch),
+        }?;
+        if let Some(batch) = &mut next {
+            for (name, constant) in self.constants.names.iter().zip(&self.constants.columns) {
+                if batch.column(name).is_none() {
+                    batch.names.push(name.clone());
+                    batch.columns.push(vec![constant[0].clone(); batch.rows()]);
+                }
+            }
         }
+        Ok(next)
     }
 
     /// The names of the file's columns that are not read. Of a file of objects, those of the latest one.

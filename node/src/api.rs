@@ -18,11 +18,13 @@ pub mod alerting;
 pub mod cluster;
 pub(crate) mod feast;
 pub mod features;
+pub(crate) mod flight;
 pub(crate) mod inference;
 pub(crate) mod mlflow;
 pub mod monitoring;
 pub mod registry;
 pub mod serving;
+pub mod sources;
 pub mod tracking;
 pub mod training;
 

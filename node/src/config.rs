@@ -26,6 +26,7 @@ use crate::error::Failure;
 use crate::issuer::Issuer;
 use crate::memory::{MEMORY_MIN, memory_of_this_machine};
 use covey_proto::API_PORT;
+use covey_sources::Address;
 use covey_state::Length;
 use covey_tls::{Identity, Oldest};
 
@@ -103,6 +104,8 @@ pub struct Config {
     pub finalize_upgrades: bool,
     /// Whether the node runs the commands and images of external models.
     pub allow_external_models: bool,
+    /// The places in which the node reads sources.
+    pub allowed_sources: Vec<Address>,
     /// What this node shows on its connections, and whom it believes; `None` without TLS.
     pub tls: Option<Identity>,
     /// Where the operator's keys for encryption at rest come from; `None` if files are written as they are.
@@ -133,7 +136,10 @@ impl Config {
         } else {
             Oldest::Tls13
         };
+        let allowed_sources = options.allow_source.iter().map(|place| place.parse());
+        let allowed_sources = allowed_sources.collect::<Result<_, String>>();
         let config = Self {
+            allowed_sources: allowed_sources.map_err(|reason| Failure::invalid("allow-source", reason))?,
             key: KeySource::choose(options.key_file, options.key_command, &data_dir)?,
             data_dir,
             api_listen,
@@ -292,6 +298,8 @@ impl fmt::Display for Config {
         writeln!(f, "lease-reads = {}", self.lease_reads)?;
         writeln!(f, "finalize-upgrades = {}", self.finalize_upgrades)?;
         writeln!(f, "allow-external-models = {}", self.allow_external_models)?;
+        let places: Vec<String> = self.allowed_sources.iter().map(Address::to_string).collect();
+        writeln!(f, "allow-source = {places:?}")?;
         if let Some(files) = self.tls.as_ref().map(Identity::files)
             && let Some((certificate, key)) = &files.own
         {
@@ -331,58 +339,4 @@ impl fmt::Display for Config {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_listens_beyond_its_machine_only_when_insecure_is_typed() {
-        let api_listen = Some("0.0.0.0:7400".parse().unwrap());
-        let advertise = Some("covey-1:7400".to_owned());
-        let options = Options {
-            api_listen,
-            api_advertise: advertise,
-            ..Options::default()
-        };
-        let refused = Config::resolve(options.clone()).unwrap_err().to_string();
-        assert!(
-            refused.contains("api-listen") && refused.contains("--insecure"),
-            "{refused}"
-        );
-        assert!(
-            Config::resolve(Options {
-                insecure: true,
-                ..options
-            })
-            .is_ok()
-        );
-    }
-
-    #[test]
-    fn an_address_that_nobody_can_dial_is_not_advertised() {
-        for address in ["0.0.0.0:7401", "covey-1", "covey-1:0", ":7401"] {
-            let options = Options {
-                peer_advertise: Some(address.to_owned()),
-                ..Options::default()
-            };
-            assert!(Config::resolve(options).is_err(), "{address}");
-        }
-    }
-
-    #[test]
-    fn a_file_with_an_unknown_key_is_refused_and_flags_win_over_the_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("covey.yaml");
-        std::fs::write(&path, "region: north\nzone: b\n").unwrap();
-        let options = Options {
-            config: Some(path.clone()),
-            zone: Some("c".to_owned()),
-            ..Options::default()
-        };
-        let config = Config::resolve(options.clone()).unwrap();
-        assert_eq!((config.region.as_str(), config.zone.as_str()), ("north", "c"));
-
-        std::fs::write(&path, "regoin: north\n").unwrap();
-        let refused = Config::resolve(options).unwrap_err().to_string();
-        assert!(refused.contains("regoin"), "{refused}");
-    }
-}
+mod tests;

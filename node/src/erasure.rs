@@ -18,9 +18,11 @@ mod traces;
 use std::collections::BTreeMap;
 
 use covey_proto::v1;
+use covey_state::Key;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::answer::Answer;
 use covey_state::erasure::Erasure;
+use covey_state::source::{Source, SourceBook};
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
 use uuid::Uuid;
 
@@ -55,6 +57,28 @@ struct Report {
     left: Vec<String>,
 }
 
+/// The places from which rows of the entities may come again, in words.
+async fn sources_of(ctx: &Context, caller: &Caller, target: &Target) -> Result<Vec<String>, Failure> {
+    let records = ctx.groups.list(caller, Key::Source(String::new())).await?;
+    let books = records
+        .into_iter()
+        .filter_map(|(_, record)| SourceBook::try_from(record).ok());
+    let feeds_them = |source: &Source| {
+        target
+            .views
+            .iter()
+            .any(|(view, _)| view.definition.name == source.view)
+    };
+    let told = |Source { name, from, .. }| {
+        format!("`{from}`, from where source `{name}` may bring their rows again")
+    };
+    Ok(books
+        .map(|book| book.source)
+        .filter(feeds_them)
+        .map(told)
+        .collect())
+}
+
 /// Erases the entities with these join keys, one in each row.
 pub(crate) async fn erase(
     ctx: &Context,
@@ -68,6 +92,7 @@ pub(crate) async fn erase(
         left: target.relatives(&catalog),
         ..Report::default()
     };
+    report.left.extend(sources_of(ctx, caller, &target).await?);
     // The rows go first, so that no prediction or training set that comes later is made of them.
     traces::erase_rows(ctx, caller, &target, &mut report).await?;
     // Nodes hold their newest predictions back for some seconds.

@@ -19,4 +19,6 @@ pub(crate) mod plan;
 pub(crate) mod profile;
 pub(crate) mod push;
 pub(crate) mod retention;
+pub(crate) mod scan;
 pub(crate) mod schema;
+mod transform;

@@ -69,6 +69,7 @@ mod scorer;
 mod served;
 mod service_plan;
 mod serving;
+mod sources;
 mod stored_rows;
 mod supervisor;
 mod tracking;

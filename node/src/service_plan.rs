@@ -1,11 +1,13 @@
 //! The plan for reading a feature service: the positions of its features in their views, instead of their names.
 
-use std::collections::BTreeMap;
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use covey_state::DataType;
 use covey_state::catalog::{FeatureService, InstalledView, JoinKey, RequestFeature, ViewSelection};
 use covey_state::registry::{FeatureKind, SignatureField};
+use covey_state::transformation::Formula;
 use serde::{Deserialize, Serialize};
 
 use crate::control::ControlState;
@@ -36,10 +38,19 @@ pub(crate) struct ViewPlan {
     pub(crate) first: usize,
 }
 
-/// A feature service with resolved names. A vector has the features of the views first, and then those of the request.
+/// A transformation with the places of what it reads.
 #[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Computed {
+    /// What is computed.
+    pub(crate) formula: Arc<Formula>,
+    /// The positions of its inputs in the vector.
+    pub(crate) positions: Vec<usize>,
+}
+
+/// A feature service with resolved names. A vector has the features of the views first, then those of the request, then the computed ones.
+#[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct ServicePlan {
-    /// The feature names in vector order: those of the views (see [`ViewSelection::name_of`]), then request features by their own names.
+    /// The feature names in vector order: those of the views (see [`ViewSelection::name_of`]), then the others by their own names.
     pub(crate) names: Vec<String>,
     /// The types of the features, in the same order.
     pub(crate) data_types: Vec<DataType>,
@@ -47,6 +58,8 @@ pub(crate) struct ServicePlan {
     pub(crate) views: Vec<ViewPlan>,
     /// The features that the caller must provide.
     pub(crate) request: Vec<RequestFeature>,
+    /// The transformations.
+    pub(crate) computed: Vec<Computed>,
 }
 
 /// Schemas by view name.
@@ -101,10 +114,8 @@ impl ServicePlan {
     /// Resolves the feature names of a service with the schemas of its views.
     pub(crate) fn resolve(service: &FeatureService, schemas: &Schemas) -> Result<Self, Failure> {
         let mut plan = Self {
-            names: Vec::new(),
-            data_types: Vec::new(),
-            views: Vec::new(),
             request: service.request.clone(),
+            ..Self::default()
         };
         for selection in &service.views {
             let view = schemas
@@ -116,7 +127,48 @@ impl ServicePlan {
             plan.names.push(feature.name.clone());
             plan.data_types.push(feature.data_type);
         }
+        for transformation in &service.transformations {
+            let type_of = |name: &str| plan.position(name).map(|position| plan.data_types[position]);
+            let formula = Formula::new(transformation, &type_of).map_err(|reason| {
+                Failure::invalid(
+                    "service",
+                    format!("transformation `{}`: {reason}", transformation.name),
+                )
+            })?;
+            plan.compute(&Arc::new(formula));
+        }
         Ok(plan)
+    }
+
+    /// The number of features that come from views.
+    pub(crate) fn stored(&self) -> usize {
+        self.names.len() - self.request.len() - self.computed.len()
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
+        self.names.iter().position(|known| known == name)
+    }
+
+    /// Appends a transformation, if the plan has all that it reads.
+    pub(crate) fn compute(&mut self, formula: &Arc<Formula>) {
+        let positions = formula.inputs.iter().map(|name| self.position(name));
+        if let Some(positions) = positions.collect() {
+            self.names.push(formula.name.clone());
+            self.data_types.push(formula.data_type);
+            let formula = Arc::clone(formula);
+            self.computed.push(Computed { formula, positions });
+        }
+    }
+
+    /// The features that a model reads through transformations.
+    fn behind<'a>(&'a self, model: &[SignatureField]) -> BTreeSet<&'a String> {
+        let mut read = BTreeSet::new();
+        for Computed { formula, .. } in self.computed.iter().rev() {
+            if read.contains(&formula.name) || model.iter().any(|field| field.name == formula.name) {
+                read.extend(&formula.inputs);
+            }
+        }
+        read
     }
 
     fn select(&mut self, view: &Arc<InstalledView>, selection: &ViewSelection) -> Result<(), Failure> {
@@ -136,9 +188,9 @@ impl ServicePlan {
                     format!("`{feature}` is no feature of view `{view}`; known: {known}"),
                 )
             })?;
-            let (source, data_type) = source_of(view, position);
-            sources.push(source);
-            self.data_types.push(data_type);
+            let aggregate = position.checked_sub(view.definition.columns.len());
+            sources.push(aggregate.map_or(FeatureSource::Column(position), FeatureSource::Aggregate));
+            self.data_types.push(view.definition.feature_type(position));
             self.names.push(selection.name_of(feature));
         }
         let key = |key: &JoinKey| JoinKey {
@@ -154,10 +206,11 @@ impl ServicePlan {
         Ok(())
     }
 
-    /// A smaller plan, without the parts that the model does not use and that `given` has no columns for: request features, and
-    /// views whose join keys are missing. `None` if there are no such parts.
+    /// A smaller plan, without the parts that the model does not use and that `given` has no columns for: request features, views
+    /// whose join keys are missing, and what is computed from these. `None` if there are no such parts.
     pub(crate) fn without_missing(&self, model: &[SignatureField], given: &TableRows) -> Option<Self> {
-        let is_read = |name: &String| model.iter().any(|field| field.name == *name);
+        let behind = LazyCell::new(|| self.behind(model));
+        let is_read = |name: &String| model.iter().any(|field| field.name == *name) || behind.contains(name);
         let is_given = |name: &str| given.column(name).is_some();
         let names_of = |view: &ViewPlan| view.first..view.first + view.sources.len();
         let keeps_view = |view: &&ViewPlan| {
@@ -170,10 +223,8 @@ impl ServicePlan {
             return None;
         }
         let mut lean = Self {
-            names: Vec::new(),
-            data_types: Vec::new(),
-            views: Vec::new(),
             request: self.request.iter().filter(keeps_feature).cloned().collect(),
+            ..Self::default()
         };
         for view in self.views.iter().filter(keeps_view) {
             let first = lean.names.len();
@@ -189,6 +240,9 @@ impl ServicePlan {
             .extend(lean.request.iter().map(|feature| feature.name.clone()));
         lean.data_types
             .extend(lean.request.iter().map(|feature| feature.data_type));
+        self.computed
+            .iter()
+            .for_each(|computed| lean.compute(&computed.formula));
         Some(lean)
     }
 
@@ -222,123 +276,8 @@ impl ServicePlan {
     }
 }
 
-/// The source and the type of the feature at `position` of [`covey_state::catalog::FeatureView::feature_names`].
-fn source_of(view: &InstalledView, position: usize) -> (FeatureSource, DataType) {
-    let columns = &view.definition.columns;
-    match columns.get(position) {
-        Some(column) => (FeatureSource::Column(position), column.data_type),
-        None => {
-            let position = position - columns.len();
-            let aggregate = &view.definition.aggregates[position];
-            let column = view.definition.column_position(&aggregate.column);
-            let column = column.map_or(DataType::Float64, |column| columns[column].data_type);
-            let data_type = aggregate.function.data_type(column);
-            (FeatureSource::Aggregate(position), data_type)
-        }
-    }
-}
-
 #[cfg(test)]
 pub(crate) mod sample;
 
 #[cfg(test)]
-mod tests {
-    use covey_state::Value;
-
-    use super::*;
-    use crate::service_plan::sample;
-
-    fn service(features: &[&str]) -> FeatureService {
-        FeatureService {
-            name: "delays".to_owned(),
-            description: String::new(),
-            views: vec![ViewSelection {
-                view: "weather".to_owned(),
-                features: features.iter().map(|name| (*name).to_owned()).collect(),
-                ..ViewSelection::default()
-            }],
-            request: vec![RequestFeature {
-                name: "hour".to_owned(),
-                data_type: DataType::Int64,
-            }],
-            annotations: Default::default(),
-        }
-    }
-
-    fn schemas() -> Schemas {
-        Schemas::from([("weather".to_owned(), Arc::new(sample::weather()))])
-    }
-
-    #[test]
-    fn a_vector_holds_the_views_features_and_then_the_request() {
-        let plan = ServicePlan::resolve(&service(&["wind_mean_3h", "gust"]), &schemas()).unwrap();
-        assert_eq!(plan.names, ["weather__wind_mean_3h", "weather__gust", "hour"]);
-        assert_eq!(
-            plan.data_types,
-            [DataType::Float64, DataType::Float64, DataType::Int64]
-        );
-        assert_eq!(
-            *plan.views[0].sources,
-            [FeatureSource::Aggregate(0), FeatureSource::Column(1)]
-        );
-        assert_eq!(plan.inputs(), ["origin", "hour"]);
-    }
-
-    #[test]
-    fn a_view_that_is_read_in_two_roles_has_two_keys() {
-        let mut service = service(&["gust"]);
-        let start = ViewSelection {
-            role: Some("start".to_owned()),
-            keys: [("origin".to_owned(), "from".to_owned())].into(),
-            ..service.views[0].clone()
-        };
-        service.views.push(start);
-        let plan = ServicePlan::resolve(&service, &schemas()).unwrap();
-        assert_eq!(plan.names, ["weather__gust", "start__weather__gust", "hour"]);
-        assert_eq!(plan.inputs(), ["origin", "from", "hour"]);
-    }
-
-    #[test]
-    fn what_a_model_leaves_out_need_not_be_given() {
-        let plan = ServicePlan::resolve(&service(&["gust"]), &schemas()).unwrap();
-        let model = |name: &str| {
-            let kind = FeatureKind::Numeric;
-            vec![SignatureField {
-                name: name.to_owned(),
-                kind,
-            }]
-        };
-        let given =
-            |name: &str| TableRows::new("rows", vec![name.to_owned()], vec![vec![Value::Int64(7)]]).unwrap();
-        let lean = plan.without_missing(&model("hour"), &given("hour")).unwrap();
-        assert_eq!((lean.names, lean.views.len()), (vec!["hour".to_owned()], 0));
-        let lean = plan
-            .without_missing(&model("weather__gust"), &given("origin"))
-            .unwrap();
-        assert_eq!(
-            (lean.names, lean.request.len()),
-            (vec!["weather__gust".to_owned()], 0)
-        );
-        let asked = plan.without_missing(&model("weather__gust"), &given("hour"));
-        assert_eq!(asked, None, "its join key is missing, and is asked for");
-    }
-
-    #[test]
-    fn no_names_mean_all_features() {
-        let plan = ServicePlan::resolve(&service(&[]), &schemas()).unwrap();
-        assert_eq!(
-            plan.names,
-            ["weather__wind", "weather__gust", "weather__wind_mean_3h", "hour"]
-        );
-    }
-
-    #[test]
-    fn an_unknown_feature_is_named_with_the_known_ones() {
-        assert_eq!(
-            ServicePlan::resolve(&service(&["rain"]), &schemas())
-                .unwrap_err()
-                .to_string(),
-            "service is invalid: `rain` is no feature of view `weather`; known: `wind`, `gust`, `wind_mean_3h`"
-        );
-    }
-}
+mod tests;

@@ -26,6 +26,12 @@ pub mod inference {
     tonic::include_proto!("inference");
 }
 
+/// The part of Arrow Flight that is served.
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
+pub mod flight {
+    tonic::include_proto!("arrow.flight.protocol");
+}
+
 /// Calls between nodes for everything but consensus.
 pub mod node {
     /// Version 1.

@@ -108,6 +108,11 @@ class Reader:
         if command.startswith("covey start"):
             self.until(f"cat {name}; kill -0 {node.pid}", " ready ")
 
+    def kill(self, number: int) -> None:
+        """Ends at once what was started as this one, counted from 0."""
+        self._nodes[number].kill()
+        self._nodes[number].wait()
+
     def stop(self) -> None:
         """Ends all nodes at once."""
         for node in self._nodes:

@@ -13,8 +13,8 @@ from manual import ROOT, Reader, block, commands
 
 TOUR, OPERATIONS, ROLLOUTS = "docs/tour.md", "docs/operations.md", "docs/rollouts.md"
 DEFINITIONS, PAGE = "docs/definitions.md", "docs/page.md"
-# Pages whose commands `test_docs.py` and `test_feast.py` type.
-TYPED_ELSEWHERE = {"docs/api.md", "docs/feast.md"}
+# Pages whose commands `test_docs.py`, `test_feast.py` and `test_rows.py` type.
+TYPED_ELSEWHERE = {"docs/api.md", "docs/feast.md", "docs/rows.md"}
 NOT_TYPED = {
     r"^(systemctl|sysctl) ": "it changes the machine",
     r"^docker |--image ": "it needs containers: `make containers` and `node/tests/clients`",

@@ -13,6 +13,7 @@ import pandas as pd
 import pytest
 from catboost import CatBoostClassifier
 from lightgbm import LGBMClassifier, LGBMRegressor
+from manual import Reader
 from sklearn.compose import make_column_transformer
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.pipeline import make_pipeline
@@ -256,3 +257,35 @@ def test_a_row_that_cannot_be_scored_is_refused_or_gets_its_reason(shop: covey.C
     answers = shop.predict("returns", rows, row_by_row=True)
     assert answers["prediction"].null_count == 2
     assert all("price" in reason for reason in answers["reason"].to_pylist())
+
+
+def test_a_reference_file_is_what_drift_is_judged_by_and_scores_go_into_a_view(
+    client: covey.Client, reader: Reader
+) -> None:
+    assert client.node
+    reader.environment["COVEY_ENDPOINT"] = f"http://{client.node.endpoint}"
+    random = np.random.default_rng(2)
+    usual = pd.DataFrame(random.normal(size=(2000, 2)), columns=["steady", "moved"])
+    usual.to_parquet(reader.folder / "usual.parquet")
+    LGBMRegressor(verbose=-1).fit(usual, usual["steady"]).booster_.save_model(reader.folder / "m.txt")
+    reader.type("covey model import referred --file m.txt --reference usual.parquet --alias champion")
+    client.apply(
+        covey.Deployment(name="referred", model="referred", alias="champion"),
+        covey.Monitor(name="referred", deployment="referred", window="1d"),
+        covey.Entity(name="row", join_keys={"number": "int64"}),
+        covey.FeatureView(name="scores", entity="row", columns=[covey.Column("prediction", "float64")]),
+        covey.FeatureService(name="scores", views=[covey.Selection("scores")]),
+    )
+    later = usual.assign(moved=usual["moved"] + 2)
+    online = client.predict("referred", later)["prediction"]
+    verdicts = client.drift("referred", flush=True).to_pandas()
+    assert set(verdicts["feature"][verdicts["drifted"]]) == {"moved"}
+
+    later.assign(number=later.index, paid_at=pd.Timestamp("2026-04-01", tz="UTC")).to_parquet(
+        reader.folder / "in.parquet"
+    )
+    reader.type("covey predict referred --raw --file in.parquet --to scores.parquet")
+    push = "covey feature push scores --file scores.parquet --rename paid_at=event_time"
+    assert [reader.json(push)["accepted"] for _ in range(2)] == [2000, 0]
+    stored = client.features("scores", {"number": list(range(2000))}, consistency="linearizable")
+    assert stored["scores__prediction"].to_pylist() == online.to_pylist()

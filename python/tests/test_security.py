@@ -103,3 +103,28 @@ def test_feasts_clients_see_personal_data_only_with_the_right_to_it(tmp_path: Pa
         assert read("ann") == [(2.5, "PRESENT"), (None, "INVALID")]
         with pytest.raises(urllib.error.HTTPError, match="403"):
             read("shop")
+
+
+def test_a_role_or_a_view_that_ends_with_an_underscore_shows_no_personal_data(tmp_path: Path) -> None:
+    with covey.start(tmp_path / "node") as open_to_all:
+        assert open_to_all.node
+        phone = [covey.Column("phone", "string", pii=True)]
+        views = [covey.Selection("rides_"), covey.Selection("rides_", role="driver_")]
+        open_to_all.apply(
+            covey.Entity(name="rider", join_keys={"rider": "int64"}),
+            covey.FeatureView(name="rides_", entity="rider", columns=phone),
+            covey.FeatureService(name="rides", views=views),
+        )
+        open_to_all.push("rides_", {"rider": 1, "phone": "555"}, event_time="2026-01-01")
+        tokens = guard(open_to_all.node.endpoint, {"ann": "engineer"}, tmp_path)
+        for name, seen in [("root", "555"), ("ann", None)]:
+            with covey.connect(open_to_all.node.endpoint, token=tokens[name]) as client:
+                found = client.features("rides", {"rider": [1]})
+                for feature in ("rides___phone", "driver___rides___phone"):
+                    assert found[feature].to_pylist() == [seen], feature
+        telling = covey.FeatureService(name="it", views=views, transformations={"n": "length(rides___phone)"})
+        with (
+            covey.connect(open_to_all.node.endpoint, token=tokens["ann"]) as ann,
+            pytest.raises(covey.PermissionDeniedError, match="transformation `n`"),
+        ):
+            ann.apply(telling)

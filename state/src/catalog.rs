@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{Timestamp, ViewId};
 use crate::slot::Span;
+use crate::transformation::Transformation;
 use crate::value::{DataType, Value};
 use crate::window::{Aggregate, Hop};
 
@@ -221,7 +222,7 @@ pub struct ViewSelection {
 }
 
 /// A named list of features that a model is trained on and served with.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct FeatureService {
     /// Unique name.
     #[n(0)]
@@ -240,6 +241,11 @@ pub struct FeatureService {
     #[cbor(skip_if = "Annotations::is_empty")]
     #[serde(skip)]
     pub annotations: Annotations,
+    /// The features that are computed from those before them; in feature order they come last.
+    #[n(5)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub transformations: Vec<Transformation>,
 }
 
 impl ViewSelection {
@@ -330,6 +336,17 @@ impl FeatureView {
             .chain(self.aggregates.iter().map(Aggregate::name))
             .collect()
     }
+
+    /// The type of the feature at a position of [`Self::feature_names`].
+    pub fn feature_type(&self, position: usize) -> DataType {
+        let Some(aggregate) = position.checked_sub(self.columns.len()) else {
+            return self.columns[position].data_type;
+        };
+        let aggregate = &self.aggregates[aggregate];
+        let column = self.column_position(&aggregate.column);
+        let column = column.map_or(DataType::Float64, |column| self.columns[column].data_type);
+        aggregate.function.data_type(column)
+    }
 }
 
 /// A catalog object that can be removed by name.
@@ -351,48 +368,4 @@ pub enum Removable {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::window::condition::from_text;
-    use crate::window::{Function, HOUR};
-
-    #[test]
-    fn windows_tell_of_the_columns_that_they_use_and_counts_of_no_value() {
-        let column = |name: &str, pii| Column {
-            name: name.to_owned(),
-            data_type: DataType::Float64,
-            nullable: false,
-            rules: Vec::new(),
-            pii,
-        };
-        let window = |function| Aggregate::new("income", function, HOUR);
-        let rich = Aggregate {
-            conditions: from_text("income > 100000").unwrap(),
-            title: Some("rich".to_owned()),
-            ..Aggregate::new("spent", Function::Count, HOUR)
-        };
-        let view = FeatureView {
-            name: "people".to_owned(),
-            description: String::new(),
-            entity: "person".to_owned(),
-            columns: vec![column("income", true), column("spent", false)],
-            ttl_micros: None,
-            future_tolerance_micros: 0,
-            aggregates: vec![window(Function::Max), window(Function::Count), rich],
-            retention_micros: None,
-            event_key: Vec::new(),
-            annotations: Default::default(),
-        };
-        let personal = |feature: &str| {
-            view.personal_columns(feature)
-                .next()
-                .map(|column| column.name.as_str())
-        };
-        for telling in ["income", "income_max_1h", "rich"] {
-            assert_eq!(personal(telling), Some("income"), "{telling}");
-        }
-        for harmless in ["income_count_1h", "spent", "unknown"] {
-            assert_eq!(personal(harmless), None, "{harmless}");
-        }
-    }
-}
+mod tests;

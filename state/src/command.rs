@@ -10,12 +10,7 @@ use crate::monitor::{Alert, DriftReport, FlushSource, LoggedPrediction, Monitor,
 use crate::pipeline::{Pipeline, Stage};
 use crate::registry::{Artifact, VersionId, VersionSpec};
 use crate::topology::{NodeSpec, NodeState, Placement};
-use crate::{
-    GroupId, NodeId, Timestamp, ViewId, access::AccessCommand, alerting::AlertCommand, audit::Observation,
-    dataset::DatasetManifest, deployment::Deployment, erasure::Erasure, job::JobSpec, namespace::Policy,
-    notes::NotesChange, rollout::RolloutChange, row::IncomingRow, scaling::ScalingChange,
-    served::ServedBatch, tracking::TrackingCommand,
-};
+use crate::{GroupId, NodeId, Timestamp, ViewId, dataset, deployment, job, namespace, row, served};
 
 /// A command to a group. Control commands go to group 0, the others to the group of the name or key they carry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
@@ -69,7 +64,7 @@ pub enum Command {
         name: String,
         /// What its groups are to survive.
         #[n(1)]
-        policy: Policy,
+        policy: namespace::Policy,
         /// The number of groups, a power of two. `None` is one for a new namespace and no change for an existing one.
         #[n(2)]
         groups: Option<u64>,
@@ -105,7 +100,7 @@ pub enum Command {
     PutService(#[n(0)] FeatureService),
     /// Control: declares or changes a deployment.
     #[n(11)]
-    PutDeployment(#[n(0)] Deployment),
+    PutDeployment(#[n(0)] deployment::Deployment),
     /// Control: sets where replicas run if the deployment is still at this revision.
     #[n(12)]
     PlaceDeployment {
@@ -142,7 +137,7 @@ pub enum Command {
         schema_version: u32,
         /// The rows; each is accepted or refused on its own.
         #[cbor(n(2), with = "crate::packed")]
-        rows: Vec<IncomingRow>,
+        rows: Vec<row::IncomingRow>,
         /// Rows to refuse whatever the schema says, by position, with the reason, for instance a missing time.
         #[n(3)]
         #[cbor(skip_if = "BTreeMap::is_empty")]
@@ -200,7 +195,7 @@ pub enum Command {
     },
     /// Data: registers a built dataset; its version and time are set by the decision.
     #[n(21)]
-    PutDataset(#[n(0)] DatasetManifest),
+    PutDataset(#[n(0)] dataset::DatasetManifest),
     /// Data: submits a job.
     #[n(22)]
     SubmitJob {
@@ -209,7 +204,7 @@ pub enum Command {
         id: String,
         /// What to do.
         #[n(1)]
-        spec: JobSpec,
+        spec: job::JobSpec,
     },
     /// Data: a coordinator takes a job over and gets the next epoch.
     #[n(23)]
@@ -307,7 +302,7 @@ pub enum Command {
         /// Predictions to keep together with their features.
         #[n(5)]
         #[serde(skip)]
-        served: Option<ServedBatch>,
+        served: Option<served::ServedBatch>,
     },
     /// Data: stores the verdict on a window and, if there is one, its alert.
     #[n(29)]
@@ -375,26 +370,29 @@ pub enum Command {
     RaiseVersion,
     /// Control: changes who may do what.
     #[n(34)]
-    Access(#[n(0)] AccessCommand),
+    Access(#[n(0)] crate::access::AccessCommand),
     /// Adds requests to the audit trail that have changed nothing.
     #[n(35)]
-    Observe(#[n(0)] Vec<Observation>),
+    Observe(#[n(0)] Vec<crate::audit::Observation>),
     /// Data: erases something that the group holds of an entity.
     #[n(36)]
-    Erase(#[n(0)] Erasure),
+    Erase(#[n(0)] crate::erasure::Erasure),
     /// Changes experiments or runs.
     #[n(37)]
-    Track(#[n(0)] TrackingCommand),
+    Track(#[n(0)] crate::tracking::TrackingCommand),
     /// Data: sets and removes notes on a model or a version.
     #[n(38)]
-    Note(#[n(0)] NotesChange),
+    Note(#[n(0)] crate::notes::NotesChange),
     /// Control: moves the rollout of a deployment on.
     #[n(39)]
-    Rollout(#[n(0)] String, #[n(1)] RolloutChange),
+    Rollout(#[n(0)] String, #[n(1)] crate::rollout::RolloutChange),
     /// Control: sets how many replicas a deployment has whose number follows its load.
     #[n(40)]
-    Scale(#[n(0)] String, #[n(1)] ScalingChange),
+    Scale(#[n(0)] String, #[n(1)] crate::scaling::ScalingChange),
     /// Control: changes alert rules, or what became of their alerts.
     #[n(41)]
-    Alert(#[n(0)] AlertCommand),
+    Alert(#[n(0)] crate::alerting::AlertCommand),
+    /// Data: changes a source, or how far it has been read.
+    #[n(42)]
+    Source(#[n(0)] crate::source::SourceCommand),
 }

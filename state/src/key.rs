@@ -158,6 +158,12 @@ pub enum Key {
     AlertRule(String),
     /// Data: how many rows a sender has pushed that are kept until the same day: [`crate::access::Method::account`], end of that day.
     StoredRows(String, Timestamp),
+    /// Control: a transformation of this name was computed from a feature of that one.
+    Derived(String, String),
+    /// Data: a source.
+    Source(String),
+    /// Data: how far a source has read a file or a partition.
+    SourceMark(String, String),
 }
 
 impl Key {
@@ -220,6 +226,9 @@ impl Key {
             | Self::RunIndex(..)
             | Self::Notes(..)
             | Self::AlertRule(_)
+            | Self::Derived(..)
+            | Self::Source(_)
+            | Self::SourceMark(..)
             | Self::StoredRows(..) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
@@ -269,6 +278,9 @@ impl Key {
             | Self::RunPoint(name, ..)
             | Self::Notes(name, _)
             | Self::AlertRule(name)
+            | Self::Derived(name, _)
+            | Self::Source(name)
+            | Self::SourceMark(name, _)
             | Self::StoredRows(name, _) => Some(name),
             Self::Clock
             | Self::Request(_)

@@ -22,6 +22,7 @@ mod placement;
 mod registry;
 mod requests;
 mod rows;
+mod source;
 mod stored_rows;
 mod topology;
 mod tracking;
@@ -122,14 +123,13 @@ fn decide(draft: &mut Draft<'_>, command: &Command) -> Decided {
         Command::RegisterNode(spec) => topology::register(draft, spec),
         Command::UpdateNode(id, spec) => topology::update(draft, *id, spec),
         Command::SetNodeState(id, state) => topology::set_state(draft, *id, *state),
-        Command::SetPlacement { group, expected, placement } => {
-            placement::set(draft, *group, *expected, placement)
-        }
+        Command::SetPlacement { group, expected, placement } => placement::set(draft, *group, *expected, placement),
         Command::PutNamespace { name, policy, groups } => namespace::put(draft, name, policy, *groups),
         Command::RaiseVersion => topology::raise_version(draft),
         Command::FoundGroup { group, node } => placement::found(draft, *group, *node),
         Command::Access(command) => access::decide(draft, command),
         Command::Alert(command) => alerting::decide(draft, command),
+        Command::Source(command) => source::decide(draft, command),
         Command::Observe(_) => Ok(Answer::Done),
         Command::Erase(erasure) => erase::erase(draft, erasure),
         Command::Track(command) => tracking::decide(draft, command),

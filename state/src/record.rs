@@ -25,6 +25,7 @@ use crate::rejection::Rejection;
 use crate::request::{Producer, Remembered};
 use crate::row::{IncomingRow, Row};
 use crate::served::{EarlyLabel, ServedRows};
+use crate::source::{Mark, SourceBook};
 use crate::tile::Tile;
 use crate::topology::{Cluster, Node, Placement};
 use crate::tracking::{DatasetInput, Experiment, Point, Run, RunFile};
@@ -217,6 +218,12 @@ pub enum Record {
     /// See [`crate::Key::AlertRule`].
     #[n(53)]
     AlertRule(#[n(0)] AlertBook),
+    /// See [`crate::Key::Source`].
+    #[n(54)]
+    Source(#[n(0)] SourceBook),
+    /// See [`crate::Key::SourceMark`].
+    #[n(55)]
+    SourceMark(#[n(0)] Mark),
 }
 
 /// A record of another kind than its key calls for: the map is damaged.
@@ -302,4 +309,6 @@ kinds! {
     RunFile(RunFile);
     Notes(Notes);
     AlertRule(AlertBook);
+    Source(SourceBook);
+    SourceMark(Mark);
 }

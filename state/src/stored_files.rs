@@ -64,6 +64,8 @@ impl Record {
             | Self::Point(_)
             | Self::DatasetInput(_)
             | Self::AlertRule(_)
+            | Self::Source(_)
+            | Self::SourceMark(_)
             | Self::Notes(_) => Vec::new(),
         }
     }

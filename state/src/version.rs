@@ -65,13 +65,16 @@ impl Command {
     /// The cluster version that the command needs, given the fields that it uses.
     pub(crate) fn since(&self) -> ClusterVersion {
         let is_new = match self {
-            Self::RaiseVersion | Self::Access(_) | Self::Observe(_) | Self::Erase(_) => true,
+            Self::RaiseVersion | Self::Access(_) | Self::Observe(_) | Self::Erase(_) | Self::Source(_) => {
+                true
+            }
             Self::Alert(_) | Self::Track(_) | Self::Note(_) | Self::Rollout(..) | Self::Scale(..) => true,
             Self::PutEntity(entity) => !entity.annotations.is_empty(),
             Self::PutView(view) => is_new_view(view),
             Self::InstallSchema(installed) => is_new_view(&installed.definition),
             Self::PutService(service) => {
-                !service.annotations.is_empty() || !service.views.iter().all(ViewSelection::is_early)
+                let is_early = service.annotations.is_empty() && service.transformations.is_empty();
+                !is_early || !service.views.iter().all(ViewSelection::is_early)
             }
             Self::PushRows {
                 faults,

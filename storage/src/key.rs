@@ -87,6 +87,9 @@ mod tag {
     pub(super) const NOTES: u8 = 60;
     pub(super) const ALERT_RULE: u8 = 61;
     pub(super) const STORED_ROWS: u8 = 62;
+    pub(super) const DERIVED: u8 = 63;
+    pub(super) const SOURCE: u8 = 64;
+    pub(super) const SOURCE_MARK: u8 = 65;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -179,6 +182,10 @@ mod tests {
             Key::RunIndex(RunKind::Model, 0, Indexed::Started(Reverse(at(1))), text("m-1")),
             Key::Notes(text("fraud"), 2),
             Key::AlertRule(text("slow")),
+            Key::Derived(text("ratio"), text("cards__amount")),
+            Key::Source(text("lake")),
+            Key::SourceMark(text("lake"), text("a.csv")),
+            Key::SourceMark(text("lake\0"), text("")),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

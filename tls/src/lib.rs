@@ -11,6 +11,7 @@ mod error;
 mod identity;
 mod invitation;
 mod listener;
+pub mod outside;
 mod pem_file;
 mod subject;
 mod website;

@@ -7,7 +7,7 @@ mod webhook;
 
 use std::error::Error as StdError;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,26 +18,19 @@ use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::body::Bytes;
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
-use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use crate::connector::named;
 use crate::error::Error;
-use crate::identity::{certificates, provider};
+use crate::outside;
 
 pub use webhook::Webhook;
 
 type BoxError = Box<dyn StdError + Send + Sync>;
 
-/// Where operating systems keep the public authorities: Debian and Alpine, Red Hat, BSD and macOS.
-const AUTHORITIES: [&str; 3] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/cert.pem",
-];
 /// The port where the address names none.
 const PORT: u16 = 443;
 
@@ -124,19 +117,8 @@ impl Website {
         answer
     }
 
-    /// Reads the authorities, which change with the operating system.
     fn config(&self) -> Result<Arc<ClientConfig>, Error> {
-        let known = || AUTHORITIES.into_iter().map(Path::new).find(|path| path.exists());
-        let path = self.ca.as_deref().or_else(known);
-        let path = path.unwrap_or(Path::new(AUTHORITIES[0]));
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates(path)?);
-        let mut config = ClientConfig::builder_with_provider(provider())
-            // Many providers speak no later one than 1.2.
-            .with_protocol_versions(&[&TLS13, &TLS12])
-            .map_err(Error::unfit)?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let mut config = outside::client(self.ca.as_deref())?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Arc::new(config))
     }

@@ -11,6 +11,7 @@ mod load;
 mod numbers;
 mod redis;
 mod store;
+mod transformations;
 mod writes;
 
 use std::path::Path;
@@ -80,6 +81,7 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
     systems.stop().await?;
     let mut figures = measured?;
     figures.extend(join::measure(folder.path()).await.context("joining")?);
+    figures.push(transformations::measure()?);
     Ok(figures)
 }
 

@@ -1,6 +1,4 @@
-//! Entities, feature views and feature services as they are written in YAML.
-
-use std::collections::BTreeMap;
+//! Entities and feature views as they are written in YAML.
 
 use covey_proto::v1;
 use covey_state::catalog::Column;
@@ -19,10 +17,10 @@ const FUTURE_TOLERANCE_DEFAULT: i64 = HOUR;
 /// A name with a type.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TypedName {
-    name: String,
+pub(super) struct TypedName {
+    pub(super) name: String,
     #[serde(rename = "type", deserialize_with = "data_type")]
-    data_type: DataType,
+    pub(super) data_type: DataType,
 }
 
 /// A type in its written form, such as `int64` or `list(string)`.
@@ -84,7 +82,7 @@ impl TryFrom<EntityDefinition> for v1::Entity {
     }
 }
 
-fn wire(data_type: DataType) -> i32 {
+pub(super) fn wire(data_type: DataType) -> i32 {
     v1::DataType::from(data_type).into()
 }
 
@@ -264,67 +262,6 @@ impl TryFrom<ViewDefinition> for v1::FeatureView {
     }
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SelectionDefinition {
-    view: String,
-    #[serde(default, deserialize_with = "empty_is_default")]
-    features: Vec<String>,
-    #[serde(rename = "as", default, deserialize_with = "empty_is_default")]
-    role: String,
-    #[serde(default, deserialize_with = "empty_is_default")]
-    keys: BTreeMap<String, String>,
-}
-
-/// `kind: FeatureService`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ServiceDefinition {
-    #[serde(rename = "kind")]
-    _kind: IgnoredAny,
-    name: String,
-    #[serde(default, deserialize_with = "empty_is_default")]
-    description: String,
-    #[serde(default, deserialize_with = "empty_is_default")]
-    owner: String,
-    #[serde(default, deserialize_with = "empty_is_default")]
-    tags: Vec<String>,
-    #[serde(default, deserialize_with = "empty_is_default")]
-    views: Vec<SelectionDefinition>,
-    #[serde(default, deserialize_with = "empty_is_default")]
-    request: Vec<TypedName>,
-}
-
-impl TryFrom<ServiceDefinition> for v1::FeatureService {
-    type Error = String;
-
-    fn try_from(service: ServiceDefinition) -> Result<Self, String> {
-        if service.views.is_empty() && service.request.is_empty() {
-            return Err(
-                "fields `views` and `request` are both empty; a service has at least one feature".to_owned(),
-            );
-        }
-        let view = |each: SelectionDefinition| v1::ViewSelection {
-            view: each.view,
-            features: each.features,
-            role: each.role,
-            keys: each.keys,
-        };
-        let request = |each: TypedName| v1::RequestFeature {
-            name: each.name,
-            data_type: wire(each.data_type),
-        };
-        Ok(Self {
-            name: service.name,
-            description: service.description,
-            owner: service.owner,
-            tags: service.tags,
-            views: service.views.into_iter().map(view).collect(),
-            request: service.request.into_iter().map(request).collect(),
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -369,7 +306,7 @@ mod tests {
     fn a_view_can_be_read_in_a_role() {
         let text =
             "kind: FeatureService\nname: s\nviews: [{view: users, as: buyer, keys: {user_id: buyer_id}}]\n";
-        let service: ServiceDefinition = serde_saphyr::from_str(text).unwrap();
+        let service: crate::definition::service::ServiceDefinition = serde_saphyr::from_str(text).unwrap();
         let expected = v1::ViewSelection {
             view: "users".to_owned(),
             features: Vec::new(),

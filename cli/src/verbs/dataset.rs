@@ -231,7 +231,8 @@ pub(crate) async fn versions(client: &Client, name: &str) -> Result<Vec<v1::Data
         .datasets)
 }
 
-async fn find(client: &Client, wanted: &Named) -> Result<v1::DatasetManifest, CliError> {
+/// The manifest of a version.
+pub(crate) async fn find(client: &Client, wanted: &Named) -> Result<v1::DatasetManifest, CliError> {
     let versions = versions(client, &wanted.name).await?.into_iter();
     let of_it = versions
         .filter(|manifest| {

@@ -12,6 +12,9 @@ use covey_state::access::{Action, Object, ObjectKind};
 use super::{Door, Visitor};
 use crate::control::ControlState;
 
+/// What stands between role, view and feature.
+const GAP: &str = "__";
+
 /// What the sender of a request sees of the columns with personal data.
 pub struct Sight(Option<Asking>);
 
@@ -47,15 +50,33 @@ impl Sight {
         self.0.is_none()
     }
 
-    /// Whether a feature is hidden, given its name in vectors: `view__feature` or `role__view__feature`.
+    /// Whether a feature is hidden, given its name in vectors. That of a transformation is if anything is that it was ever computed from.
     pub fn hides(&self, feature: &str) -> bool {
-        let without_role = feature.split_once("__").map(|(_, feature)| feature);
-        let mut names = [Some(feature), without_role].into_iter().flatten();
-        names.any(|name| {
-            // Names may have the same two characters in them.
-            let mut gaps = name.match_indices("__");
-            gaps.any(|(at, gap)| self.hides_of(&name[..at], &name[at + gap.len()..]))
-        })
+        self.hides_stored(feature)
+            || self
+                .origins(feature)
+                .iter()
+                .any(|origin| self.hides_stored(origin))
+    }
+
+    /// The features that a transformation of this name was ever computed from, as far as that may hide it. The newest catalog says, because
+    /// the request may have read by one that is newer than its own copy.
+    pub fn origins(&self, feature: &str) -> Vec<String> {
+        let asking = self.0.as_ref().filter(|_| !feature.contains(GAP));
+        let found = asking.and_then(|asking| asking.door.rules().derived.get(feature).cloned());
+        found.unwrap_or_default()
+    }
+
+    /// Whether `view__feature` or `role__view__feature` is hidden.
+    fn hides_stored(&self, feature: &str) -> bool {
+        if self.is_full() {
+            return false;
+        }
+        let without_role = splits(feature).map(|(_, feature)| feature);
+        let names = [feature].into_iter().chain(without_role);
+        names
+            .flat_map(splits)
+            .any(|(view, feature)| self.hides_of(view, feature))
     }
 
     /// Whether a column or an aggregate of a view is hidden.
@@ -85,4 +106,10 @@ impl Asking {
         });
         *hidden
     }
+}
+
+/// Every way in which a name is two with the gap between them. The first may end with an underscore, so gaps may overlap.
+fn splits(name: &str) -> impl Iterator<Item = (&str, &str)> {
+    let places = name.match_indices('_');
+    places.filter_map(|(at, _)| Some((&name[..at], name[at..].strip_prefix(GAP)?)))
 }

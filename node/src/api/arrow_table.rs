@@ -3,7 +3,7 @@
 //!
 //! Invariant: a table means the same in both forms.
 
-mod stream;
+pub(super) mod stream;
 #[cfg(test)]
 mod tests;
 mod values;

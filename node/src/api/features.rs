@@ -1,20 +1,22 @@
 //! The gRPC service `Features`.
 
+pub(super) mod pushes;
 mod vectors;
 
 use std::pin::Pin;
 
-use covey_proto::convert::{each, required};
+use covey_proto::convert::{each, required, table};
 use covey_proto::v1;
 use covey_proto::v1::features_server::{Features, FeaturesServer};
 use covey_state::dataset::DatasetSpec;
 use covey_state::{Digest, Timestamp};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 use uuid::Uuid;
 
+use self::pushes::{broken_stream, push_of, push_reply};
 use super::arrow_table::{self, Form};
 use super::front::Guard;
 use super::masked;
@@ -26,12 +28,13 @@ use crate::error::{Failure, readable};
 use crate::features::catalog::{self, Declarations};
 use crate::features::consistency::Freshness;
 use crate::features::online::{self, OnlineRead};
-use crate::features::push::{self, Push, PushId, Pushed};
+use crate::features::push;
+use crate::features::scan::{Extent, Scan};
 use crate::features::{dataset, dead_letters, nearest, profile};
 use crate::rows::TableRows;
 
 /// The largest message: a push with many rows.
-const REQUEST_BYTES_MAX: usize = 64 << 20;
+pub(super) const REQUEST_BYTES_MAX: usize = 64 << 20;
 /// Limit of progress messages of a build that the caller has not read yet.
 const PROGRESS_MAX: usize = 16;
 
@@ -63,6 +66,7 @@ impl Features for FeaturesApi {
         let sight = Guard::sight(request.extensions());
         let declared = declarations(request.into_inner())?;
         masked::check_marks(&declared.views, &sight)?;
+        masked::check_transformations(&declared.services, &sight)?;
         let applied = catalog::apply(&self.ctx, &caller, declared).await?;
         let applied = applied.into_iter().map(|it| v1::Applied {
             kind: it.kind.to_owned(),
@@ -191,6 +195,22 @@ impl Features for FeaturesApi {
         Ok(Response::new(found))
     }
 
+    type ReadRowsStream = Pin<Box<dyn Stream<Item = Result<v1::ReadRowsReply, Status>> + Send>>;
+
+    async fn read_rows(
+        &self,
+        request: Request<v1::ReadRowsRequest>,
+    ) -> Result<Response<Self::ReadRowsStream>, Status> {
+        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let scan = scan(&self.ctx, &caller, request.into_inner(), &sight).await?;
+        let names: Vec<String> = scan.columns().into_iter().map(|(name, _)| name).collect();
+        let replies = scan.tables().map(move |columns| {
+            let rows = Some(table::to_wire(names.clone(), columns?));
+            Ok(v1::ReadRowsReply { rows })
+        });
+        Ok(Response::new(Box::pin(replies)))
+    }
+
     type BuildDatasetStream = Pin<Box<dyn Stream<Item = Result<v1::BuildDatasetProgress, Status>> + Send>>;
 
     async fn build_dataset(
@@ -259,6 +279,24 @@ impl Features for FeaturesApi {
     }
 }
 
+/// Begins to read the rows of a view, without the personal data that the caller may not see.
+pub(super) async fn scan(
+    ctx: &Context,
+    caller: &Caller,
+    asked: v1::ReadRowsRequest,
+    sight: &Sight,
+) -> Result<Scan, Failure> {
+    let extent = if asked.history {
+        Extent::History
+    } else {
+        Extent::Newest
+    };
+    let from = asked.from_micros.map_or(Timestamp::MIN, Timestamp::from_micros);
+    let until = asked.until_micros.map_or(Timestamp::MAX, Timestamp::from_micros);
+    let is_hidden = |column: &str| sight.hides_of(&asked.view, column);
+    Scan::begin(ctx, caller, (&asked.view, extent, from..until), is_hidden).await
+}
+
 type ProgressSender = tokio::sync::mpsc::Sender<Result<v1::BuildDatasetProgress, Status>>;
 
 /// Builds a training set and reports progress to the caller. Returns the last message.
@@ -287,21 +325,6 @@ async fn build(
     })
 }
 
-/// The failure if a stream of pushes breaks off, or a message of it finds no free memory. The earlier batches have been applied,
-/// so the caller must repeat the rest, unless it has no right to it.
-fn broken_stream(status: Status) -> Failure {
-    let reason = status.message().to_owned();
-    match status.code() {
-        Code::PermissionDenied => return Failure::Denied { reason },
-        Code::Unauthenticated => return Failure::Unauthenticated { reason },
-        _ => {}
-    }
-    Failure::Unavailable {
-        what: "the rest of the stream".to_owned(),
-        source: Some(status.into()),
-    }
-}
-
 fn declarations(request: v1::ApplyCatalogRequest) -> Result<Declarations, Failure> {
     let v1::ApplyCatalogRequest {
         entities,
@@ -313,57 +336,6 @@ fn declarations(request: v1::ApplyCatalogRequest) -> Result<Declarations, Failur
         views: each(views, "views").map_err(Failure::from)?,
         services: each(services, "services").map_err(Failure::from)?,
     })
-}
-
-fn push_of(request: v1::PushRequest, fallback: u128) -> Result<Push, Failure> {
-    let v1::PushRequest {
-        view,
-        rows,
-        producer,
-        sequence,
-        request_id,
-        copies,
-    } = request;
-    let rows = TableRows::as_given("rows", rows.unwrap_or_default())?;
-    let id = match (producer.is_empty(), request_id.is_empty()) {
-        (false, _) => PushId::Producer(producer, sequence),
-        (true, true) => PushId::Unique(fallback),
-        (true, false) => {
-            let bytes: [u8; 16] = request_id.as_ref().try_into().map_err(|_| {
-                Failure::invalid(
-                    "request_id",
-                    format!("{} bytes; it must have 16 or none", request_id.len()),
-                )
-            })?;
-            PushId::Unique(u128::from_be_bytes(bytes))
-        }
-    };
-    Ok(Push {
-        view,
-        rows,
-        copies,
-        id,
-    })
-}
-
-fn push_reply(pushed: Pushed) -> v1::PushReply {
-    let refused = pushed.refused.into_iter().map(|(row, reason)| v1::RefusedRow {
-        row,
-        reason: readable(&reason),
-    });
-    let positions = pushed.positions.into_iter();
-    v1::PushReply {
-        accepted: pushed.accepted,
-        present: pushed.present,
-        compared: pushed.compared,
-        refused: refused.collect(),
-        positions: positions
-            .map(|(group, index)| v1::LogPosition {
-                group: group.get(),
-                index,
-            })
-            .collect(),
-    }
 }
 
 fn letter(letter: dead_letters::Letter) -> Result<v1::DeadLetter, Failure> {

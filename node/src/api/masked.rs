@@ -1,6 +1,7 @@
 //! Answers without the personal data that their receiver may not see. What that is, [`Sight`] says.
 
 use covey_proto::v1;
+use covey_state::catalog::FeatureService;
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::registry::ModelVersion;
 
@@ -82,7 +83,11 @@ pub(super) fn view_of(spine: &Spine) -> Option<&str> {
 
 /// Whether a column of a training set is hidden, which has features and columns of the view with its examples.
 pub(super) fn hides(sight: &Sight, view: Option<&str>, column: &str) -> bool {
-    sight.hides(column) || view.is_some_and(|view| sight.hides_of(view, column))
+    let is_hidden_in = |view| {
+        let mut origins = sight.origins(column).into_iter();
+        sight.hides_of(view, column) || origins.any(|origin| sight.hides_of(view, &origin))
+    };
+    sight.hides(column) || view.is_some_and(is_hidden_in)
 }
 
 /// The columns of a training set that hold personal data which is hidden.
@@ -160,6 +165,21 @@ pub(super) fn check_marks(views: &[covey_state::catalog::FeatureView], sight: &S
                      declare it without `pii`"
                 ),
             });
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a transformation of personal data that whoever declares it may not see: its name would be hidden from others for ever.
+pub(super) fn check_transformations(services: &[FeatureService], sight: &Sight) -> Result<(), Failure> {
+    for transformation in services.iter().flat_map(|service| &service.transformations) {
+        let mut inputs = transformation.expression.features().into_iter();
+        if let Some(input) = inputs.find(|input| sight.hides(input)) {
+            let name = &transformation.name;
+            let reason = format!(
+                "transformation `{name}` reads `{input}`, which has personal data that you may not see"
+            );
+            return Err(Failure::Denied { reason });
         }
     }
     Ok(())

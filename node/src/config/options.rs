@@ -69,6 +69,10 @@ pub struct Options {
     /// node's user
     #[arg(long, env = "COVEY_ALLOW_EXTERNAL_MODELS", value_parser = BoolishValueParser::new())]
     pub allow_external_models: bool,
+    /// A place in which this node reads sources, with the keys in its environment: a folder, s3://BUCKET/PATH or kafka://HOST:PORT; the
+    /// same on every node, and as often as needed
+    #[arg(long, env = "COVEY_ALLOW_SOURCE", value_name = "PLACE", value_delimiter = ' ')]
+    pub allow_source: Vec<String>,
     /// Certificate of the cluster's authority, as `covey cert create-ca` makes it; with the two below, both ports speak TLS only
     /// [default: the files that the node has got from the cluster, if it has joined with such a token]
     #[arg(long, env = "COVEY_TLS_CA", value_name = "FILE")]
@@ -193,6 +197,9 @@ impl Options {
             lease_reads: self.lease_reads || file.lease_reads,
             finalize_upgrades: self.finalize_upgrades || file.finalize_upgrades,
             allow_external_models: self.allow_external_models || file.allow_external_models,
+            allow_source: Some(self.allow_source)
+                .filter(|given| !given.is_empty())
+                .unwrap_or(file.allow_source),
             tls_ca: self.tls_ca.or(file.tls_ca),
             tls_cert: self.tls_cert.or(file.tls_cert),
             tls_key: self.tls_key.or(file.tls_key),

@@ -1,4 +1,4 @@
-//! The content of the copy, which is read in two scans over the records of the control group: the catalog, and who may do what.
+//! The content of the copy, which is read in scans over the records of the control group: the catalog, and who may do what.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -30,6 +30,8 @@ pub struct ControlState {
     pub views: BTreeMap<String, InstalledView>,
     /// Feature services by name.
     pub services: BTreeMap<String, FeatureService>,
+    /// By the name of a transformation, the features that one of this name was ever computed from.
+    pub derived: BTreeMap<String, Vec<String>>,
     /// Deployments by name.
     pub deployments: BTreeMap<String, DeploymentRecord>,
     /// Monitors by name.
@@ -55,6 +57,13 @@ impl ControlState {
                 return ControlFlow::Break(());
             }
             copy.take(key, record);
+            ControlFlow::Continue(())
+        })?;
+        view.scan(&Key::Derived(String::new(), String::new()), &mut |key, _| {
+            let Key::Derived(name, input) = key else {
+                return ControlFlow::Break(());
+            };
+            copy.derived.entry(name).or_default().push(input);
             ControlFlow::Continue(())
         })?;
         Ok(copy)

@@ -222,6 +222,7 @@ mod tests {
             ],
             request: Vec::new(),
             annotations: Default::default(),
+            transformations: Vec::new(),
         };
         let mut catalog = catalog();
         catalog.services.insert(service.name.clone(), service);

@@ -70,6 +70,8 @@ pub(crate) enum Query {
     Current(ViewId),
     /// The entities with the nearest vectors.
     Nearest(Nearest),
+    /// A page of the newest rows of a view's entities.
+    Newest(SpinePage),
 }
 
 /// The answer of a group, of the same kind as the query.
@@ -79,7 +81,7 @@ pub(crate) enum Reply {
     Point,
     /// See [`Query::Vectors`].
     Vectors(Vec<ViewValues>),
-    /// See [`Query::Spine`].
+    /// See [`Query::Spine`] and [`Query::Newest`].
     Spine(SpineRows),
     /// See [`Query::Letters`]; the newest is the last.
     Letters(Vec<FoundLetter>),
@@ -299,7 +301,7 @@ impl Query {
                 let weight = |read: &ViewRead| memory::of_table(read.rows.len(), read.sources.len());
                 reads.iter().map(weight).sum()
             }
-            Self::Spine(_) => spine::PAGE_BYTES_MAX as u64,
+            Self::Spine(_) | Self::Newest(_) => spine::PAGE_BYTES_MAX as u64,
             Self::Point | Self::Letters { .. } | Self::Traces(_) | Self::Current(_) => 0,
             Self::Nearest(nearest) => memory::of_table(2 * nearest.count, 2),
         }
@@ -310,9 +312,12 @@ impl Query {
         match self {
             Self::Point => Some(0),
             Self::Vectors(reads) => Some(reads.iter().map(|read| read.rows.len()).sum()),
-            Self::Spine(_) | Self::Letters { .. } | Self::Traces(_) | Self::Current(_) | Self::Nearest(_) => {
-                None
-            }
+            Self::Spine(_)
+            | Self::Newest(_)
+            | Self::Letters { .. }
+            | Self::Traces(_)
+            | Self::Current(_)
+            | Self::Nearest(_) => None,
         }
     }
 }
@@ -329,6 +334,7 @@ fn answer(view: &dyn StateReader, query: &Query, through: Option<u64>, pay: Pay<
             Reply::Vectors(reads.iter().map(read).collect::<Result<_, _>>()?)
         }
         Query::Spine(page) => Reply::Spine(spine::read_page(view, page, through)?),
+        Query::Newest(page) => Reply::Spine(spine::read_newest(view, page)?),
         Query::Traces(search) => Reply::Traces(traces::find(view, search)?),
         Query::Current(id) => Reply::Current(current::look_at(view, *id)?),
         Query::Nearest(nearest) => Reply::Nearest(nearest.search(view)?),

@@ -186,13 +186,12 @@ impl KeyColumns<'_> {
 }
 
 impl Vectors {
-    /// Vectors for the rows in `range`. The request features are filled in; the other values are still missing.
+    /// Vectors for the rows in `range`. The request features are filled in, the stored ones missing, the computed ones not there yet.
     pub(crate) fn new(plan: &ServicePlan, table: &TableRows, range: Range<usize>) -> Result<Self, Failure> {
-        let stored = plan.names.len() - plan.request.len();
         let ViewValues {
             mut columns,
             mut statuses,
-        } = ViewValues::not_found(stored, range.len());
+        } = ViewValues::not_found(plan.stored(), range.len());
         for feature in &plan.request {
             let column = request_column(feature, table, range.clone())?;
             statuses.push(column.iter().map(status_of).collect());
@@ -261,7 +260,7 @@ fn typed(name: &str, data_type: DataType, row: usize, value: &Value) -> Result<V
     }
 }
 
-fn status_of(value: &Value) -> FeatureStatus {
+pub(super) fn status_of(value: &Value) -> FeatureStatus {
     if value.is_null() {
         FeatureStatus::Null
     } else {
@@ -291,6 +290,7 @@ mod tests {
                 data_type: DataType::Float64,
             }],
             annotations: Default::default(),
+            transformations: Vec::new(),
         };
         let schemas = Schemas::from([("weather".to_owned(), Arc::new(sample::weather()))]);
         ServicePlan::resolve(&service, &schemas).unwrap()

@@ -13,7 +13,7 @@ use crate::features::consistency::{Freshness, ReadPoints};
 use crate::features::group::{self, Bounds, FeatureStatus, Query, Reply};
 use crate::features::lookup::{self, Moments, Times, Vectors};
 use crate::features::plan;
-use crate::features::retention;
+use crate::features::{retention, transform};
 use crate::memory;
 use crate::rows::TableRows;
 use crate::service_plan::ServicePlan;
@@ -99,6 +99,7 @@ pub(crate) async fn read_planned(
         vectors.place(places, values);
         read_point.add(&point);
     }
+    let vectors = transform::complete(ctx, caller, (&plan, &moments, rows.len()), vectors).await?;
     let features = TableRows::new("features", plan.names.clone(), vectors.columns)?;
     Ok(OnlineRows {
         features,

@@ -48,6 +48,9 @@ const PUSHING: Purpose = Purpose {
 const ROW_BYTES: u64 = 96;
 const VALUE_BYTES: u64 = 24;
 
+/// What the names of the cluster's own producers begin with. A client that took one could have their rows count as repeats.
+pub(crate) const OWN_PRODUCERS: &str = "covey:source/";
+
 /// The identity of a push, by which a repeat is recognised.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PushId {

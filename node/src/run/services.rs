@@ -7,6 +7,7 @@ use covey_proto::v1::audit_server::AuditServer;
 use covey_proto::v1::monitoring_server::MonitoringServer;
 use covey_proto::v1::registry_server::RegistryServer;
 use covey_proto::v1::serving_server::ServingServer;
+use covey_proto::v1::sources_server::SourcesServer;
 use covey_proto::v1::tracking_server::TrackingServer;
 use covey_proto::v1::training_server::TrainingServer;
 use tonic::service::Routes;
@@ -16,10 +17,12 @@ use crate::api::access::AccessApi;
 use crate::api::alerting::AlertingApi;
 use crate::api::cluster::ClusterApi;
 use crate::api::features::FeaturesApi;
+use crate::api::flight::FlightApi;
 use crate::api::inference::InferenceApi;
 use crate::api::monitoring::MonitoringApi;
 use crate::api::registry::RegistryApi;
 use crate::api::serving::ServingApi;
+use crate::api::sources::SourcesApi;
 use crate::api::tracking::TrackingApi;
 use crate::api::training::TrainingApi;
 use crate::api::{self, Gate, Health};
@@ -87,6 +90,8 @@ pub(super) async fn spawn(
     });
     let ctx = context.clone();
     root.run("alerts", move || alerts::keep_told(ctx.clone()));
+    let ctx = context.clone();
+    root.run("sources", move || crate::sources::keep_read(ctx.clone()));
     training::spawn(context).await?;
     let tallies = Tallies::default();
     serving::spawn(context, tallies.clone()).await?;
@@ -120,6 +125,8 @@ pub(super) async fn public_routes(context: &Context, gate: Gate) -> anyhow::Resu
         .add_service(cluster.admin())
         .add_service(AlertingServer::new(AlertingApi::new(context.clone())))
         .add_service(FeaturesApi::server(context.clone()))
+        .add_service(FlightApi::server(context.clone()))
+        .add_service(SourcesServer::new(SourcesApi::new(context.clone())))
         .add_service(sized!(RegistryServer::new(RegistryApi::new(context.clone()))))
         .add_service(sized!(TrainingServer::new(TrainingApi::new(context.clone()))))
         .add_service(sized!(ServingServer::new(ServingApi::new(context.clone()))))

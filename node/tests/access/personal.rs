@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use covey_client::{Client, TableBuilder, v1};
 use covey_proto::access::{ANSWERS, Personal};
+use covey_proto::flight;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use tonic::Code;
 
@@ -55,6 +56,8 @@ fn gives_files(job: &v1::Job) -> bool {
 async fn learns(who: &Client, call: &str) -> bool {
     let service = call.split('/').next().unwrap();
     match service {
+        _ if call.ends_with("/ReadRows") => learns_from_rows(who).await,
+        "arrow.flight.protocol.FlightService" => learns_from_flights(who).await,
         "covey.v1.Features" => learns_from_features(who, call).await,
         "covey.v1.Registry" => learns_from_versions(who, call).await,
         "covey.v1.Training" => learns_from_jobs(who, call).await,
@@ -125,6 +128,37 @@ async fn learns_from_features(who: &Client, call: &str) -> bool {
         }
         other => panic!("say here how an income could be learnt by `{other}`"),
     }
+}
+
+/// The same, from the rows of the view.
+async fn learns_from_rows(who: &Client) -> bool {
+    let request = v1::ReadRowsRequest {
+        view: "people".to_owned(),
+        ..v1::ReadRowsRequest::default()
+    };
+    let mut pages = who.features().read_rows(request).await.unwrap().into_inner();
+    tells(pages.message().await.unwrap().unwrap().rows, "income")
+}
+
+/// The same, from the bytes of their record batches, in which somebody's trade would stand.
+async fn learns_from_flights(who: &Client) -> bool {
+    let ticket = Some(flight::ticket::Rows {
+        view: "people".to_owned(),
+        history: true,
+    });
+    let mut messages = who
+        .flight()
+        .do_get(flight::Ticket { ticket })
+        .await
+        .unwrap()
+        .into_inner();
+    let mut bytes = Vec::new();
+    while let Some(message) = messages.message().await.unwrap() {
+        bytes.extend_from_slice(&message.data_body);
+    }
+    let text = String::from_utf8_lossy(&bytes);
+    assert!(text.contains("p399"));
+    text.contains("baker")
 }
 
 /// The same, from features that come as lists.

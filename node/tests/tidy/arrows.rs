@@ -31,7 +31,7 @@ const CONFINED: [(&str, &[&str]); 8] = [
     (
         "tokio",
         &[
-            "storage", "tls", "cluster", "client", "cli", "node", "sim", "jepsen",
+            "storage", "sources", "tls", "cluster", "client", "cli", "node", "sim", "jepsen",
         ],
     ),
 ];

@@ -144,6 +144,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Features/ListDeadLetters", &[to(Read, View, "view")]),
     row("covey.v1.Features/ProfileView", &[to(Read, View, "view")]),
     row("covey.v1.Features/FindNearest", &[to(Read, View, "view")]),
+    row("covey.v1.Features/ReadRows", &[to(Read, View, "view")]),
     row("covey.v1.Features/BuildDataset", &[
         to(Write, Dataset, "spec.name"),
         // The record of a deployment has the features itself.
@@ -215,6 +216,18 @@ const ROWS: &[Row] = &[
     row("covey.v1.Alerting/ListAlertRules", &[all(Describe, Cluster)]),
     row("covey.v1.Alerting/SilenceAlertRule", &[all(Alter, Cluster)]),
     row("covey.v1.Alerting/RemoveAlertRule", &[all(Alter, Cluster)]),
+
+    // A source is read with the rights that the nodes have outside the cluster.
+    row("covey.v1.Sources/ApplySource", &[to(Write, View, "source.view"), all(Alter, Cluster)]),
+    row("covey.v1.Sources/ListSources", &[all(Describe, View)]),
+    row("covey.v1.Sources/RemoveSource", &[all(Alter, Cluster)]),
+
+    row("arrow.flight.protocol.FlightService/ListFlights", &[all(Describe, View)]),
+    row("arrow.flight.protocol.FlightService/GetFlightInfo", &[all(Describe, View)]),
+    row("arrow.flight.protocol.FlightService/GetSchema", &[all(Describe, View)]),
+    row("arrow.flight.protocol.FlightService/DoGet", &[to(Read, View, "ticket.view")]),
+    // Only the first message names the view, so the service has that one judged again for every batch.
+    row("arrow.flight.protocol.FlightService/DoPut", &[each(Write, View, "flight_descriptor.path")]),
 
     row("covey.v1.Monitoring/ApplyMonitor", &[
         to(Alter, Deployment, "monitor.deployment"),

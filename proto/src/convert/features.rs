@@ -260,6 +260,7 @@ impl TryFrom<v1::FeatureService> for FeatureService {
             description: service.description,
             views,
             request,
+            transformations: each(service.transformations, "transformations")?,
             annotations: Annotations {
                 owner: service.owner,
                 tags: service.tags,
@@ -275,6 +276,7 @@ impl From<FeatureService> for v1::FeatureService {
             description: service.description,
             views: all(service.views),
             request: all(service.request),
+            transformations: all(service.transformations),
             owner: service.annotations.owner,
             tags: service.annotations.tags,
         }

@@ -9,6 +9,7 @@ from .v1 import features_pb2 as features
 from .v1 import monitoring_pb2 as monitoring
 from .v1 import registry_pb2 as registry
 from .v1 import serving_pb2 as serving
+from .v1 import sources_pb2 as sources
 from .v1 import training_pb2 as training
 
 WHO_AM_I = method("Access/WhoAmI", access.Identity)
@@ -26,6 +27,8 @@ FIND_NEAREST = method("Features/FindNearest", features.FindNearestReply)
 LIST_DEAD_LETTERS = method("Features/ListDeadLetters", features.ListDeadLettersReply)
 BUILD_DATASET = method("Features/BuildDataset", features.BuildDatasetProgress)
 LIST_DATASETS = method("Features/ListDatasets", features.ListDatasetsReply)
+
+APPLY_SOURCE = method("Sources/ApplySource", sources.Source)
 
 IMPORT_MODEL = method("Registry/ImportModel", registry.ModelVersion)
 GET_VERSION = method("Registry/GetVersion", registry.ModelVersion)

@@ -23,6 +23,7 @@ from .definitions import (
     Pipeline,
     Role,
     RoleBinding,
+    Source,
     Training,
 )
 from .effects import Plan
@@ -34,12 +35,14 @@ from .v1 import features_pb2 as features
 from .v1 import monitoring_pb2 as monitoring
 from .v1 import registry_pb2 as registry
 from .v1 import serving_pb2 as serving
+from .v1 import sources_pb2 as sources
 
 _ORDER: tuple[type, ...] = (
     Namespace,
     Entity,
     FeatureView,
     FeatureService,
+    Source,
     Model,
     Dataset,
     Training,
@@ -97,6 +100,8 @@ def apply(*definitions: Definition, progress: bool | Told = True) -> Plan[list[A
 def _one(each: Definition, tell: Told) -> Plan[int]:
     """Declares an object that is not in the catalog; answers with its version."""
     match each:
+        case Source():
+            yield from effects.ask(api.APPLY_SOURCE, sources.ApplySourceRequest(source=each.wire()))
         case Model():
             return (yield from _model(each))
         case Dataset():

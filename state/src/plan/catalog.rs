@@ -4,6 +4,7 @@
 //! every later one; tiles kept under one version are the tiles of every later one.
 
 mod feature_view;
+mod transformations;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -113,6 +114,7 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> Decid
         Some(known) => {
             feature_view::check_succession(&known.definition, definition)?;
             check_services_keep_their_features(draft, definition)?;
+            transformations::check_they_still_fit(draft, definition)?;
             (known.id, known.schema_version + 1)
         }
         None => {
@@ -186,6 +188,7 @@ pub(super) fn put_service(draft: &mut Draft<'_>, service: &FeatureService) -> De
     ensure(!features.is_empty(), "views", || {
         "a feature service needs at least one feature".to_owned()
     })?;
+    transformations::declare(draft, service)?;
     let place = Key::Service(service.name.clone());
     if draft.get::<FeatureService>(&place)?.as_ref() != Some(service) {
         draft.put(place, service.clone());

@@ -8,7 +8,8 @@ use std::fmt::Debug;
 
 use covey_state::answer::{decode_outcome, encode_outcome};
 use covey_state::tracking::TrackingCommand;
-use covey_state::{ClusterVersion, Command, Record, Request};
+use covey_state::transformation::{Expression, Function};
+use covey_state::{ClusterVersion, Command, Record, Request, Value};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
@@ -147,4 +148,23 @@ fn what_a_release_has_stored_is_read_and_means_the_same() {
     }
     let missing: Vec<_> = now.keys().filter(|place| !stored.contains_key(*place)).collect();
     assert!(missing.is_empty(), "no bytes are kept of {missing:?}");
+}
+
+#[test]
+fn a_stored_expression_keeps_its_meaning() {
+    let ratio = [
+        Expression::Feature("a".to_owned()),
+        Expression::Constant(Value::Int64(2)),
+    ];
+    let called = [Function::Divide, Function::Hour, Function::CosineSimilarity];
+    let arguments = [ratio.to_vec(), vec![Expression::Now], Vec::new()];
+    let calls = called
+        .into_iter()
+        .zip(arguments)
+        .map(|(function, arguments)| Expression::Call(function, arguments));
+    let bytes = hex::decode("838203820382820181616182008182028102820382188581820280820382188980").unwrap();
+    assert_eq!(
+        minicbor::decode::<Vec<Expression>>(&bytes).unwrap(),
+        calls.collect::<Vec<_>>()
+    );
 }

@@ -91,6 +91,7 @@ fn known_at(version: ClusterVersion, mut command: Command) -> Command {
             Command::PutDeployment(deployment) => (deployment.rollout, deployment.scaling) = (None, None),
             Command::Access(_)
             | Command::Alert(_)
+            | Command::Source(_)
             | Command::Observe(_)
             | Command::Erase(_)
             | Command::Track(_)
@@ -127,6 +128,7 @@ fn command() -> impl Strategy<Value = Command> {
         2 => pipeline(),
         3 => access::access(),
         1 => crate::alerts::changes(),
+        1 => crate::sources::changes(),
         1 => access::observations(),
         2 => erasure::erasure(),
         4 => tracking::tracking(),

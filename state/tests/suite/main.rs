@@ -23,6 +23,7 @@ mod rollouts;
 mod samples;
 mod second_life;
 mod served;
+mod sources;
 mod stored_rows;
 mod tracking;
 mod windows;

@@ -162,6 +162,7 @@ pub(crate) fn service() -> FeatureService {
             data_type: DataType::Float64,
         }],
         annotations: Default::default(),
+        transformations: Vec::new(),
     }
 }
 

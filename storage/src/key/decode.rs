@@ -81,6 +81,20 @@ fn read(from: &mut Reader<'_>) -> Result<Key, Malformed> {
         tag::AUDIT => Key::Audit(from.u64()?),
         tag::AUDIT_BOOK => Key::AuditBook,
         tag::AUDIT_COUNT => Key::AuditCount(timestamp(from)?, digest(from)?),
+        tag @ tag::EXPERIMENT..=tag::RUN_INDEX => tracking(tag, from)?,
+        tag::NOTES => Key::Notes(from.text()?, from.u64()?),
+        tag::ALERT_RULE => Key::AlertRule(from.text()?),
+        tag::STORED_ROWS => Key::StoredRows(from.text()?, timestamp(from)?),
+        tag::DERIVED => Key::Derived(from.text()?, from.text()?),
+        tag::SOURCE => Key::Source(from.text()?),
+        tag::SOURCE_MARK => Key::SourceMark(from.text()?, from.text()?),
+        unknown => return Err(Malformed::Tag(unknown)),
+    })
+}
+
+/// The keys of experiments and runs.
+fn tracking(tag: u8, from: &mut Reader<'_>) -> Result<Key, Malformed> {
+    Ok(match tag {
         tag::EXPERIMENT => Key::Experiment(from.u64()?),
         tag::EXPERIMENT_NAME => Key::ExperimentName(from.text()?),
         tag::NEXT_EXPERIMENT => Key::NextExperiment,
@@ -88,9 +102,6 @@ fn read(from: &mut Reader<'_>) -> Result<Key, Malformed> {
         tag::RUN_FILE => Key::RunFile(from.text()?, from.text()?),
         tag::RUN_POINT => Key::RunPoint(from.text()?, from.text()?, point(from)?),
         tag::RUN_INDEX => Key::RunIndex(kind(from)?, from.u64()?, indexed(from)?, from.text()?),
-        tag::NOTES => Key::Notes(from.text()?, from.u64()?),
-        tag::ALERT_RULE => Key::AlertRule(from.text()?),
-        tag::STORED_ROWS => Key::StoredRows(from.text()?, timestamp(from)?),
         unknown => return Err(Malformed::Tag(unknown)),
     })
 }

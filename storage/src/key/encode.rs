@@ -48,11 +48,11 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::DriftReport(name, start, of) => window(out.u8(tag::DRIFT_REPORT), name, *start, of),
         Key::Alert(name, start, of) => window(out.u8(tag::ALERT), name, *start, of),
         Key::Prediction(name, id) => out.u8(tag::PREDICTION).text(name).text(id),
-        Key::Outcome(name, start, id) => out.u8(tag::OUTCOME).text(name).i64(start.micros()).text(id),
+        Key::Outcome(name, start, id) => dated(out.u8(tag::OUTCOME), name, *start).text(id),
         Key::PipelineRun(name, number) => out.u8(tag::PIPELINE_RUN).text(name).u64(*number),
         Key::DriftBook(name) => out.u8(tag::DRIFT_BOOK).text(name),
         Key::DriftOpen(name, start, of) => window(out.u8(tag::DRIFT_OPEN), name, *start, of),
-        Key::PredictionAge(name, at, id) => out.u8(tag::PREDICTION_AGE).text(name).i64(at.micros()).text(id),
+        Key::PredictionAge(name, at, id) => dated(out.u8(tag::PREDICTION_AGE), name, *at).text(id),
         Key::OpenJob(name) => out.u8(tag::OPEN_JOB).text(name),
         Key::OpenRun(name, number) => out.u8(tag::OPEN_RUN).text(name).u64(*number),
         Key::Latest(of, view) => entity(out.u8(tag::LATEST), of).u32(view.get()),
@@ -64,10 +64,8 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Replaced(of, view, version) => row(out.u8(tag::REPLACED), of, *view, &version.0),
         Key::Event(of, view, event) => entity(entity(out.u8(tag::EVENT), of).u32(view.get()), event),
         Key::Replacement(of, view) => entity(out.u8(tag::REPLACEMENT), of).u32(view.get()),
-        Key::Served(name, day, index, row) => {
-            entry(out.u8(tag::SERVED).text(name).i64(day.micros()), *index, *row)
-        }
-        Key::EarlyLabel(name, span, id) => out.u8(tag::EARLY_LABEL).text(name).i64(span.micros()).text(id),
+        Key::Served(name, day, index, row) => entry(dated(out.u8(tag::SERVED), name, *day), *index, *row),
+        Key::EarlyLabel(name, span, id) => dated(out.u8(tag::EARLY_LABEL), name, *span).text(id),
         Key::Role(name) => out.u8(tag::ROLE).text(name),
         Key::RoleBinding(name) => out.u8(tag::ROLE_BINDING).text(name),
         Key::Token(name) => out.u8(tag::TOKEN).text(name),
@@ -85,7 +83,14 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Notes(model, version) => out.u8(tag::NOTES).text(model).u64(*version),
         Key::AlertRule(name) => out.u8(tag::ALERT_RULE).text(name),
         Key::StoredRows(account, until) => out.u8(tag::STORED_ROWS).text(account).i64(until.micros()),
+        Key::Derived(name, input) => out.u8(tag::DERIVED).text(name).text(input),
+        Key::Source(name) => out.u8(tag::SOURCE).text(name),
+        Key::SourceMark(name, of) => out.u8(tag::SOURCE_MARK).text(name).text(of),
     }
+}
+
+fn dated<'w>(out: &'w mut Writer, name: &str, at: Timestamp) -> &'w mut Writer {
+    out.text(name).i64(at.micros())
 }
 
 /// A row or something like it in a log entry.

@@ -97,6 +97,7 @@ async fn declare(client: &Client, part: &[(usize, &Object)]) -> Result<Vec<(usiz
             | Object::Pipeline(_)
             | Object::Deployment(_)
             | Object::Monitor(_)
+            | Object::Source(_)
             | Object::AlertRule(_)
             | Object::Role(_)
             | Object::RoleBinding(_)
@@ -160,6 +161,14 @@ async fn apply(client: &Client, object: &Object) -> Result<Option<u64>, CliError
                 monitor: Some(monitor.clone()),
             };
             client.monitoring().apply_monitor(request).await?;
+            Ok(Some(0))
+        }
+        Object::Source(source) => {
+            let source = Some(source.clone());
+            client
+                .sources()
+                .apply_source(v1::ApplySourceRequest { source })
+                .await?;
             Ok(Some(0))
         }
         Object::AlertRule(rule) => {

@@ -174,6 +174,10 @@ pub(super) async fn everything(client: &Client, kinds: &BTreeSet<Kind>) -> Resul
         let reply = client.monitoring().list_monitors(request).await?.into_inner();
         there.extend(reply.monitors.into_iter().map(Object::Monitor));
     }
+    if asked(Kind::Source) {
+        let sources = crate::verbs::source::list(client).await?.into_iter();
+        there.extend(sources.filter_map(|listed| listed.source).map(Object::Source));
+    }
     if asked(Kind::AlertRule) {
         let rules = alert::list(client).await?.into_iter();
         there.extend(rules.filter_map(|listed| listed.rule).map(Object::AlertRule));

@@ -18,12 +18,14 @@ pub(super) enum Prunable {
     Deployment,
     Pipeline,
     FeatureService,
+    Source,
 }
 
 impl Prunable {
     const fn kind(self) -> Kind {
         match self {
             Self::AlertRule => Kind::AlertRule,
+            Self::Source => Kind::Source,
             Self::Monitor => Kind::Monitor,
             Self::Deployment => Kind::Deployment,
             Self::Pipeline => Kind::Pipeline,
@@ -82,6 +84,10 @@ pub(super) async fn remove(client: &Client, object: &Object) -> Result<(), CliEr
         Object::FeatureService(_) => {
             let request = v1::RemoveServiceRequest { name };
             client.features().remove_service(request).await.map(drop)
+        }
+        Object::Source(_) => {
+            let request = v1::RemoveSourceRequest { name };
+            client.sources().remove_source(request).await.map(drop)
         }
         Object::Namespace(_)
         | Object::Entity(_)

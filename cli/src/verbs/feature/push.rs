@@ -1,21 +1,18 @@
-//! `covey feature push`: writes the rows of a file, or of all files of a folder, into a view, in batches. Each batch is applied exactly
+//! `covey feature push`: writes the rows of a file, a folder or a table into a view, in batches. Each batch is applied exactly
 //! once.
 
-mod copies;
+mod files;
 mod reading;
-mod sieve;
 mod tally;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use covey_proto::convert::data_type;
 use covey_proto::convert::table;
 use covey_proto::v1;
-use covey_state::catalog::Column;
-use covey_state::event::DELETED;
-use covey_state::{DataType, Timestamp};
+use covey_state::Timestamp;
+use covey_state::catalog::{FeatureView, JoinKey};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Duration, Instant, sleep};
 
@@ -23,11 +20,10 @@ use crate::cell;
 use crate::error::CliError;
 use crate::output::{Output, remark};
 use crate::progress;
-use copies::{Copies, Numbered};
 use covey_client::Client;
-use covey_files::{Others, Types, Wanted};
+use covey_files::{Copies, Numbered, Sifted, Wanted};
+use files::Files;
 use reading::{Read, Reader};
-use sieve::{EVENT_TIME, Sifted};
 use tally::{Sent, Tally};
 
 /// Batches that may be in flight at the same time.
@@ -40,7 +36,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub struct Push {
     /// The view
     view: String,
-    /// The rows: .parquet, .csv, .tsv, .json or .jsonl, as they are or packed with gzip; or a folder, with all such files in it and below
+    /// The rows: .parquet, .csv, .tsv, .json or .jsonl, as they are or packed with gzip; a folder, with all such files in it and below; or a
+    /// table of Delta Lake or Iceberg. Each on this machine, or as s3://BUCKET/PATH with the variables of AWS in the environment
     #[arg(long, value_name = "FILE_OR_FOLDER")]
     file: PathBuf,
     /// Columns of the file that are named otherwise in the view
@@ -69,13 +66,8 @@ pub struct Push {
 
 impl Push {
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
-        let (types, keys) = self.declared(&super::catalog(client).await?)?;
-        let wanted = Wanted {
-            types,
-            renames: self.rename.clone(),
-            others: Others::LeaveOut,
-        };
-        let files = reading::files(&self.file)?;
+        let (wanted, keys) = self.declared(&super::catalog(client).await?)?;
+        let files = Files::find(&self.file).await?;
         if self.first_sequence.is_some() && files.len() > 1 {
             let next = "push them one by one, or leave it to the producer's name to tell them apart";
             return Err(CliError::usage(
@@ -87,7 +79,7 @@ impl Push {
             let reader = self.reader(files.clone(), wanted.clone(), keys.clone());
             self.check(reader, output).await?;
         }
-        let bar = match reading::total(&files, &wanted)? {
+        let bar = match files.rows(&wanted).await? {
             Some(rows) => progress::bar(rows, "rows"),
             None => progress::counter("rows"),
         };
@@ -133,7 +125,7 @@ impl Push {
     }
 
     /// What reads the files.
-    fn reader(&self, files: Vec<PathBuf>, wanted: Wanted, keys: Vec<String>) -> Reader {
+    fn reader(&self, files: Files, wanted: Wanted, keys: Vec<String>) -> Reader {
         Reader {
             files,
             wanted,
@@ -168,28 +160,20 @@ impl Push {
         }
     }
 
-    /// The types by name of the view's columns, of its entity's join keys and of the two time columns; and the names of the join
-    /// keys.
-    fn declared(&self, catalog: &v1::Catalog) -> Result<(Types, Vec<String>), CliError> {
+    /// The columns that rows of the view can have, and the names of its join keys.
+    fn declared(&self, catalog: &v1::Catalog) -> Result<(Wanted, Vec<String>), CliError> {
         let (_, view) = super::find_view(catalog, &self.view)?;
-        let entity = catalog.entities.iter().find(|entity| entity.name == view.entity);
-        let keys = entity
-            .map(|entity| entity.join_keys.as_slice())
-            .unwrap_or_default();
-        let names = keys.iter().map(|key| key.name.clone()).collect();
-        let key = |key: &v1::JoinKey| Some((key.name.clone(), data_type(key.data_type, "data_type").ok()?));
-        let column = |column: &v1::Column| {
-            let column = Column::try_from(column.clone()).ok()?;
-            Some((column.name, column.data_type))
-        };
-        let columns = view.columns.iter().filter_map(column);
-        let mut types: Types = keys.iter().filter_map(key).chain(columns).collect();
-        types.insert(EVENT_TIME.to_owned(), DataType::Timestamp);
-        types.insert(sieve::CREATED_TIME.to_owned(), DataType::Timestamp);
-        if !view.event_key.is_empty() {
-            types.insert(DELETED.to_owned(), DataType::Bool);
-        }
-        Ok((types, names))
+        let entities = catalog
+            .entities
+            .iter()
+            .filter(|entity| entity.name == view.entity);
+        let keys = entities.flat_map(|entity| entity.join_keys.clone());
+        let keys: Vec<JoinKey> = keys.filter_map(|key| key.try_into().ok()).collect();
+        let view = FeatureView::try_from(view.clone());
+        let view =
+            view.map_err(|error| CliError::refused(error.to_string(), "use the release that the nodes run"))?;
+        let wanted = Wanted::for_view((&keys, &view), self.rename.clone());
+        Ok((wanted, keys.into_iter().map(|key| key.name).collect()))
     }
 
     fn request(&self, rows: v1::Table, producer: Option<String>, sequence: u64) -> v1::PushRequest {

@@ -72,13 +72,16 @@ fn entries(catalog: &v1::Catalog) -> Vec<Entry<'_>> {
         entries.extend(features.map(|feature| entry("feature", selection.name_of(&feature))));
     }
     for service in &catalog.services {
-        entries.push(Entry {
-            kind: "service",
-            name: service.name.clone(),
+        let entry = |kind, name: &String| Entry {
+            kind,
+            name: name.clone(),
             description: &service.description,
             owner: &service.owner,
             tags: &service.tags,
-        });
+        };
+        entries.push(entry("service", &service.name));
+        let computed = service.transformations.iter();
+        entries.extend(computed.map(|transformation| entry("feature", &transformation.name)));
     }
     entries
 }

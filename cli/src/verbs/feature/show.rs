@@ -182,6 +182,9 @@ pub(super) fn service(catalog: &v1::Catalog, name: &str) -> Result<Listing, CliE
     for feature in &service.request {
         listing.row([feature.name.clone().into(), "request".into()]);
     }
+    for feature in &service.transformations {
+        listing.row([feature.name.clone().into(), feature.expression.clone().into()]);
+    }
     Ok(listing)
 }
 

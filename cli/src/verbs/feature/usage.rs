@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_client::Client;
+use covey_proto::convert::each;
 use covey_proto::v1;
 use covey_state::catalog::{FeatureView, ViewSelection};
+use covey_state::transformation::Transformation;
 
 use crate::error::CliError;
 use crate::output::Listing;
@@ -70,6 +72,8 @@ fn usage(catalog: &v1::Catalog, versions: &[v1::ModelVersion], deployments: &[v1
         usage.extend(features.map(|feature| ((view.name.clone(), feature), Users::default())));
     }
     for service in &catalog.services {
+        let transformations: Vec<Transformation> =
+            each(service.transformations.clone(), "").unwrap_or_default();
         for selection in service.views.iter().cloned().map(ViewSelection::from) {
             let is_taken =
                 |feature: &String| selection.features.is_empty() || selection.features.contains(feature);
@@ -78,11 +82,11 @@ fn usage(catalog: &v1::Catalog, versions: &[v1::ModelVersion], deployments: &[v1
                 features.filter(|((view, feature), _)| *view == selection.view && is_taken(feature));
             for ((_, feature), users) in features {
                 users.services.insert(service.name.clone());
-                let input = selection.name_of(feature);
-                for version in versions
-                    .iter()
-                    .filter(|version| reads(version, &service.name, &input))
-                {
+                let inputs = made_of(&transformations, selection.name_of(feature));
+                let is_user = |version: &&v1::ModelVersion| {
+                    inputs.iter().any(|input| reads(version, &service.name, input))
+                };
+                for version in versions.iter().filter(is_user) {
                     users.models.insert(version.model.clone());
                     let served = deployments
                         .iter()
@@ -94,6 +98,21 @@ fn usage(catalog: &v1::Catalog, versions: &[v1::ModelVersion], deployments: &[v1
         }
     }
     usage
+}
+
+/// The name of a feature, and those of the transformations that are computed from it.
+fn made_of(transformations: &[Transformation], feature: String) -> BTreeSet<String> {
+    let mut names = BTreeSet::from([feature]);
+    for Transformation { name, expression, .. } in transformations {
+        if expression
+            .features()
+            .into_iter()
+            .any(|input| names.contains(input))
+        {
+            names.insert(name.clone());
+        }
+    }
+    names
 }
 
 /// Whether a version reads an input from a service.

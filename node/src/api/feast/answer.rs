@@ -150,15 +150,19 @@ fn answer<'a>(
                     .map_or(name.as_str(), |(_, feature)| feature),
             };
             let vector = match hidden[position] {
-                true => Vector::hidden(times),
+                true => Vector::hidden(times.iter().map(AsRef::as_ref).collect()),
                 false => Vector::stored(&columns[position], &found.rows.statuses[position], times),
             };
             answer.add(name, vector);
         }
     }
-    let stored = plan.names.len() - plan.request.len();
-    for (name, column) in plan.names.iter().zip(columns).skip(stored) {
-        answer.add(name, Vector::given(column));
+    let others = plan.names.iter().zip(columns).zip(hidden).skip(plan.stored());
+    for ((name, column), is_hidden) in others {
+        let vector = match is_hidden {
+            true => Vector::hidden(vec![NEVER; column.len()]),
+            false => Vector::given(column),
+        };
+        answer.add(name, vector);
     }
     answer.check_names()?;
     Ok(answer)
@@ -211,11 +215,11 @@ impl<'a> Vector<'a> {
     }
 
     /// Personal data that the receiver may not see: neither values nor a status.
-    fn hidden(times: &'a [Cow<'static, str>]) -> Self {
+    fn hidden(event_timestamps: Vec<&'a str>) -> Self {
         Self {
-            values: times.iter().map(|_| Native(&Value::Null)).collect(),
-            statuses: vec!["INVALID"; times.len()],
-            event_timestamps: times.iter().map(AsRef::as_ref).collect(),
+            values: event_timestamps.iter().map(|_| Native(&Value::Null)).collect(),
+            statuses: vec!["INVALID"; event_timestamps.len()],
+            event_timestamps,
         }
     }
 }

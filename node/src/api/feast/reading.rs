@@ -110,13 +110,14 @@ async fn plan_of(ctx: &Context, caller: &Caller, views: Vec<ViewSelection>) -> R
         views,
         request: Vec::new(),
         annotations: Default::default(),
+        transformations: Vec::new(),
     };
     ServicePlan::resolve(&service, &schemas)
 }
 
 /// The same plan with the event time of each view behind its features.
 fn with_event_times(plan: &ServicePlan) -> ServicePlan {
-    let stored = plan.names.len() - plan.request.len();
+    let given = plan.stored()..plan.stored() + plan.request.len();
     let (mut names, mut data_types, mut views) = (Vec::new(), Vec::new(), Vec::new());
     for view in &plan.views {
         let (first, features) = (names.len(), view.first..view.first + view.sources.len());
@@ -132,14 +133,19 @@ fn with_event_times(plan: &ServicePlan) -> ServicePlan {
             ..view.clone()
         });
     }
-    names.extend_from_slice(&plan.names[stored..]);
-    data_types.extend_from_slice(&plan.data_types[stored..]);
-    ServicePlan {
+    names.extend_from_slice(&plan.names[given.clone()]);
+    data_types.extend_from_slice(&plan.data_types[given]);
+    let mut timed = ServicePlan {
         names,
         data_types,
         views,
-        ..plan.clone()
-    }
+        request: plan.request.clone(),
+        computed: Vec::new(),
+    };
+    plan.computed
+        .iter()
+        .for_each(|computed| timed.compute(&computed.formula));
+    timed
 }
 
 /// The columns that the plan needs, in its order and with its types. What is missing is found when it is looked for.
@@ -187,6 +193,7 @@ mod tests {
             views: selections(&named(features)).unwrap(),
             request: Vec::new(),
             annotations: Default::default(),
+            transformations: Vec::new(),
         };
         let schemas = Schemas::from([("weather".to_owned(), Arc::new(sample::weather()))]);
         ServicePlan::resolve(&service, &schemas).unwrap()

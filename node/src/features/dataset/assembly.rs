@@ -22,7 +22,7 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::features::group::{self, Bounds, Query, Reply};
 use crate::features::lookup::{self, Moments, Times, Vectors};
-use crate::features::retention;
+use crate::features::{retention, transform};
 use crate::memory::{self, Lease, Purpose};
 use crate::rows::TableRows;
 use covey_files::encode::DatasetWriter;
@@ -209,7 +209,7 @@ impl<'a> Table<'a> {
         // The memory that this step reserves for texts is released after it.
         let caller = &unhurried(self.caller);
         let mut vectors = Vectors::new(&fixed.plan, examples, range.clone())?;
-        let reads = lookup::cut(&fixed.plan, examples, range, moments)?;
+        let reads = lookup::cut(&fixed.plan, examples, range.clone(), moments)?;
         let answers = try_join_all(reads.into_iter().map(async |reads| {
             let through = fixed.log_indexes.get(&reads.group).copied().unwrap_or(0);
             let bounds = Bounds::through(through);
@@ -227,6 +227,6 @@ impl<'a> Table<'a> {
             };
             vectors.place(places, values);
         }
-        Ok(vectors)
+        transform::complete(ctx, caller, (&fixed.plan, moments, range.len()), vectors).await
     }
 }

@@ -55,6 +55,15 @@ impl Layout {
         for key in &examples.keys {
             columns.push((key.name.clone(), key.data_type, Source::Example(key.name.clone())));
         }
+        let is_taken =
+            |name: &&String| **name == examples.timestamp || columns.iter().any(|column| column.0 == **name);
+        let mut computed = plan.computed.iter().map(|computed| &computed.formula.name);
+        if let Some(name) = computed.find(is_taken) {
+            let reason = format!(
+                "`{name}` is a column of the examples and a transformation of the service; rename one"
+            );
+            return Err(Failure::invalid("spine", reason));
+        }
         let features = plan.names.iter().zip(&plan.data_types).enumerate();
         let features = features
             .map(|(position, (name, data_type))| (name.clone(), *data_type, Source::Feature(position)));
@@ -152,6 +161,7 @@ mod tests {
             names: vec!["weather__wind".to_owned(), "origin".to_owned()],
             data_types: vec![DataType::Float64, DataType::String],
             views: Vec::new(),
+            computed: Vec::new(),
             request: vec![RequestFeature {
                 name: "origin".to_owned(),
                 data_type: DataType::String,

@@ -1,4 +1,4 @@
-//! Reads the history of a view in one group page by page, as examples for a training set.
+//! Reads the rows of a view in one group page by page, as examples for a training set or for a look at them.
 //!
 //! A corrected fact (the same entity and event time again) is one example with the last correction. In a view with an event key,
 //! every event is one example.
@@ -106,6 +106,30 @@ pub(super) fn read_page(
             found.rows.push(example);
         }
         if found.rows.len() < PAGE_ROWS_MAX && bytes < PAGE_BYTES_MAX {
+            return ControlFlow::Continue(());
+        }
+        found.next = Some(key.clone());
+        ControlFlow::Break(())
+    })?;
+    Ok(found)
+}
+
+/// Reads a page of the newest row of each entity.
+pub(super) fn read_newest(group: &dyn StateReader, page: &SpinePage) -> Result<SpineRows, Fault> {
+    let start = Key::Latest(EntityKey(Vec::new()), ViewId::new(0));
+    let (mut found, mut bytes, mut looked_at) = (SpineRows::default(), 0, 0);
+    group.glance(page.after.as_ref().unwrap_or(&start), &mut |key, record| {
+        let (Key::Latest(entity, view), Record::Row(row)) = (key, record) else {
+            return ControlFlow::Break(());
+        };
+        let is_wanted = *view == page.view && page.after.as_ref() != Some(key);
+        if let Some(example) = is_wanted.then(|| example(page, entity, row)).flatten() {
+            bytes += example.bytes();
+            found.rows.push(example);
+        }
+        // The rows of other views count, too, so that a page takes a limited time.
+        looked_at += 1;
+        if looked_at < PAGE_ROWS_MAX && bytes < PAGE_BYTES_MAX {
             return ControlFlow::Continue(());
         }
         found.next = Some(key.clone());

@@ -94,6 +94,7 @@ fn entities_views_and_services_survive_the_way_to_the_wire_and_back() {
             data_type: DataType::Int64,
         }],
         annotations: annotations(),
+        transformations: Vec::new(),
     };
     assert_eq!(
         FeatureService::try_from(v1::FeatureService::from(service.clone())),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from .catalog import Aggregate, Column, Entity, FeatureService, FeatureView, Namespace, Selection
+from .catalog import Aggregate, Column, Entity, FeatureService, FeatureView, Namespace, Selection, Source
 from .data import Dataset, Gate, Pipeline, Schedule, Search, Spine, Training
 from .rights import Grant, Limits, Role, RoleBinding
 from .serving import (
@@ -29,6 +29,7 @@ Definition: TypeAlias = (
     | Entity
     | FeatureView
     | FeatureService
+    | Source
     | Model
     | Dataset
     | Training
@@ -66,6 +67,7 @@ __all__ = [
     "Schedule",
     "Search",
     "Selection",
+    "Source",
     "Spine",
     "Step",
     "Switch",

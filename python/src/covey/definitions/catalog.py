@@ -10,7 +10,7 @@ from ..errors import InvalidError
 from ..lengths import Length, micros_of, moment_micros
 from ..v1 import cluster_pb2 as cluster
 from ..v1 import common_pb2 as common
-from ..v1 import features_pb2
+from ..v1 import features_pb2, sources_pb2
 
 DataType: TypeAlias = Literal["bool", "int64", "float64", "string", "timestamp"]
 # A `DataType`, `int32`, `float32`, `date`, `bytes`, `vector(384)`, or a list such as `list(string)`.
@@ -203,12 +203,16 @@ class Selection:
 
 @dataclass(frozen=True, kw_only=True)
 class FeatureService:
-    """The features of a model. `request` maps what its callers give to types."""
+    """The features of a model.
+
+    `request` maps what its callers give to types, and `transformations` further names to expressions of SQL.
+    """
 
     name: str
     views: Sequence[Selection] = ()
     request: Mapping[str, DataType] = field(default_factory=dict)
     description: str = ""
+    transformations: Mapping[str, str] = field(default_factory=dict)
     owner: str = ""
     tags: Sequence[str] = ()
 
@@ -223,9 +227,37 @@ class FeatureService:
             description=self.description,
             views=[selection.wire() for selection in self.views],
             request=request,
+            transformations=[
+                features_pb2.Transformation(name=name, expression=expression)
+                for name, expression in self.transformations.items()
+            ],
             owner=self.owner,
             tags=self.tags,
         )
+
+
+@dataclass(frozen=True, kw_only=True)
+class Source:
+    """A place from which the cluster fetches the rows of a view. `address` is what YAML calls `from`."""
+
+    name: str
+    view: str
+    address: str
+    rename: Mapping[str, str] = field(default_factory=dict)
+    every: Length = "1m"
+    skip_lost: bool = False
+
+    def wire(self) -> sources_pb2.Source:
+        """The message that declares it."""
+        source = sources_pb2.Source(
+            name=self.name,
+            view=self.view,
+            rename=self.rename,
+            skip_lost=self.skip_lost,
+            every_micros=micros_of("every", self.every),
+        )
+        setattr(source, "from", self.address)
+        return source
 
 
 def _column_type(name: str, kind: ColumnType) -> dict[str, Any]:

@@ -1,16 +1,18 @@
 //! Reads the files of a push into batches, several files at a time, each by a thread of its own.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::io::Seek as _;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use covey_files::{TableFile, Wanted, is_table};
+use covey_files::{EVENT_TIME, Sieve, Sifted, Wanted};
 use covey_state::Timestamp;
 use sha2::{Digest as _, Sha256};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::sieve::{EVENT_TIME, Sieve, Sifted};
+use super::files::Files;
 use crate::error::CliError;
 
 /// Files that are read at the same time.
@@ -20,54 +22,9 @@ const WAITING_MAX: usize = 4;
 /// Digits of a file's hash that are added to the producer's name, to tell its files apart.
 const DIGITS: usize = 16;
 
-/// The file itself, or all files with rows in a folder and below it, in the order of their names. Hidden files, and those that begin with
-/// an underscore, are marks of the programs that have written the others.
-pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, CliError> {
-    if !path.is_dir() {
-        return Ok(vec![path.to_owned()]);
-    }
-    let (mut files, mut folders) = (Vec::new(), vec![path.to_owned()]);
-    while let Some(folder) = folders.pop() {
-        let entries = std::fs::read_dir(&folder).map_err(|error| CliError::file(&folder, &error))?;
-        for entry in entries {
-            let entry = entry.map_err(|error| CliError::file(&folder, &error))?;
-            let (path, name) = (entry.path(), entry.file_name());
-            let is_mark = name.to_string_lossy().starts_with(['.', '_']);
-            // A link to a folder may lead back to where it is.
-            match entry.file_type() {
-                _ if is_mark => {}
-                Ok(kind) if kind.is_dir() => folders.push(path),
-                _ if path.is_file() && is_table(&path) => files.push(path),
-                _ => {}
-            }
-        }
-    }
-    files.sort();
-    if files.is_empty() {
-        let next = "give a folder with .parquet, .csv, .tsv, .json or .jsonl files";
-        return Err(CliError::refused(
-            format!("folder `{}` has no files with rows", path.display()),
-            next,
-        ));
-    }
-    Ok(files)
-}
-
-/// How many rows the files have, if all of them say it.
-pub(super) fn total(files: &[PathBuf], wanted: &Wanted) -> Result<Option<u64>, CliError> {
-    let mut total = 0;
-    for file in files {
-        match TableFile::open(file, wanted.clone(), 1)?.rows() {
-            Some(rows) => total += rows,
-            None => return Ok(None),
-        }
-    }
-    Ok(Some(total))
-}
-
 /// What is read, and how.
 pub(super) struct Reader {
-    pub(super) files: Vec<PathBuf>,
+    pub(super) files: Files,
     pub(super) wanted: Wanted,
     /// The join keys of the view.
     pub(super) keys: Vec<String>,
@@ -119,7 +76,8 @@ impl Reader {
         for _ in 0..reader.files.len().min(READERS_MAX) {
             let (reader, next, sender) = (Arc::clone(&reader), Arc::clone(&next), sender.clone());
             tokio::task::spawn_blocking(move || {
-                while let Some(file) = reader.files.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let positions = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+                for file in positions.take_while(|position| *position < reader.files.len()) {
                     if let Err(error) = reader.read(file, &sender) {
                         // Nobody listens any more if another file has failed before.
                         let _ = sender.blocking_send(Err(error));
@@ -132,12 +90,19 @@ impl Reader {
     }
 
     /// Sends the batches of a file, until somebody stops to listen.
-    fn read(&self, path: &Path, reads: &Reads) -> Result<(), CliError> {
+    fn read(&self, position: usize, reads: &Reads) -> Result<(), CliError> {
+        let name = self.files.name(position);
+        let (path, mut fetched) = (
+            Path::new(&name),
+            Handle::current().block_on(self.files.fetch(position))?,
+        );
         let source = Arc::new(Source {
-            name: (self.files.len() > 1).then(|| path.display().to_string()),
-            producer: self.numbering(path)?,
+            name: (self.files.len() > 1).then(|| name.clone()),
+            producer: self.numbering((position, path), &mut fetched)?,
         });
-        let mut file = TableFile::open(path, self.wanted.clone(), self.rows_per_batch)?;
+        let mut file = self
+            .files
+            .open((position, fetched), self.wanted.clone(), self.rows_per_batch)?;
         let mut sieve = Sieve::new(self.keys.clone(), self.event_time);
         let mut sequence = self.first_sequence.unwrap_or(1);
         let send = |sifted, sequence, remarks| {
@@ -180,7 +145,11 @@ impl Reader {
 
     /// The producer under which the batches of a file are numbered. Unless the caller numbers the batches, the name includes a hash of
     /// the file and of how it is split, so that each file has its own numbering.
-    fn numbering(&self, path: &Path) -> Result<Option<String>, CliError> {
+    fn numbering(
+        &self,
+        (position, path): (usize, &Path),
+        file: &mut File,
+    ) -> Result<Option<String>, CliError> {
         let (Some(producer), None) = (&self.producer, self.first_sequence) else {
             return Ok(self.producer.clone());
         };
@@ -189,8 +158,12 @@ impl Reader {
         let batch_size = u32::try_from(self.rows_per_batch).unwrap_or(u32::MAX);
         let cut = (&self.view, batch_size, &self.wanted.renames, self.event_time);
         hash.update(format!("{cut:?}"));
-        let mut file = File::open(path).map_err(unreadable)?;
-        std::io::copy(&mut file, &mut hash).map_err(unreadable)?;
+        self.files
+            .constants(position)
+            .iter()
+            .for_each(|pair| hash.update(format!("{pair:?}")));
+        std::io::copy(file, &mut hash).map_err(unreadable)?;
+        file.rewind().map_err(unreadable)?;
         let digest = hex::encode(hash.finalize());
         Ok(Some(format!("{producer}/{}", &digest[..DIGITS])))
     }
@@ -208,33 +181,4 @@ fn no_event_time(path: &Path, others: &[String]) -> CliError {
         format!("file `{}` has no column `event_time`", path.display()),
         next,
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_folder_stands_for_the_tables_in_it_and_below() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir(folder.path().join("day=2")).unwrap();
-        for name in [
-            "b.csv",
-            "a.jsonl.gz",
-            "day=2/0.parquet",
-            "_SUCCESS",
-            ".c.csv",
-            "read.me",
-        ] {
-            std::fs::write(folder.path().join(name), "").unwrap();
-        }
-        let found = files(folder.path()).unwrap();
-        let names = found.iter().map(|path| path.strip_prefix(folder.path()).unwrap());
-        let names: Vec<&str> = names.filter_map(Path::to_str).collect();
-        assert_eq!(names, ["a.jsonl.gz", "b.csv", "day=2/0.parquet"]);
-        let empty = folder.path().join("day=3");
-        std::fs::create_dir(&empty).unwrap();
-        assert!(files(&empty).is_err());
-        assert_eq!(files(&found[0]).unwrap(), found[..1]);
-    }
 }

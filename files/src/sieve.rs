@@ -1,17 +1,41 @@
 //! Decides which rows of a file are sent to a node. Rows without an event time or with a doubtful join key are refused here, each
 //! with its reason. The node judges all other errors and keeps the refused rows as dead letters.
 
-use covey_state::{Timestamp, Value};
+use covey_state::catalog::{FeatureView, JoinKey};
+use covey_state::event::DELETED;
+use covey_state::{DataType, Timestamp, Value};
 
-use covey_files::{Batch, Place};
+use crate::batch::{Batch, Place};
+use crate::heading::{Others, Wanted};
 
 /// The column with the time at which a row was true.
-pub(super) const EVENT_TIME: &str = "event_time";
+pub const EVENT_TIME: &str = "event_time";
 /// The column with the time at which a row was created.
-pub(super) const CREATED_TIME: &str = "created_time";
+pub(crate) const CREATED_TIME: &str = "created_time";
+
+impl Wanted {
+    /// The columns that rows of a view can have, and no others.
+    pub fn for_view((keys, view): (&[JoinKey], &FeatureView), renames: Vec<(String, String)>) -> Self {
+        let keys = keys.iter().map(|key| (key.name.as_str(), key.data_type));
+        let columns = view
+            .columns
+            .iter()
+            .map(|column| (column.name.as_str(), column.data_type));
+        let times = [EVENT_TIME, CREATED_TIME].map(|name| (name, DataType::Timestamp));
+        let deleted = (!view.event_key.is_empty()).then_some((DELETED, DataType::Bool));
+        let all = keys.chain(columns).chain(times).chain(deleted);
+        Self {
+            types: all
+                .map(|(name, data_type)| (name.to_owned(), data_type))
+                .collect(),
+            renames,
+            others: Others::LeaveOut,
+        }
+    }
+}
 
 /// Filters the rows of a file, batch by batch.
-pub(super) struct Sieve {
+pub struct Sieve {
     keys: Vec<String>,
     /// The event time of all rows, for a file without the column.
     event_time: Option<Timestamp>,
@@ -21,14 +45,16 @@ pub(super) struct Sieve {
 
 /// The rows to send, and the refused ones with their reasons.
 #[derive(Default)]
-pub(super) struct Sifted {
-    pub(super) batch: Batch,
-    pub(super) refused: Vec<(Place, String)>,
+pub struct Sifted {
+    /// The rows to send.
+    pub batch: Batch,
+    /// The others, each with its place and the reason.
+    pub refused: Vec<(Place, String)>,
 }
 
 impl Sieve {
     /// A filter for rows of a view with these join keys.
-    pub(super) fn new(keys: Vec<String>, event_time: Option<Timestamp>) -> Self {
+    pub fn new(keys: Vec<String>, event_time: Option<Timestamp>) -> Self {
         Self {
             keys,
             event_time,
@@ -37,7 +63,7 @@ impl Sieve {
     }
 
     /// Separates the rows of a batch.
-    pub(super) fn sift(&mut self, mut batch: Batch) -> Sifted {
+    pub fn sift(&mut self, mut batch: Batch) -> Sifted {
         let rows = batch.rows();
         let given = batch.column(EVENT_TIME).is_some();
         if let (false, Some(at)) = (given, self.event_time) {
@@ -67,7 +93,7 @@ impl Sieve {
     }
 
     /// A remark about the skipped rows, if there are any.
-    pub(super) fn remark(&self) -> Option<String> {
+    pub fn remark(&self) -> Option<String> {
         let (count, first) = self.passed_over;
         (count > 0).then(|| {
             format!("rows with neither a key nor a time passed over: {count}, the first in line {first}")

@@ -9,28 +9,28 @@ use std::hash::{BuildHasher, Hash, Hasher};
 
 use covey_state::Value;
 
-use super::sieve::{CREATED_TIME, EVENT_TIME};
-use covey_files::Batch;
+use crate::batch::Batch;
+use crate::sieve::{CREATED_TIME, EVENT_TIME};
 
 /// Counts the equal rows of a file by a hash of their content; 16 bytes for each distinct row.
 #[derive(Debug, Default)]
-pub(super) struct Copies {
+pub struct Copies {
     hasher: RandomState,
     counts: HashMap<u64, u32>,
 }
 
 /// The copy numbers of a batch's rows within the whole file.
 #[derive(Debug, Default)]
-pub(super) struct Numbered {
+pub struct Numbered {
     /// For each row its number among equal rows, from 1.
-    pub(super) copies: Vec<u32>,
+    pub copies: Vec<u32>,
     /// Whether a row of the batch equals one of an earlier batch.
-    pub(super) follows: bool,
+    pub follows: bool,
 }
 
 impl Copies {
     /// Numbers the rows of the next batch.
-    pub(super) fn number(&mut self, batch: &Batch) -> Numbered {
+    pub fn number(&mut self, batch: &Batch) -> Numbered {
         let mut columns: Vec<(&String, &Vec<Value>)> = batch.names.iter().zip(&batch.columns).collect();
         columns.sort_unstable_by_key(|(name, _)| *name);
         let hashes: Vec<u64> = (0..batch.rows()).map(|row| self.hash(&columns, row)).collect();
@@ -68,7 +68,7 @@ impl Copies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use covey_files::Place;
+    use crate::batch::Place;
 
     fn batch(names: &[&str], rows: &[&[Value]]) -> Batch {
         let column = |position: usize| rows.iter().map(|row| row[position].clone()).collect();

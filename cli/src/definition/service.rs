@@ -1,0 +1,87 @@
+//! `kind: FeatureService`: the features of a model, as they are written in YAML.
+
+use std::collections::BTreeMap;
+
+use covey_proto::convert::expression::parse;
+use covey_proto::v1;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::catalog::{TypedName, wire};
+use super::source::empty_is_default;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SelectionDefinition {
+    view: String,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    features: Vec<String>,
+    #[serde(rename = "as", default, deserialize_with = "empty_is_default")]
+    role: String,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    keys: BTreeMap<String, String>,
+}
+
+/// `kind: FeatureService`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ServiceDefinition {
+    #[serde(rename = "kind")]
+    _kind: IgnoredAny,
+    name: String,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    description: String,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    owner: String,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    tags: Vec<String>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    views: Vec<SelectionDefinition>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    request: Vec<TypedName>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    transformations: Vec<TransformationDefinition>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TransformationDefinition {
+    name: String,
+    expression: String,
+}
+
+impl TryFrom<ServiceDefinition> for v1::FeatureService {
+    type Error = String;
+
+    fn try_from(service: ServiceDefinition) -> Result<Self, String> {
+        if service.views.is_empty() && service.request.is_empty() {
+            return Err(
+                "fields `views` and `request` are both empty; a service has at least one feature".to_owned(),
+            );
+        }
+        let view = |each: SelectionDefinition| v1::ViewSelection {
+            view: each.view,
+            features: each.features,
+            role: each.role,
+            keys: each.keys,
+        };
+        let request = |each: TypedName| v1::RequestFeature {
+            name: each.name,
+            data_type: wire(each.data_type),
+        };
+        let transformation = |TransformationDefinition { name, expression }| match parse(&expression) {
+            Ok(_) => Ok(v1::Transformation { name, expression }),
+            Err(reason) => Err(format!("transformation `{name}`: {reason}")),
+        };
+        let transformations = service.transformations.into_iter().map(transformation);
+        Ok(Self {
+            transformations: transformations.collect::<Result<_, _>>()?,
+            name: service.name,
+            description: service.description,
+            owner: service.owner,
+            tags: service.tags,
+            views: service.views.into_iter().map(view).collect(),
+            request: service.request.into_iter().map(request).collect(),
+        })
+    }
+}

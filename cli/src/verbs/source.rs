@@ -1,0 +1,71 @@
+//! `covey source`: the places from which the cluster fetches rows. They are declared with `covey apply`.
+
+use covey_client::Client;
+use covey_proto::v1;
+use covey_proto::v1::list_sources_reply::Listed;
+
+use crate::access::Access;
+use crate::error::CliError;
+use crate::output::{Listing, moment, remark};
+
+/// Verbs of `covey source`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Source {
+    /// List the sources, how many rows they have brought, and what holds them up
+    #[command(after_help = "Examples:\n  covey source list\n  covey source list --output json")]
+    List,
+    /// Stop reading a source and forget how far it was; its rows stay
+    #[command(after_help = "Examples:\n  covey source remove payments")]
+    Remove {
+        /// The source
+        source: String,
+    },
+}
+
+impl Source {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        match self {
+            Self::List => listing(list(&client).await?).print(access.output),
+            Self::Remove { source } => {
+                let request = v1::RemoveSourceRequest { name: source.clone() };
+                client.sources().remove_source(request).await?;
+                remark(&format!("source `{source}` is removed"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The sources, and how far they are.
+pub(crate) async fn list(client: &Client) -> Result<Vec<Listed>, CliError> {
+    let reply = client.sources().list_sources(v1::ListSourcesRequest {}).await?;
+    Ok(reply.into_inner().sources)
+}
+
+fn listing(sources: Vec<Listed>) -> Listing {
+    let mut listing = Listing::new(&[
+        "source",
+        "view",
+        "from",
+        "rows",
+        "refused",
+        "read at",
+        "trouble",
+        "last unreadable",
+    ]);
+    for listed in sources {
+        let source = listed.source.unwrap_or_default();
+        listing.row([
+            source.name.into(),
+            source.view.into(),
+            source.from.into(),
+            listed.rows.into(),
+            listed.refused.into(),
+            moment(listed.read_at_micros),
+            listed.trouble.into(),
+            listed.unreadable.into(),
+        ]);
+    }
+    listing
+}

@@ -1,0 +1,271 @@
+//! The database in memory that answers one query. It can be filled and asked, and a query can change nothing, here or in any file.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use covey_files::{moment_text, to_json};
+use covey_state::Value;
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::limits::Limit;
+use rusqlite::types::{Value as Stored, ValueRef};
+use rusqlite::{Connection, Error, ErrorCode, Statement, params_from_iter};
+use serde_json::Value as Json;
+
+use crate::error::CliError;
+use crate::output::{Listing, number};
+
+/// The clock is read after so many steps of a query.
+const STEPS: i32 = 10_000;
+/// The largest text that a query can make, in bytes.
+const TEXT_BYTES_MAX: i32 = 16 << 20;
+
+/// Before the name of a view whose newest rows are not here yet. No name begins like this.
+const WANTED: &str = "wanted ";
+
+/// What a table holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shelf {
+    Newest,
+    History,
+    DeadLetters,
+    Datasets,
+}
+
+impl Shelf {
+    const ALL: [Self; 4] = [Self::Newest, Self::History, Self::DeadLetters, Self::Datasets];
+
+    /// Its schema in queries.
+    const fn schema(self) -> &'static str {
+        match self {
+            Self::Newest => "main",
+            Self::History => "history",
+            Self::DeadLetters => "dead_letters",
+            Self::Datasets => "datasets",
+        }
+    }
+}
+
+/// A table that a query names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct TableName {
+    pub(super) shelf: Shelf,
+    pub(super) name: String,
+}
+
+pub(super) struct Database {
+    connection: Connection,
+    /// How many rows it takes, and how many it has.
+    rows: (u64, u64),
+}
+
+impl Database {
+    pub(super) fn new(rows_max: u64, deadline: Instant) -> Result<Self, CliError> {
+        let mut connection = Connection::open_in_memory()?;
+        for shelf in &Shelf::ALL[1..] {
+            connection.execute_batch(&format!("attach ':memory:' as {}", shelf.schema()))?;
+        }
+        connection.execute_batch("pragma temp_store = memory")?;
+        // The first use of these functions makes their tables, which a query may not.
+        connection.query_row("select count(*) from json_each(1), json_tree(1)", [], |_| Ok(()))?;
+        // A name in double quotes that is no column would otherwise be a text.
+        connection.set_db_config(rusqlite::config::DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
+        connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, TEXT_BYTES_MAX)?;
+        connection.progress_handler(STEPS, Some(move || Instant::now() >= deadline))?;
+        Ok(Self {
+            connection,
+            rows: (rows_max, 0),
+        })
+    }
+
+    /// A table that a query names and that is not here yet.
+    pub(super) fn missing(&mut self, query: &str) -> Result<Option<TableName>, CliError> {
+        let prepared = self.prepare(query).map(drop);
+        self.connection
+            .authorizer(None::<fn(AuthContext<'_>) -> Authorization>)?;
+        let Err(error) = prepared else {
+            return Ok(None);
+        };
+        let text = message(&error).to_lowercase();
+        let Some(written) = text.strip_prefix("no such table: ") else {
+            return Err(error.into());
+        };
+        let (schema, name) = written
+            .split_once('.')
+            .unwrap_or((Shelf::Newest.schema(), written));
+        let shelf = Shelf::ALL.into_iter().find(|shelf| shelf.schema() == schema);
+        let next = "write VIEW, history.VIEW, dead_letters.VIEW or datasets.NAME";
+        let shelf = shelf.ok_or_else(|| CliError::refused(format!("there is no table `{written}`"), next))?;
+        let name = name.strip_prefix(WANTED).unwrap_or(name).to_owned();
+        Ok(Some(TableName { shelf, name }))
+    }
+
+    /// Makes a table. SQLite would take it for any table of its name without a schema, so a view of what is missing stands in for that one.
+    pub(super) fn create(&self, table: &TableName, columns: &[String]) -> Result<(), CliError> {
+        let (name, wanted) = (quoted(&table.name), quoted(&format!("{WANTED}{}", table.name)));
+        let stand_in = match table.shelf {
+            Shelf::Newest => format!("drop view if exists main.{name}"),
+            Shelf::History | Shelf::DeadLetters | Shelf::Datasets => {
+                format!("create view if not exists main.{name} as select * from {wanted}")
+            }
+        };
+        let statements = format!(
+            "{stand_in}; create table {} ({})",
+            table.quoted(),
+            listed(columns)
+        );
+        Ok(self.connection.execute_batch(&statements)?)
+    }
+
+    /// Adds rows, which are given as some of the table's columns.
+    pub(super) fn insert(
+        &mut self,
+        table: &TableName,
+        names: &[String],
+        columns: &[Vec<Value>],
+    ) -> Result<(), CliError> {
+        let rows = columns.first().map_or(0, Vec::len);
+        self.rows.1 += rows as u64;
+        if self.rows.1 > self.rows.0 {
+            let what = format!("the tables of the query have more than {} rows", self.rows.0);
+            return Err(CliError::refused(
+                what,
+                "read fewer with --from and --until, or allow more with --max-rows",
+            ));
+        }
+        let marks = vec!["?"; names.len()].join(", ");
+        let statement = format!(
+            "insert into {} ({}) values ({marks})",
+            table.quoted(),
+            listed(names)
+        );
+        let transaction = self.connection.transaction()?;
+        let mut insert = transaction.prepare(&statement)?;
+        for row in 0..rows {
+            insert.execute(params_from_iter(
+                columns.iter().map(|column| stored(&column[row])),
+            ))?;
+        }
+        drop(insert);
+        Ok(transaction.commit()?)
+    }
+
+    /// At most so many rows of the answer, and whether there are more.
+    pub(super) fn answer(mut self, query: &str, limit: usize) -> Result<(Listing, bool), CliError> {
+        let mut statement = self.prepare(query)?;
+        let names = distinct(statement.column_names());
+        let (width, mut listing) = (names.len(), Listing::with_headers(names));
+        let mut rows = statement.query([])?;
+        while let Some(row) = rows.next()? {
+            if listing.len() == limit {
+                return Ok((listing, true));
+            }
+            listing.row((0..width).map(|column| shown(row.get_ref_unwrap(column))));
+        }
+        Ok((listing, false))
+    }
+
+    /// Compiles a query. From now on the database can only be read.
+    fn prepare(&mut self, query: &str) -> Result<Statement<'_>, Error> {
+        let only_reading = |asked: AuthContext<'_>| match asked.action {
+            AuthAction::Select
+            | AuthAction::Read { .. }
+            | AuthAction::Function { .. }
+            | AuthAction::Recursive => Authorization::Allow,
+            _ => Authorization::Deny,
+        };
+        self.connection.authorizer(Some(only_reading))?;
+        let statement = self.connection.prepare(query)?;
+        match statement.readonly() && statement.column_count() > 0 {
+            true => Ok(statement),
+            false => Err(Error::InvalidQuery),
+        }
+    }
+}
+
+impl TableName {
+    fn quoted(&self) -> String {
+        format!("{}.{}", self.shelf.schema(), quoted(&self.name))
+    }
+}
+
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+fn listed(names: &[String]) -> String {
+    names
+        .iter()
+        .map(|name| quoted(name))
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+/// Names that can be those of a JSON object: the second `amount` of a join is `amount:2`.
+fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut known = BTreeSet::new();
+    let free = |name: &str| {
+        let others = (2..).map(|number: u32| format!("{name}:{number}"));
+        let mut candidates = [name.to_owned()].into_iter().chain(others);
+        candidates
+            .find(|name| known.insert(name.clone()))
+            .unwrap_or_default()
+    };
+    names.map(free).collect()
+}
+
+/// Moments are written as SQLite's functions write them, which is also their order.
+fn stored(value: &Value) -> Stored {
+    match value {
+        Value::Null => Stored::Null,
+        Value::Bool(truth) => Stored::Integer((*truth).into()),
+        Value::Int64(number) => Stored::Integer(*number),
+        Value::Int32(number) => Stored::Integer((*number).into()),
+        Value::Float64(number) => Stored::Real(*number),
+        Value::Float32(number) => Stored::Real((*number).into()),
+        Value::Timestamp(at) => Stored::Text(moment_text(at.micros()).replace('T', " ").replace('Z', "")),
+        Value::Bytes(bytes) => Stored::Blob(bytes.to_vec()),
+        Value::String(_) | Value::Date(_) | Value::Vector(_) | Value::List(_) => match to_json(value) {
+            Json::String(text) => Stored::Text(text),
+            other => Stored::Text(other.to_string()),
+        },
+    }
+}
+
+fn shown(value: ValueRef<'_>) -> Json {
+    match value {
+        ValueRef::Null => Json::Null,
+        ValueRef::Integer(whole) => whole.into(),
+        ValueRef::Real(real) => number(real),
+        ValueRef::Text(text) => String::from_utf8_lossy(text).into(),
+        ValueRef::Blob(bytes) => to_json(&Value::Bytes(bytes.into())),
+    }
+}
+
+fn message(error: &Error) -> String {
+    match error {
+        Error::SqlInputError { msg, .. } => msg.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// The refusal of a query whose time is over.
+pub(super) fn too_slow() -> CliError {
+    let next = "read fewer rows with --from and --until, or allow more time with --timeout";
+    CliError::refused("the query has not ended in time", next)
+}
+
+impl From<Error> for CliError {
+    fn from(error: Error) -> Self {
+        match (&error, error.sqlite_error_code()) {
+            (_, Some(ErrorCode::OperationInterrupted)) => too_slow(),
+            (Error::InvalidQuery | Error::MultipleStatement, _)
+            | (_, Some(ErrorCode::AuthorizationForStatementDenied)) => {
+                Self::refused("this is not one query that only reads", "give one `select`")
+            }
+            (_, _) => Self::refused(
+                format!("the query: {}", message(&error)),
+                "correct it; the dialect is SQLite's",
+            ),
+        }
+    }
+}

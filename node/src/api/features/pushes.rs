@@ -1,0 +1,79 @@
+//! Pushes as they come over the wire, and their answers.
+
+use covey_proto::v1;
+use tonic::{Code, Status};
+
+use crate::error::{Failure, readable};
+use crate::features::push::{OWN_PRODUCERS, Push, PushId, Pushed};
+use crate::rows::TableRows;
+
+/// The failure if a stream of pushes breaks off, or a message of it finds no free memory. The earlier batches have been applied,
+/// so the caller must repeat the rest, unless it has no right to it.
+pub(in crate::api) fn broken_stream(status: Status) -> Failure {
+    let reason = status.message().to_owned();
+    match status.code() {
+        Code::PermissionDenied => return Failure::Denied { reason },
+        Code::Unauthenticated => return Failure::Unauthenticated { reason },
+        _ => {}
+    }
+    Failure::Unavailable {
+        what: "the rest of the stream".to_owned(),
+        source: Some(status.into()),
+    }
+}
+
+/// The push of a request; `fallback` is its id if it names none.
+pub(in crate::api) fn push_of(request: v1::PushRequest, fallback: u128) -> Result<Push, Failure> {
+    let v1::PushRequest {
+        view,
+        rows,
+        producer,
+        sequence,
+        request_id,
+        copies,
+    } = request;
+    let rows = TableRows::as_given("rows", rows.unwrap_or_default())?;
+    let id = match (producer.is_empty(), request_id.is_empty()) {
+        (false, _) if producer.starts_with(OWN_PRODUCERS) => {
+            let reason = format!("names that begin with `{OWN_PRODUCERS}` are the cluster's own");
+            return Err(Failure::invalid("producer", reason));
+        }
+        (false, _) => PushId::Producer(producer, sequence),
+        (true, true) => PushId::Unique(fallback),
+        (true, false) => {
+            let bytes: [u8; 16] = request_id.as_ref().try_into().map_err(|_| {
+                Failure::invalid(
+                    "request_id",
+                    format!("{} bytes; it must have 16 or none", request_id.len()),
+                )
+            })?;
+            PushId::Unique(u128::from_be_bytes(bytes))
+        }
+    };
+    Ok(Push {
+        view,
+        rows,
+        copies,
+        id,
+    })
+}
+
+pub(in crate::api) fn push_reply(pushed: Pushed) -> v1::PushReply {
+    let refused = pushed.refused.into_iter().map(|(row, reason)| v1::RefusedRow {
+        row,
+        reason: readable(&reason),
+    });
+    let positions = pushed.positions.into_iter();
+    v1::PushReply {
+        accepted: pushed.accepted,
+        present: pushed.present,
+        compared: pushed.compared,
+        refused: refused.collect(),
+        positions: positions
+            .map(|(group, index)| v1::LogPosition {
+                group: group.get(),
+                index,
+            })
+            .collect(),
+    }
+}

@@ -1,0 +1,211 @@
+//! Arrow Flight: the rows of views go out and come in as record batches. Behind the door they are a scan and pushes like any other.
+
+mod messages;
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use covey_proto::flight::flight_service_server::{FlightService, FlightServiceServer};
+use covey_proto::flight::{self, FlightData, FlightDescriptor, FlightInfo, ticket};
+use covey_proto::v1;
+use covey_state::catalog::InstalledView;
+use covey_state::{DataType, Value};
+use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
+use prost::Message as _;
+use tonic::{Request, Response, Status, Streaming};
+use uuid::Uuid;
+
+use super::arrow_table;
+use super::features::pushes::{broken_stream, push_of, push_reply};
+use super::features::{REQUEST_BYTES_MAX, scan};
+use super::front::Guard;
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::error::Failure;
+use crate::features::push::{self, Pushed};
+use crate::features::{catalog, scan::columns, schema};
+
+/// The type of a descriptor that is a path.
+const PATH: i32 = 1;
+const HISTORY: &str = "history";
+/// The refused rows that the result of a put names; all of them are dead letters.
+const REFUSED_MAX: usize = 100;
+
+type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// The implementation of the service.
+pub(crate) struct FlightApi {
+    ctx: Context,
+}
+
+impl FlightApi {
+    /// The gRPC service of a running node.
+    pub(crate) fn server(ctx: Context) -> FlightServiceServer<Self> {
+        FlightServiceServer::new(Self { ctx }).max_decoding_message_size(REQUEST_BYTES_MAX)
+    }
+
+    async fn info(&self, request: Request<FlightDescriptor>) -> Result<FlightInfo, Failure> {
+        let (view, history) = match request.get_ref().path.as_slice() {
+            [view] => (view, false),
+            [view, extent] if extent == HISTORY => (view, true),
+            other => {
+                let reason = format!("{other:?} is neither the name of a view, nor that and `{HISTORY}`");
+                return Err(Failure::invalid("path", reason));
+            }
+        };
+        info(
+            &*schema::usable(&self.ctx, &Caller::of(&request), view).await?,
+            history,
+        )
+    }
+
+    /// Writes the batches of a stream, whose first message names the view.
+    async fn put(&self, request: Request<Streaming<FlightData>>) -> Result<Pushed, Failure> {
+        let (caller, guard) = (
+            Caller::of(&request),
+            request.extensions().get::<Arc<Guard>>().cloned(),
+        );
+        let mut messages = request.into_inner().map_err(broken_stream).boxed();
+        let mut first = messages.try_next().await?.unwrap_or_default();
+        let descriptor = first.flight_descriptor.take().unwrap_or_default();
+        let Ok([view]) = <[String; 1]>::try_from(descriptor.path.clone()) else {
+            return Err(Failure::invalid(
+                "path",
+                format!("{:?} is not the name of one view", descriptor.path),
+            ));
+        };
+        schema::usable(&self.ctx, &caller, &view).await?;
+        let naming = FlightData {
+            flight_descriptor: Some(descriptor),
+            ..FlightData::default()
+        };
+        let all = stream::iter([Ok(first)]).chain(messages);
+        let mut all = all.try_filter(|message| std::future::ready(!message.data_header.is_empty()));
+        let schema = all.try_next().await?.unwrap_or_default();
+        let given = (&schema, &view, &guard, &naming.encode_to_vec());
+        let room = (&self.ctx.memory.requests, &caller);
+        let batches = all.and_then(move |batch| async move {
+            let (schema, view, guard, naming) = given;
+            guard.as_ref().map_or(Ok(()), |guard| guard.check(naming))?;
+            let mut rows = Some(v1::Table {
+                arrow: messages::joined([schema, &batch]),
+                ..v1::Table::default()
+            });
+            arrow_table::unpack_in_turn(room, "rows", &mut rows).await?;
+            let request = v1::PushRequest {
+                view: view.clone(),
+                rows,
+                request_id: batch.app_metadata,
+                ..v1::PushRequest::default()
+            };
+            push_of(request, Uuid::new_v4().as_u128())
+        });
+        push::push_all(&self.ctx, &caller, batches.boxed()).await
+    }
+}
+
+#[tonic::async_trait]
+impl FlightService for FlightApi {
+    type ListFlightsStream = Replies<FlightInfo>;
+    type DoGetStream = Replies<FlightData>;
+    type DoPutStream = Replies<flight::PutResult>;
+
+    async fn list_flights(
+        &self,
+        request: Request<flight::Criteria>,
+    ) -> Result<Response<Replies<FlightInfo>>, Status> {
+        let views = catalog::read(&self.ctx, &Caller::of(&request)).await?.views;
+        let flights = views
+            .into_iter()
+            .flat_map(|view| [false, true].map(|history| info(&view, history)));
+        Ok(Response::new(Box::pin(stream::iter(flights).err_into())))
+    }
+
+    async fn get_flight_info(
+        &self,
+        request: Request<FlightDescriptor>,
+    ) -> Result<Response<FlightInfo>, Status> {
+        Ok(Response::new(self.info(request).await?))
+    }
+
+    async fn get_schema(
+        &self,
+        request: Request<FlightDescriptor>,
+    ) -> Result<Response<flight::SchemaResult>, Status> {
+        let schema = self.info(request).await?.schema;
+        Ok(Response::new(flight::SchemaResult { schema }))
+    }
+
+    async fn do_get(
+        &self,
+        request: Request<flight::Ticket>,
+    ) -> Result<Response<Replies<FlightData>>, Status> {
+        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let ticket::Rows { view, history } = request.into_inner().ticket.unwrap_or_default();
+        let asked = v1::ReadRowsRequest {
+            view,
+            history,
+            ..v1::ReadRowsRequest::default()
+        };
+        let scan = scan(&self.ctx, &caller, asked, &sight).await?;
+        let columns = scan.columns();
+        let messages = scan.tables().enumerate().map(move |(number, table)| {
+            // Only the first table comes with its schema.
+            let messages = messages::split(&packed(&columns, table?)?)?.into_iter();
+            Ok::<_, Status>(stream::iter(messages.skip(number.min(1)).map(Ok)))
+        });
+        Ok(Response::new(Box::pin(messages.try_flatten())))
+    }
+
+    async fn do_put(
+        &self,
+        request: Request<Streaming<FlightData>>,
+    ) -> Result<Response<Self::DoPutStream>, Status> {
+        let app_metadata = totals(push_reply(self.put(request).await?));
+        Ok(Response::new(Box::pin(stream::iter([Ok(flight::PutResult {
+            app_metadata,
+        })]))))
+    }
+}
+
+/// A table as a stream of Arrow.
+fn packed(columns: &[(String, DataType)], table: Vec<Vec<Value>>) -> Result<Bytes, Failure> {
+    let typed = columns.iter().cloned().zip(table);
+    let typed = typed.map(|((name, data_type), values)| (name, Some(data_type), values));
+    Ok(arrow_table::pack(typed)?.arrow)
+}
+
+fn info(view: &InstalledView, history: bool) -> Result<FlightInfo, Failure> {
+    let (name, columns) = (&view.definition.name, columns(view));
+    let empty = messages::split(&packed(&columns, vec![Vec::new(); columns.len()])?)?;
+    let path = [name.clone()]
+        .into_iter()
+        .chain(history.then(|| HISTORY.to_owned()));
+    let ticket = Some(ticket::Rows {
+        view: name.clone(),
+        history,
+    });
+    Ok(FlightInfo {
+        schema: messages::joined(empty.first()),
+        flight_descriptor: Some(FlightDescriptor {
+            r#type: PATH,
+            path: path.collect(),
+        }),
+        endpoint: vec![flight::FlightEndpoint {
+            ticket: Some(flight::Ticket { ticket }),
+        }],
+        total_records: -1,
+        total_bytes: -1,
+    })
+}
+
+fn totals(reply: v1::PushReply) -> Bytes {
+    let first = reply.refused.iter().take(REFUSED_MAX);
+    let first: Vec<_> = first
+        .map(|it| serde_json::json!({"row": it.row, "reason": it.reason}))
+        .collect();
+    let totals =
+        serde_json::json!({"accepted": reply.accepted, "refused": reply.refused.len(), "reasons": first});
+    totals.to_string().into()
+}

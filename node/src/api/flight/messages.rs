@@ -1,0 +1,48 @@
+//! Flight sends the messages of an Arrow stream one by one, each as its description and its body.
+
+use bytes::{BufMut as _, Bytes};
+use covey_proto::flight::FlightData;
+
+use crate::api::arrow_table::stream::{MARK, next};
+use crate::error::Failure;
+
+/// Descriptions are filled up to a multiple of this.
+const ALIGNMENT: usize = 8;
+
+/// The stream of these messages.
+pub(super) fn joined<'a>(messages: impl IntoIterator<Item = &'a FlightData>) -> Bytes {
+    let mut stream = Vec::new();
+    for FlightData {
+        data_header,
+        data_body,
+        ..
+    } in messages
+    {
+        let length = data_header.len().next_multiple_of(ALIGNMENT);
+        stream.put_slice(&MARK);
+        stream.put_u32_le(u32::try_from(length).unwrap_or(u32::MAX));
+        stream.put_slice(data_header);
+        stream.put_bytes(0, length - data_header.len());
+        stream.put_slice(data_body);
+    }
+    stream.into()
+}
+
+/// The messages of a stream that this node has written.
+pub(super) fn split(stream: &Bytes) -> Result<Vec<FlightData>, Failure> {
+    let (mut rest, mut messages) = (&stream[..], Vec::new());
+    loop {
+        let before = rest;
+        let found =
+            next(&mut rest).map_err(|reason| Failure::internal("writing an answer as Arrow", reason))?;
+        let Some((_, body)) = found else {
+            return Ok(messages);
+        };
+        let header = &before[MARK.len() + size_of::<u32>()..before.len() - rest.len() - body.len()];
+        messages.push(FlightData {
+            data_header: stream.slice_ref(header),
+            data_body: stream.slice_ref(body),
+            ..FlightData::default()
+        });
+    }
+}

@@ -1,0 +1,163 @@
+//! The stored rows of a view as a stream of tables, group by group.
+//!
+//! Invariant: no row comes twice, and every row that was acknowledged before the scan began comes, unless a later one has replaced it.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::{mem, vec};
+
+use covey_cluster::Consistency;
+use covey_state::catalog::InstalledView;
+use covey_state::{DataType, GroupId, Timestamp, Value};
+use futures::stream::{self, Stream};
+
+use super::group::{self, Bounds, Query, READING, Reply, SpinePage, SpineRow};
+use super::push::EVENT_TIME;
+use super::schema;
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::error::Failure;
+use crate::memory::Lease;
+
+/// A table ends with the row at which it has so many bytes in memory, which is well within what clients of gRPC take.
+const TABLE_BYTES: usize = 1 << 20;
+
+/// Which rows are read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// The newest one of each entity.
+    Newest,
+    /// All, as they were corrected last.
+    History,
+}
+
+/// A scan that has not ended.
+pub(crate) struct Scan {
+    ctx: Context,
+    caller: Caller,
+    view: Arc<InstalledView>,
+    extent: Extent,
+    /// The groups that are not finished, the present one last.
+    groups: Vec<GroupId>,
+    /// The position in its log at which the present group was met.
+    index: Option<u64>,
+    page: SpinePage,
+    /// Rows that were read and not given out yet, and their memory.
+    rows: vec::IntoIter<SpineRow>,
+    memory: Lease,
+}
+
+/// The names and types of the columns of a scan: the join keys, the event time, and those of the view.
+pub(crate) fn columns(view: &InstalledView) -> Vec<(String, DataType)> {
+    let keys = view.join_keys.iter().map(|key| (key.name.clone(), key.data_type));
+    let columns = view.definition.columns.iter();
+    let columns = columns.map(|column| (column.name.clone(), column.data_type));
+    keys.chain([(EVENT_TIME.to_owned(), DataType::Timestamp)])
+        .chain(columns)
+        .collect()
+}
+
+impl Scan {
+    /// A scan of the rows with these event times. The columns that are hidden are not read, and are null.
+    pub(crate) async fn begin(
+        ctx: &Context,
+        caller: &Caller,
+        (view, extent, times): (&str, Extent, Range<Timestamp>),
+        is_hidden: impl Fn(&str) -> bool,
+    ) -> Result<Self, Failure> {
+        let view = schema::usable(ctx, caller, view).await?;
+        let columns = view.definition.columns.iter().enumerate();
+        let columns = columns.map(|(position, column)| {
+            if is_hidden(&column.name) {
+                usize::MAX
+            } else {
+                position
+            }
+        });
+        Ok(Self {
+            page: SpinePage {
+                view: view.id,
+                timestamp: None,
+                from: times.start,
+                until: times.end,
+                columns: columns.collect(),
+                after: None,
+            },
+            groups: view.span.iter().collect(),
+            memory: ctx.memory.requests.take(caller.holder(), READING, 0)?,
+            ctx: ctx.clone(),
+            caller: caller.clone(),
+            view,
+            extent,
+            index: None,
+            rows: Vec::new().into_iter(),
+        })
+    }
+
+    /// See [`columns`].
+    pub(crate) fn columns(&self) -> Vec<(String, DataType)> {
+        columns(&self.view)
+    }
+
+    /// The rows, as tables of [`Self::columns`]. There is at least one table, and only that one may be empty.
+    pub(crate) fn tables(self) -> impl Stream<Item = Result<Vec<Vec<Value>>, Failure>> + Send {
+        stream::try_unfold((self, true), |(mut scan, is_first)| async move {
+            while scan.rows.len() == 0 && !scan.groups.is_empty() {
+                scan.read().await?;
+            }
+            let is_over = scan.rows.len() == 0 && !is_first;
+            Ok((!is_over).then(|| (scan.table(), (scan, false))))
+        })
+    }
+
+    /// Reads the next page of the present group.
+    async fn read(&mut self) -> Result<(), Failure> {
+        let Some(group) = self.groups.last().copied() else {
+            return Ok(());
+        };
+        let (ctx, caller) = (&self.ctx, &self.caller.attempt());
+        let index = match self.index {
+            Some(index) => index,
+            None => {
+                let fresh = Bounds::fresh(Consistency::Linearizable);
+                group::ask(ctx, caller, group, fresh, Query::Point).await?.1.index
+            }
+        };
+        let query = match self.extent {
+            Extent::Newest => Query::Newest(self.page.clone()),
+            Extent::History => Query::Spine(self.page.clone()),
+        };
+        let (Reply::Spine(found), _) = group::ask(ctx, caller, group, Bounds::through(index), query).await?
+        else {
+            return Err(Failure::internal(
+                "reading rows",
+                "a group answered another question",
+            ));
+        };
+        let bytes: usize = found.rows.iter().map(SpineRow::bytes).sum();
+        self.memory
+            .settle(READING, (bytes + 2 * bytes.min(TABLE_BYTES)) as u64)?;
+        self.index = found.next.is_some().then_some(index);
+        if found.next.is_none() {
+            self.groups.pop();
+        }
+        (self.page.after, self.rows) = (found.next, found.rows.into_iter());
+        Ok(())
+    }
+
+    fn table(&mut self) -> Vec<Vec<Value>> {
+        let mut columns = vec![Vec::new(); self.view.join_keys.len() + 1 + self.page.columns.len()];
+        let mut bytes = 0;
+        while let Some(mut row) = (bytes < TABLE_BYTES).then(|| self.rows.next()).flatten() {
+            bytes += row.bytes();
+            let values = mem::take(&mut row.values);
+            let keys = row.entity.0.iter().map(Value::from);
+            let values = keys.chain([Value::Timestamp(row.event_time)]).chain(values);
+            columns
+                .iter_mut()
+                .zip(values)
+                .for_each(|(column, value)| column.push(value));
+        }
+        columns
+    }
+}

@@ -1,0 +1,71 @@
+//! Computes the transformations of a service from the vectors that were read. Online reads and training sets both end here.
+
+use std::sync::Arc;
+
+use covey_state::{Timestamp, Value};
+
+use super::group::READING;
+use super::lookup::{Moments, Vectors, status_of};
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::error::Failure;
+use crate::memory;
+use crate::service_plan::{Computed, ServicePlan};
+
+/// So many operations are done by the thread that asks: the way to another one would take longer.
+const INLINE_OPERATIONS_MAX: u64 = 10_000;
+/// So many bytes of a text or a vector take as long as one operation on numbers.
+const OPERATION_BYTES: u64 = 16;
+/// The clock is read after so many rows.
+const ROWS_PER_LOOK: usize = 64;
+
+/// The vectors of so many rows, with the computed features behind the others.
+pub(super) async fn complete(
+    ctx: &Context,
+    caller: &Caller,
+    (plan, moments, rows): (&Arc<ServicePlan>, &Moments, usize),
+    mut vectors: Vectors,
+) -> Result<Vectors, Failure> {
+    if plan.computed.is_empty() {
+        return Ok(vectors);
+    }
+    let size: usize = plan.computed.iter().map(|computed| computed.formula.size).sum();
+    let bytes = memory::text_bytes(vectors.columns.iter().flatten());
+    let operations = size as u64 * (rows as u64 + bytes / OPERATION_BYTES);
+    let now: Vec<Timestamp> = (0..rows).map(|row| moments.at(row)).collect();
+    let (plan, caller, budget) = (Arc::clone(plan), caller.clone(), ctx.memory.requests.clone());
+    let work = move || {
+        for computed in &plan.computed {
+            let column = column(computed, (&vectors.columns, &now), &caller)?;
+            match memory::of_texts(&column) {
+                0 => {}
+                bytes => caller.take(&budget, READING, bytes)?,
+            }
+            vectors.statuses.push(column.iter().map(status_of).collect());
+            vectors.columns.push(column);
+        }
+        Ok(vectors)
+    };
+    match operations > INLINE_OPERATIONS_MAX {
+        true => ctx.compute.run_now(work).await,
+        false => work(),
+    }
+}
+
+fn column(
+    computed: &Computed,
+    (columns, now): (&[Vec<Value>], &[Timestamp]),
+    caller: &Caller,
+) -> Result<Vec<Value>, Failure> {
+    let positions = computed.positions.iter();
+    let inputs: Vec<&[Value]> = positions.map(|position| columns[*position].as_slice()).collect();
+    let mut values = Vec::with_capacity(now.len());
+    for (row, now) in now.iter().enumerate() {
+        if row % ROWS_PER_LOOK == 0 && caller.remaining().is_zero() {
+            let what = "computing transformations".to_owned();
+            return Err(Failure::DeadlineExceeded { what });
+        }
+        values.push(computed.formula.compute(&inputs, row, *now));
+    }
+    Ok(values)
+}

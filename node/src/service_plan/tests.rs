@@ -1,0 +1,126 @@
+//! Plans of services with roles, request features and transformations.
+
+use covey_state::Value;
+
+use super::*;
+use crate::service_plan::sample;
+
+fn service(features: &[&str]) -> FeatureService {
+    FeatureService {
+        name: "delays".to_owned(),
+        description: String::new(),
+        views: vec![ViewSelection {
+            view: "weather".to_owned(),
+            features: features.iter().map(|name| (*name).to_owned()).collect(),
+            ..ViewSelection::default()
+        }],
+        request: vec![RequestFeature {
+            name: "hour".to_owned(),
+            data_type: DataType::Int64,
+        }],
+        ..FeatureService::default()
+    }
+}
+
+fn schemas() -> Schemas {
+    Schemas::from([("weather".to_owned(), Arc::new(sample::weather()))])
+}
+
+#[test]
+fn a_vector_holds_the_views_features_and_then_the_request() {
+    let plan = ServicePlan::resolve(&service(&["wind_mean_3h", "gust"]), &schemas()).unwrap();
+    assert_eq!(plan.names, ["weather__wind_mean_3h", "weather__gust", "hour"]);
+    assert_eq!(
+        plan.data_types,
+        [DataType::Float64, DataType::Float64, DataType::Int64]
+    );
+    assert_eq!(
+        *plan.views[0].sources,
+        [FeatureSource::Aggregate(0), FeatureSource::Column(1)]
+    );
+    assert_eq!(plan.inputs(), ["origin", "hour"]);
+}
+
+#[test]
+fn a_view_that_is_read_in_two_roles_has_two_keys() {
+    let mut service = service(&["gust"]);
+    let start = ViewSelection {
+        role: Some("start".to_owned()),
+        keys: [("origin".to_owned(), "from".to_owned())].into(),
+        ..service.views[0].clone()
+    };
+    service.views.push(start);
+    let plan = ServicePlan::resolve(&service, &schemas()).unwrap();
+    assert_eq!(plan.names, ["weather__gust", "start__weather__gust", "hour"]);
+    assert_eq!(plan.inputs(), ["origin", "from", "hour"]);
+}
+
+#[test]
+fn what_a_model_leaves_out_need_not_be_given() {
+    let plan = ServicePlan::resolve(&service(&["gust"]), &schemas()).unwrap();
+    let model = |name: &str| {
+        let kind = FeatureKind::Numeric;
+        vec![SignatureField {
+            name: name.to_owned(),
+            kind,
+        }]
+    };
+    let given =
+        |name: &str| TableRows::new("rows", vec![name.to_owned()], vec![vec![Value::Int64(7)]]).unwrap();
+    let lean = plan.without_missing(&model("hour"), &given("hour")).unwrap();
+    assert_eq!((lean.names, lean.views.len()), (vec!["hour".to_owned()], 0));
+    let lean = plan
+        .without_missing(&model("weather__gust"), &given("origin"))
+        .unwrap();
+    assert_eq!(
+        (lean.names, lean.request.len()),
+        (vec!["weather__gust".to_owned()], 0)
+    );
+    let asked = plan.without_missing(&model("weather__gust"), &given("hour"));
+    assert_eq!(asked, None, "its join key is missing, and is asked for");
+}
+
+#[test]
+fn no_names_mean_all_features() {
+    let plan = ServicePlan::resolve(&service(&[]), &schemas()).unwrap();
+    assert_eq!(
+        plan.names,
+        ["weather__wind", "weather__gust", "weather__wind_mean_3h", "hour"]
+    );
+}
+
+#[test]
+fn an_unknown_feature_is_named_with_the_known_ones() {
+    assert_eq!(
+        ServicePlan::resolve(&service(&["rain"]), &schemas())
+            .unwrap_err()
+            .to_string(),
+        "service is invalid: `rain` is no feature of view `weather`; known: `wind`, `gust`, `wind_mean_3h`"
+    );
+}
+
+#[test]
+fn what_a_transformation_of_the_model_reads_is_asked_for_and_other_ones_are_left_out() {
+    let transformation = |name: &str, expression: &str| {
+        let (name, expression) = (name.to_owned(), expression.to_owned());
+        covey_proto::v1::Transformation { name, expression }
+            .try_into()
+            .unwrap()
+    };
+    let service = FeatureService {
+        transformations: vec![
+            transformation("gusty", "weather__gust > 10"),
+            transformation("late", "hour > 20"),
+            transformation("night", "late or hour < 5"),
+        ],
+        ..service(&["gust"])
+    };
+    let plan = ServicePlan::resolve(&service, &schemas()).unwrap();
+    let model = [SignatureField {
+        name: "night".to_owned(),
+        kind: FeatureKind::Numeric,
+    }];
+    let lean = plan.without_missing(&model, &TableRows::default()).unwrap();
+    assert_eq!(lean.names, ["hour", "late", "night"]);
+    assert_eq!(lean.computed[1].positions, [1, 0]);
+}

@@ -1,0 +1,181 @@
+//! Reads the files of a folder or a table that are new or have changed, one after the other.
+//!
+//! Only rows that the view lacks are stored. So a file may be read again from its beginning at any time, and a table may write its rows
+//! into other files, as a compaction does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use covey_files::{Copies, Fault, Sieve, Sifted};
+use covey_sources::{DataFile, Folder, Table};
+use covey_state::source::{MARKS_MAX, Mark, Reached};
+use tokio::sync::mpsc;
+use uuid::Uuid;
+
+use super::ledger::Ledger;
+use super::{READER, Trouble};
+use crate::caller::Caller;
+use crate::error::Failure;
+use crate::features::push::PushId;
+use crate::memory::Purpose;
+
+/// The most files of a source, each of which has a mark.
+const FILES_MAX: usize = 50_000;
+/// The values of a batch, and its rows at most.
+const BATCH_VALUES: usize = 200_000;
+const BATCH_ROWS_MAX: usize = 10_000;
+/// The memory that telling a row from the others of its file takes.
+const ROW_BYTES: u64 = 40;
+const COMPARING: Purpose = Purpose {
+    what: "telling the rows of this file apart",
+    hint: "write smaller files",
+};
+
+/// A file of a table with its bytes.
+type Fetched<'a> = (&'a Arc<Table>, &'a DataFile, std::fs::File);
+
+/// The files whose rows could not be read or written, each with the reason. They are left alone until they or the view change, because
+/// every attempt would add their refused rows to the dead letters again.
+#[derive(Default)]
+pub(super) struct Failed(BTreeMap<(String, String, u32), Fault>);
+
+/// Reads what is new. A file that cannot be read does not hold up the others.
+pub(super) async fn read(
+    ledger: &mut Ledger<'_>,
+    folder: Folder,
+    failed: &mut Failed,
+) -> Result<(), Trouble> {
+    let table = Arc::new(Table::open(folder)?);
+    let files = table.files().await?;
+    if files.len() > FILES_MAX {
+        let what = format!("it has {} files, the limit is {FILES_MAX}", files.len());
+        return Err(Fault::new(what, "move old files away, or compact them").into());
+    }
+    forget_others(ledger, &files).await?;
+    let (mut first_fault, mut seen) = (None, BTreeSet::new());
+    for file in files {
+        let mark = ledger.mark(Reached::File(file.version.clone()));
+        if ledger.marks.get(&file.path) == Some(&mark) {
+            continue;
+        }
+        let attempt = (file.path.clone(), file.version.clone(), ledger.schema_version());
+        let fault = match failed.0.get(&attempt) {
+            Some(fault) => Some(fault.clone()),
+            None => match table.fetch(&file).await {
+                Err(fault) => Some(fault),
+                Ok(fetched) => {
+                    let fault = take_in(ledger, (&table, &file, fetched), mark).await?;
+                    failed
+                        .0
+                        .extend(fault.clone().map(|fault| (attempt.clone(), fault)));
+                    fault
+                }
+            },
+        };
+        seen.insert(attempt);
+        first_fault = first_fault.or(fault);
+    }
+    failed.0.retain(|attempt, _| seen.contains(attempt));
+    first_fault.map_or(Ok(()), |fault| Err(fault.into()))
+}
+
+/// Writes the rows of a file and marks it, or returns what is wrong with it.
+async fn take_in(
+    ledger: &mut Ledger<'_>,
+    (table, file, fetched): Fetched<'_>,
+    mark: Mark,
+) -> Result<Option<Fault>, Failure> {
+    match read_file(ledger, (table, file, fetched)).await {
+        Ok((rows, refused)) => {
+            (ledger.news.rows, ledger.news.refused) = (rows, refused);
+            ledger.news.marks.insert(file.path.clone(), Some(mark));
+            ledger.report().await.map(|()| None)
+        }
+        Err(Trouble::Inside(failure)) if failure.may_pass() => Err(failure),
+        Err(Trouble::Outside(fault)) => Ok(Some(fault)),
+        Err(trouble) => {
+            let what = format!("file `{}`: {trouble}", table.name_of(file));
+            Ok(Some(Fault::new(
+                what,
+                "it is read again when it or the view changes",
+            )))
+        }
+    }
+}
+
+/// Takes away the marks of files that have gone.
+async fn forget_others(ledger: &mut Ledger<'_>, files: &[DataFile]) -> Result<(), Trouble> {
+    let there: BTreeSet<&String> = files.iter().map(|file| &file.path).collect();
+    let gone: Vec<String> = ledger
+        .marks
+        .keys()
+        .filter(|path| !there.contains(path))
+        .cloned()
+        .collect();
+    for some in gone.chunks(MARKS_MAX / 10) {
+        ledger
+            .news
+            .marks
+            .extend(some.iter().map(|path| (path.clone(), None)));
+        ledger.report().await?;
+    }
+    Ok(())
+}
+
+/// Writes the rows of a file, and returns how many are in and how many were refused.
+async fn read_file(
+    ledger: &mut Ledger<'_>,
+    (table, file, fetched): Fetched<'_>,
+) -> Result<(u64, u64), Trouble> {
+    let mut batches = batches(ledger, (table, file, fetched));
+    let caller = Caller::internal(READER);
+    let (mut copies, mut totals) = (Copies::default(), (0, 0));
+    loop {
+        let broken = || {
+            Fault::new(
+                format!("file `{}` breaks its reader", table.name_of(file)),
+                "write it again",
+            )
+        };
+        let Some(Sifted { batch, refused }) = batches.recv().await.ok_or_else(broken)?? else {
+            return Ok(totals);
+        };
+        if let Some((place, _)) = refused.last() {
+            // The reason would quote values, which not everybody may see who sees the source.
+            ledger.news.unreadable = format!("line {} of {}", place.line, table.name_of(file));
+        }
+        caller.take(
+            &ledger.context.memory.requests,
+            COMPARING,
+            ROW_BYTES * batch.rows() as u64,
+        )?;
+        let numbers = copies.number(&batch).copies;
+        let id = PushId::Unique(Uuid::new_v4().as_u128());
+        let (rows, letters) = ledger.write(batch, id, numbers).await?;
+        totals = (totals.0 + rows, totals.1 + letters + refused.len() as u64);
+    }
+}
+
+/// The batches of a file and then `None`, from a thread that reads the next one while one is written.
+fn batches(
+    ledger: &Ledger<'_>,
+    (table, file, fetched): Fetched<'_>,
+) -> mpsc::Receiver<Result<Option<Sifted>, Fault>> {
+    let (table, file, wanted) = (Arc::clone(table), file.clone(), ledger.wanted());
+    let mut sieve = Sieve::new(ledger.keys(), None);
+    let (sender, receiver) = mpsc::channel(1);
+    tokio::task::spawn_blocking(move || {
+        let rows = (BATCH_VALUES / wanted.types.len()).min(BATCH_ROWS_MAX);
+        let mut opened = table.rows((&file, fetched), wanted, rows);
+        loop {
+            let next = opened.as_mut().map_err(|fault| fault.clone());
+            let next = next.and_then(|rows| rows.next_batch());
+            let is_last = !matches!(next, Ok(Some(_)));
+            let next = next.map(|batch| batch.map(|batch| sieve.sift(batch)));
+            if sender.blocking_send(next).is_err() || is_last {
+                return;
+            }
+        }
+    });
+    receiver
+}

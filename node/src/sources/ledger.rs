@@ -1,0 +1,166 @@
+//! What the reader of a source knows of how far it is, and the only way in which it writes: rows to the view, and reports to the log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use covey_files::{Batch, Wanted};
+use covey_state::answer::Answer;
+use covey_state::catalog::InstalledView;
+use covey_state::source::{Mark, Reached, SourceBook, SourceCommand, SourceReport};
+use covey_state::{Command, Key};
+
+use super::READER;
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::error::Failure;
+use crate::features::push::{self, Push, PushId};
+use crate::features::schema;
+use crate::rows::TableRows;
+
+/// The longest text of a report, in bytes.
+const TEXT_BYTES_MAX: usize = 2_000;
+
+/// A source at one revision, with what has been done since.
+pub(super) struct Ledger<'a> {
+    pub(super) context: &'a Context,
+    pub(super) book: SourceBook,
+    /// The marks that the log had when the ledger was opened.
+    pub(super) marks: BTreeMap<String, Mark>,
+    /// What the log does not know yet.
+    pub(super) news: SourceReport,
+    /// The id of this cluster.
+    pub(super) cluster: u128,
+    view: Arc<InstalledView>,
+}
+
+impl<'a> Ledger<'a> {
+    /// The source with this name and id, as it is now. The book is read first: with marks that are newer than it, no report is taken.
+    pub(super) async fn open(context: &'a Context, (name, id): (&str, u64)) -> Result<Self, Failure> {
+        let (caller, groups) = (Caller::internal(READER), &context.groups);
+        let book = super::books(groups.list(&caller, Key::Source(name.to_owned())).await?).pop();
+        let book = book.filter(|book| book.id == id);
+        let book = book.ok_or_else(|| Failure::not_found("source", name))?;
+        let marks = groups.list(&caller, Key::SourceMark(name.to_owned(), String::new()));
+        let marks = marks.await?.into_iter().filter_map(|(key, record)| match key {
+            Key::SourceMark(_, of) => Some((of, record.try_into().ok()?)),
+            _ => None,
+        });
+        Ok(Self {
+            marks: marks.collect(),
+            view: schema::usable(context, &caller, &book.source.view).await?,
+            cluster: context
+                .control
+                .current()
+                .cluster
+                .as_ref()
+                .map_or(0, |cluster| cluster.id),
+            news: SourceReport::default(),
+            context,
+            book,
+        })
+    }
+
+    /// The columns that are read.
+    pub(super) fn wanted(&self) -> Wanted {
+        let renames = self.book.source.rename.clone().into_iter().collect();
+        Wanted::for_view((&self.view.join_keys, &self.view.definition), renames)
+    }
+
+    /// The names of the view's join keys.
+    pub(super) fn keys(&self) -> Vec<String> {
+        self.view.join_keys.iter().map(|key| key.name.clone()).collect()
+    }
+
+    /// The columns without which a push is refused as a whole.
+    pub(super) fn required(&self) -> impl Iterator<Item = String> {
+        let columns = self
+            .view
+            .definition
+            .columns
+            .iter()
+            .filter(|column| !column.nullable);
+        self.keys()
+            .into_iter()
+            .chain(columns.map(|column| column.name.clone()))
+    }
+
+    /// The version of the view's schema.
+    pub(super) fn schema_version(&self) -> u32 {
+        self.view.schema_version
+    }
+
+    /// Whether a former cluster has read the source, from which this one was restored.
+    pub(super) fn is_inherited(&self) -> bool {
+        self.marks.values().any(|mark| mark.cluster != self.cluster)
+    }
+
+    /// A mark of this cluster.
+    pub(super) fn mark(&self, reached: Reached) -> Mark {
+        Mark {
+            cluster: self.cluster,
+            reached,
+        }
+    }
+
+    /// Writes rows, and returns how many are in and how many became dead letters.
+    pub(super) async fn write(
+        &self,
+        batch: Batch,
+        id: PushId,
+        copies: Vec<u32>,
+    ) -> Result<(u64, u64), Failure> {
+        if batch.rows() == 0 {
+            return Ok((0, 0));
+        }
+        let push = Push {
+            view: self.book.source.view.clone(),
+            rows: TableRows::new("rows", batch.names, batch.columns)?,
+            copies,
+            id,
+        };
+        let pushed = push::push(self.context, &Caller::internal(READER), push).await?;
+        Ok((pushed.accepted + pushed.present, pushed.refused.len() as u64))
+    }
+
+    /// Tells the log the news, if there are any.
+    pub(super) async fn report(&mut self) -> Result<(), Failure> {
+        if self.news.marks.is_empty() {
+            return Ok(());
+        }
+        self.send(self.book.trouble.clone()).await
+    }
+
+    /// Tells the log why reading does not get on, or with an empty text that it does; and the news.
+    pub(super) async fn note(&mut self, trouble: &str) -> Result<(), Failure> {
+        let trouble = shortened(trouble);
+        match self.book.trouble == trouble {
+            true => self.report().await,
+            false => self.send(trouble).await,
+        }
+    }
+
+    async fn send(&mut self, trouble: String) -> Result<(), Failure> {
+        let news = std::mem::take(&mut self.news);
+        let news = SourceReport {
+            trouble: trouble.clone(),
+            unreadable: shortened(&news.unreadable),
+            ..news
+        };
+        let (name, groups) = (&self.book.source.name, &self.context.groups);
+        let command = Command::Source(SourceCommand::Report(name.clone(), self.book.revision, news));
+        let caller = Caller::internal(READER);
+        let answered = groups.ask_unique(&caller, groups.group_of_name(name), command);
+        let Answer::Number(revision) = answered.await?.answer else {
+            return Err(Failure::internal(
+                "reporting on a source",
+                "the answer is no revision",
+            ));
+        };
+        (self.book.revision, self.book.trouble) = (revision, trouble);
+        Ok(())
+    }
+}
+
+fn shortened(text: &str) -> String {
+    text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned()
+}

@@ -1,0 +1,213 @@
+//! Reads the messages of a Kafka topic, each of which is one row as a JSON object, exactly once.
+//!
+//! The offsets of a batch are written to the log before its rows, and its first offset is its sequence number as a push. So whoever goes
+//! on after a failure makes the same batch again, and each group knows, from the entry that stored the rows, whether it has its part.
+//! Where that cannot tell, the rows of a batch are compared with the stored ones.
+
+use std::time::Duration;
+
+use covey_files::{Batch, Copies, EVENT_TIME, Place, Sieve, Sifted};
+use covey_sources::{Message, Partition, Topic, TopicName};
+use covey_state::source::{Mark, Offsets, Reached};
+use covey_state::{Rejection, Value};
+use futures::future::try_join_all;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use super::ledger::Ledger;
+use super::{Trouble, cause};
+use crate::error::Failure;
+use crate::features::push::{OWN_PRODUCERS, PushId};
+
+/// The pause when no partition had anything new.
+const IDLE: Duration = Duration::from_millis(100);
+const BATCH_MESSAGES_MAX: usize = 5_000;
+/// Partitions whose batches are in memory at the same time.
+const TOGETHER: usize = 16;
+
+/// A partition with the messages that are being written.
+struct Reading {
+    number: i32,
+    partition: Partition,
+    offsets: Offsets,
+    messages: Vec<Message>,
+}
+
+/// Reads until a moment, after which new partitions are looked for.
+pub(super) async fn read(ledger: &mut Ledger<'_>, name: &TopicName, until: Instant) -> Result<(), Trouble> {
+    let topic = Topic::connect(name).await?;
+    let mut readings = Vec::new();
+    for number in topic.partitions().await? {
+        readings.push(Reading::open(ledger, &topic, number).await?);
+    }
+    if ledger.is_inherited() {
+        // All at once, so that no partition is left that would count as new later.
+        readings.iter().for_each(|reading| reading.mark(ledger));
+        ledger.report().await?;
+    }
+    loop {
+        let mut is_idle = true;
+        for some in readings.chunks_mut(TOGETHER) {
+            is_idle &= !step(ledger, some).await?;
+        }
+        if !ledger.book.trouble.is_empty() {
+            ledger.note("").await?;
+        }
+        if Instant::now() >= until {
+            return Ok(());
+        }
+        if is_idle {
+            // sleep: asking a broker without a pause would only add load.
+            sleep(IDLE).await;
+        }
+    }
+}
+
+/// Writes one batch of each partition that has one, and says whether any had.
+async fn step(ledger: &mut Ledger<'_>, readings: &mut [Reading]) -> Result<bool, Trouble> {
+    try_join_all(readings.iter_mut().map(Reading::fetch)).await?;
+    let mut open: Vec<&mut Reading> = readings.iter_mut().filter(|it| it.is_open()).collect();
+    open.iter().for_each(|reading| reading.mark(ledger));
+    ledger.report().await?;
+    let writes = open.iter().map(|reading| reading.write(ledger));
+    let written = try_join_all(writes).await?;
+    for (reading, (rows, refused, unreadable)) in open.iter_mut().zip(written) {
+        (reading.offsets.next, reading.offsets.messages) = (reading.offsets.until, 0);
+        reading.messages = Vec::new();
+        reading.mark(ledger);
+        let news = &mut ledger.news;
+        (news.rows, news.refused) = (news.rows + rows, news.refused + refused);
+        if let Some(offset) = unreadable {
+            news.unreadable = format!("offset {offset} of partition {}", reading.number);
+        }
+    }
+    Ok(!open.is_empty())
+}
+
+impl Reading {
+    /// Goes on where the marks say. After a restore everything that the topic still has is read again.
+    async fn open(ledger: &Ledger<'_>, topic: &Topic, number: i32) -> Result<Self, Trouble> {
+        let partition = topic.partition(number).await?;
+        let earliest = partition.earliest().await?;
+        let from_earliest = |inherited| Offsets {
+            next: earliest,
+            until: earliest,
+            messages: 0,
+            inherited,
+        };
+        let offsets = match ledger.marks.get(&number.to_string()) {
+            Some(Mark {
+                cluster,
+                reached: Reached::Offsets(known),
+            }) if *cluster == ledger.cluster => {
+                let is_lost = known.next < earliest && ledger.book.source.skip_lost;
+                if is_lost {
+                    from_earliest(known.inherited.max(known.until))
+                } else {
+                    *known
+                }
+            }
+            _ if ledger.is_inherited() => from_earliest(partition.end().await?),
+            _ => from_earliest(0),
+        };
+        Ok(Self {
+            number,
+            partition,
+            offsets,
+            messages: Vec::new(),
+        })
+    }
+
+    fn is_open(&self) -> bool {
+        self.offsets.next < self.offsets.until
+    }
+
+    fn mark(&self, ledger: &mut Ledger<'_>) {
+        let mark = ledger.mark(Reached::Offsets(self.offsets));
+        ledger.news.marks.insert(self.number.to_string(), Some(mark));
+    }
+
+    /// Fetches the batch that somebody has begun, or else a new one.
+    async fn fetch(&mut self) -> Result<(), Trouble> {
+        let Offsets {
+            next: mut from,
+            until,
+            ..
+        } = self.offsets;
+        if !self.is_open() {
+            self.messages = self.partition.fetch(from).await?;
+            self.messages.truncate(BATCH_MESSAGES_MAX);
+            self.offsets.until = self.messages.last().map_or(from, |last| last.offset + 1);
+            self.offsets.messages = self.messages.len() as u64;
+        }
+        while from < until {
+            let more = self.partition.fetch(from).await?;
+            let missing = || Failure::unavailable(format!("offset {from} of partition {}", self.number));
+            from = more.last().ok_or_else(missing)?.offset + 1;
+            self.messages
+                .extend(more.into_iter().filter(|message| message.offset < until));
+        }
+        Ok(())
+    }
+
+    /// Writes the batch. Returns how many rows are in and how many were refused, and the last offset that could not be read.
+    async fn write(&self, ledger: &Ledger<'_>) -> Result<(u64, u64, Option<i64>), Failure> {
+        let Sifted { batch, refused } = self.rows(ledger);
+        let (source, offsets) = (&ledger.book, self.offsets);
+        let producer = format!(
+            "{OWN_PRODUCERS}{}/{}/{}",
+            source.source.name, source.id, self.number
+        );
+        let id = PushId::Producer(producer, offsets.next.unsigned_abs() + 1);
+        let compared = |batch: Batch| {
+            let copies = Copies::default().number(&batch).copies;
+            ledger.write(batch, PushId::Unique(Uuid::new_v4().as_u128()), copies)
+        };
+        // A compaction of the topic may have taken messages out of a batch that was begun.
+        let is_certain = offsets.next >= offsets.inherited && offsets.messages == self.messages.len() as u64;
+        let (rows, letters) = match is_certain {
+            false => compared(batch).await?,
+            true => match ledger.write(batch.clone(), id, Vec::new()).await {
+                // After more than a day a group has forgotten its answer.
+                Err(failure) if matches!(cause(&failure), Failure::Rejected(Rejection::TooOld(_))) => {
+                    compared(batch).await?
+                }
+                written => written?,
+            },
+        };
+        let unreadable = refused.iter().map(|(place, _)| self.message(*place).offset).max();
+        Ok((rows, letters + refused.len() as u64, unreadable))
+    }
+
+    fn message(&self, place: Place) -> &Message {
+        &self.messages[usize::try_from(place.row).expect("it was the position of a message")]
+    }
+
+    /// A row without an event time has that of its message. One that lacks what the view needs becomes a dead letter.
+    fn rows(&self, ledger: &Ledger<'_>) -> Sifted {
+        let values = (0..).zip(&self.messages);
+        let values =
+            values.filter_map(|(row, message)| Some((Place { row, line: 0 }, message.value.as_deref()?)));
+        let mut batch = Batch::of_messages(values, &ledger.wanted());
+        let given = batch
+            .take(EVENT_TIME)
+            .unwrap_or_else(|| vec![Value::Null; batch.rows()]);
+        let times = given
+            .into_iter()
+            .zip(&batch.places)
+            .map(|(given, place)| match given {
+                Value::Null => Value::Timestamp(self.message(*place).at),
+                given => given,
+            });
+        let times = times.collect();
+        batch.columns.push(times);
+        batch.names.push(EVENT_TIME.to_owned());
+        for name in ledger.required() {
+            if batch.column(&name).is_none() {
+                batch.columns.push(vec![Value::Null; batch.rows()]);
+                batch.names.push(name);
+            }
+        }
+        Sieve::new(ledger.keys(), None).sift(batch)
+    }
+}

@@ -1,0 +1,283 @@
+//! The expressions of transformations: from the text of SQL to the tree that the log holds.
+//!
+//! The grammar is that of `sqlparser`. Only the words of [`KEYWORDS`] mean something to it, so a feature may be called `user` or `date`.
+
+use covey_state::Value;
+use covey_state::transformation::{DEPTH_MAX, Expression, Function, Transformation};
+use sqlparser::ast::{self, BinaryOperator as Binary, Expr, UnaryOperator as Unary};
+use sqlparser::dialect::GenericDialect;
+use sqlparser::keywords::Keyword;
+use sqlparser::parser::{Parser, ParserError};
+use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
+
+use super::InvalidField;
+use crate::v1;
+
+/// The longest expression, in bytes.
+const TEXT_BYTES_MAX: usize = 4_096;
+/// So much of what is refused is quoted, in characters.
+const QUOTED_MAX: usize = 60;
+
+#[rustfmt::skip]
+const KEYWORDS: [Keyword; 19] = {
+    use Keyword as K;
+    [
+        K::AND, K::OR, K::NOT, K::IS, K::NULL, K::TRUE, K::FALSE, K::IN, K::BETWEEN, K::DISTINCT, K::FROM,
+        K::CASE, K::WHEN, K::THEN, K::ELSE, K::END, K::CAST, K::AS, K::EXTRACT,
+    ]
+};
+
+/// Other words for functions, as databases have them.
+const ALIASES: [(&str, Function); 6] = [
+    ("pow", Function::Power),
+    ("ceiling", Function::Ceil),
+    ("substr", Function::Substring),
+    ("ifnull", Function::Coalesce),
+    ("dow", Function::DayOfWeek),
+    ("list_contains", Function::Contains),
+];
+
+/// The words for the types that values can be cast to.
+const CASTS: [(&[&str], Function); 3] = [
+    (&["float64", "double", "float"], Function::ToFloat),
+    (&["int64", "bigint", "integer", "int"], Function::ToInteger),
+    (&["string", "text", "varchar"], Function::ToText),
+];
+
+type Read = Result<Expression, String>;
+
+impl TryFrom<v1::Transformation> for Transformation {
+    type Error = InvalidField;
+
+    fn try_from(transformation: v1::Transformation) -> Result<Self, InvalidField> {
+        let v1::Transformation {
+            name,
+            expression: text,
+        } = transformation;
+        let expression = parse(&text).map_err(|reason| InvalidField::new("expression", reason))?;
+        Ok(Self {
+            name,
+            text,
+            expression,
+        })
+    }
+}
+
+impl From<Transformation> for v1::Transformation {
+    fn from(transformation: Transformation) -> Self {
+        Self {
+            name: transformation.name,
+            expression: transformation.text,
+        }
+    }
+}
+
+/// Reads an expression. Whether its names exist and its types fit is not looked at here.
+///
+/// # Errors
+/// What is wrong with the text, and where.
+pub fn parse(text: &str) -> Read {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(format!(
+            "it has {} bytes, the limit is {TEXT_BYTES_MAX}",
+            text.len()
+        ));
+    }
+    let tokens = Tokenizer::new(&GenericDialect, text).tokenize_with_location();
+    let mut tokens = tokens.map_err(|error| error.to_string())?;
+    // The parser puts types with brackets into each other without any limit.
+    if tokens.iter().any(|token| token.token == Token::LBracket) {
+        return Err(unknown(&Token::LBracket));
+    }
+    tokens.iter_mut().for_each(make_plain);
+    let parser = Parser::new(&GenericDialect).with_recursion_limit(DEPTH_MAX);
+    let mut parser = parser.with_tokens_with_locations(tokens);
+    let parsed = parser.parse_expr().map_err(|error| match error {
+        ParserError::TokenizerError(reason) | ParserError::ParserError(reason) => reason,
+        ParserError::RecursionLimitExceeded => too_deep(),
+    })?;
+    match parser.peek_token() {
+        end if end.token == Token::EOF => convert(&parsed, 0),
+        more => Err(format!(
+            "`{}` stands where it should end{}",
+            more.token, more.span.start
+        )),
+    }
+}
+
+/// Makes a name of every word that is not one of the keywords. Without quotes its case does not matter.
+fn make_plain(token: &mut TokenWithSpan) {
+    if let Token::Word(word) = &mut token.token
+        && word.quote_style.is_none()
+        && !KEYWORDS.contains(&word.keyword)
+    {
+        word.keyword = Keyword::NoKeyword;
+        word.value.make_ascii_lowercase();
+    }
+}
+
+fn too_deep() -> String {
+    format!("more than {DEPTH_MAX} operations lie in each other")
+}
+
+fn unknown(what: &dyn std::fmt::Display) -> String {
+    let quoted: String = what.to_string().chars().take(QUOTED_MAX).collect();
+    format!("`{quoted}` is nothing that a transformation can do")
+}
+
+fn negated(is_negated: bool, expression: Expression) -> Expression {
+    match is_negated {
+        true => Expression::Call(Function::Not, vec![expression]),
+        false => expression,
+    }
+}
+
+fn call<'a>(function: Function, arguments: impl IntoIterator<Item = &'a Expr>, depth: usize) -> Read {
+    let arguments = arguments.into_iter().map(|argument| convert(argument, depth + 1));
+    Ok(Expression::Call(function, arguments.collect::<Result<_, _>>()?))
+}
+
+fn convert(parsed: &Expr, depth: usize) -> Read {
+    if depth > DEPTH_MAX {
+        return Err(too_deep());
+    }
+    let of = |function, arguments: &[&Expr]| call(function, arguments.iter().copied(), depth);
+    match parsed {
+        Expr::Identifier(name) => Ok(Expression::Feature(name.value.clone())),
+        Expr::CompoundIdentifier(parts) => {
+            let parts: Vec<&str> = parts.iter().map(|part| part.value.as_str()).collect();
+            Ok(Expression::Feature(parts.join("__")))
+        }
+        Expr::Value(value) => constant(&value.value).map(Expression::Constant),
+        Expr::Nested(inner) => convert(inner, depth),
+        Expr::UnaryOp {
+            op: Unary::Minus,
+            expr,
+        } => of(Function::Negate, &[expr]),
+        Expr::UnaryOp { op: Unary::Not, expr } => of(Function::Not, &[expr]),
+        Expr::BinaryOp { left, op, right } => binary(op, left, right, depth),
+        Expr::IsNull(inner) => of(Function::IsNull, &[inner]),
+        Expr::IsNotNull(inner) => Ok(negated(true, of(Function::IsNull, &[inner])?)),
+        Expr::IsDistinctFrom(one, other) => of(Function::IsDistinct, &[one, other]),
+        Expr::IsNotDistinctFrom(one, other) => Ok(negated(true, of(Function::IsDistinct, &[one, other])?)),
+        Expr::Between {
+            expr,
+            negated: not,
+            low,
+            high,
+        } => Ok(negated(*not, of(Function::Between, &[expr, low, high])?)),
+        Expr::In {
+            expr,
+            target: ast::InTarget::List(list),
+            negated: not,
+            ..
+        } => Ok(negated(
+            *not,
+            call(Function::In, [&**expr].into_iter().chain(list), depth)?,
+        )),
+        Expr::Case {
+            operand,
+            conditions,
+            else_result,
+            ..
+        } => {
+            let null = Expr::value(ast::Value::Null);
+            let pairs = conditions.iter().flat_map(|when| [&when.condition, &when.result]);
+            let arguments = operand.as_deref().into_iter().chain(pairs);
+            let function = operand.as_ref().map_or(Function::Case, |_| Function::Switch);
+            call(
+                function,
+                arguments.chain([else_result.as_deref().unwrap_or(&null)]),
+                depth,
+            )
+        }
+        Expr::Cast { expr, data_type, .. } => of(cast_to(&data_type.to_string())?, &[expr]),
+        Expr::Extract { field, expr, .. } => of(called(&field.to_string())?, &[expr]),
+        Expr::Function(function) => by_name(function, depth),
+        other => Err(unknown(other)),
+    }
+}
+
+fn constant(value: &ast::Value) -> Result<Value, String> {
+    match value {
+        ast::Value::Null => Ok(Value::Null),
+        ast::Value::Boolean(truth) => Ok(Value::Bool(*truth)),
+        ast::Value::SingleQuotedString(text) => Ok(Value::String(text.clone())),
+        ast::Value::Number(digits, false) => {
+            let float = digits.parse().ok().filter(|number: &f64| number.is_finite());
+            let number = digits
+                .parse()
+                .ok()
+                .map(Value::Int64)
+                .or(float.map(Value::Float64));
+            number.ok_or_else(|| format!("`{digits}` is no finite number"))
+        }
+        other => Err(unknown(other)),
+    }
+}
+
+fn binary(operator: &Binary, left: &Expr, right: &Expr, depth: usize) -> Read {
+    let (function, arguments) = match operator {
+        Binary::Plus => (Function::Add, [left, right]),
+        Binary::Minus => (Function::Subtract, [left, right]),
+        Binary::Multiply => (Function::Multiply, [left, right]),
+        Binary::Divide => (Function::Divide, [left, right]),
+        Binary::Modulo => (Function::Remainder, [left, right]),
+        Binary::StringConcat => (Function::Join, [left, right]),
+        Binary::And => (Function::And, [left, right]),
+        Binary::Or => (Function::Or, [left, right]),
+        Binary::Eq | Binary::NotEq => (Function::Equal, [left, right]),
+        Binary::Lt => (Function::Less, [left, right]),
+        Binary::LtEq => (Function::AtMost, [left, right]),
+        Binary::Gt => (Function::Less, [right, left]),
+        Binary::GtEq => (Function::AtMost, [right, left]),
+        other => return Err(unknown(other)),
+    };
+    Ok(negated(
+        *operator == Binary::NotEq,
+        call(function, arguments, depth)?,
+    ))
+}
+
+fn by_name(function: &ast::Function, depth: usize) -> Read {
+    let list = match (&function.parameters, &function.args) {
+        (ast::FunctionArguments::None, ast::FunctionArguments::List(list))
+            if list.duplicate_treatment.is_none() =>
+        {
+            list
+        }
+        (_, _) => return Err(unknown(&function.name)),
+    };
+    let arguments = list.args.iter().map(|argument| match argument {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) => Ok(argument),
+        _ => Err(format!("`{}` takes values, without names", function.name)),
+    });
+    match function.name.to_string().as_str() {
+        "now" if list.args.is_empty() => Ok(Expression::Now),
+        name => call(called(name)?, arguments.collect::<Result<Vec<_>, _>>()?, depth),
+    }
+}
+
+fn called(name: &str) -> Result<Function, String> {
+    let own = || {
+        Function::CALLED
+            .iter()
+            .map(|function| (function.word(), *function))
+    };
+    let found = own()
+        .chain(ALIASES)
+        .find(|(word, _)| word.eq_ignore_ascii_case(name));
+    found.map(|(_, function)| function).ok_or_else(|| {
+        let known: Vec<&str> = own().map(|(word, _)| word).collect();
+        format!("`{name}` is no function; there are now, {}", known.join(", "))
+    })
+}
+
+fn cast_to(name: &str) -> Result<Function, String> {
+    let found = CASTS.into_iter().find(|(words, _)| words.contains(&name));
+    let found = found.map(|(_, function)| function);
+    found.ok_or_else(|| format!("`{name}` is no type to cast to; there are float64, int64 and string"))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,166 @@
+//! Expressions from their text to their value. `python/tests/test_transformations.py` holds many more against DuckDB.
+
+use covey_state::transformation::Formula;
+use covey_state::value::vector::Vector;
+use covey_state::{DataType, Timestamp};
+
+use super::*;
+
+/// Thursday, 29 February 2024, 13:45 in UTC.
+const NOW: Timestamp = Timestamp::from_micros(1_709_214_300_000_000);
+
+fn features() -> Vec<(&'static str, DataType, Value)> {
+    let vector = |numbers: &[f32]| Value::Vector(Vector::new(numbers).unwrap());
+    vec![
+        ("cards__count_1h", DataType::Int64, Value::Int64(3)),
+        ("cards__count_1d", DataType::Int64, Value::Int64(12)),
+        (
+            "user",
+            DataType::String,
+            Value::String("Zoë@example.org".to_owned()),
+        ),
+        ("date", DataType::Date, Value::Date(-1)),
+        ("small", DataType::Float32, Value::Float32(0.5)),
+        ("with-dash", DataType::Int32, Value::Int32(7)),
+        ("missing", DataType::Float64, Value::Null),
+        ("taste", DataType::Vector(2), vector(&[3.0, 4.0])),
+        ("item", DataType::Vector(2), vector(&[4.0, 3.0])),
+    ]
+}
+
+fn value(text: &str) -> Result<Value, String> {
+    let features = features();
+    let find = |name: &str| features.iter().find(|(known, ..)| *known == name);
+    let transformation = Transformation {
+        name: "it".to_owned(),
+        text: text.to_owned(),
+        expression: parse(text)?,
+    };
+    let formula = Formula::new(&transformation, &|name| find(name).map(|feature| feature.1))?;
+    let column = |name: &String| std::slice::from_ref(&find(name).unwrap().2);
+    let value = formula.compute(&formula.inputs.iter().map(column).collect::<Vec<_>>(), 0, NOW);
+    assert!(
+        value.data_type().is_none_or(|found| found == formula.data_type),
+        "{text}"
+    );
+    Ok(value)
+}
+
+#[test]
+fn expressions_have_the_values_that_sql_gives_them() {
+    use Value::{Bool, Float64, Int64, Null};
+    let text = |text: &str| Value::String(text.to_owned());
+    for (expression, expected) in [
+        ("cards__count_1h / cards.count_1d", Float64(0.25)),
+        ("1 + 2 * 3 - 8 % 5", Int64(4)),
+        ("small * \"with-dash\"", Float64(3.5)),
+        ("COALESCE(missing, 1)", Float64(1.0)),
+        ("missing > 1 or true", Bool(true)),
+        ("missing > 1 and true", Null),
+        ("1 not in (2, null)", Null),
+        ("missing is not distinct from null", Bool(true)),
+        (
+            "case when missing > 0 then 1 when small > 0 then 2.5 end",
+            Float64(2.5),
+        ),
+        (
+            "case cards__count_1h when 2 then 'two' when 3.0 then 'three' else 'more' end",
+            text("three"),
+        ),
+        (
+            "upper(split_part(user, '@', -1)) || cast(length(user) as string)",
+            text("EXAMPLE.ORG15"),
+        ),
+        ("year(date) * 100 + day(date)", Int64(196_931)),
+        (
+            "extract(dow from now()) * 10000 + month(now()) * 100 + day(now())",
+            Int64(40_229),
+        ),
+        ("epoch(now()) - epoch(date)", Float64(1_709_300_700.0)),
+        ("cosine_similarity(taste, item)", Float64(0.96)),
+        ("small::int + '12'::int", Int64(12)),
+    ] {
+        assert_eq!(value(expression), Ok(expected), "{expression}");
+    }
+}
+
+#[test]
+fn what_has_no_value_is_null_and_fails_no_request() {
+    let long = format!("'{}' || user", "x".repeat(1_020));
+    for expression in [
+        "1 / 0",
+        "1 % 0",
+        "ln(0)",
+        "sqrt(-1)",
+        "exp(1000)",
+        "9223372036854775807 + 1",
+        "cast(1e19 as int64)",
+        "cast('many' as float64)",
+        "cast('nan' as float64)",
+        "substring(user, 0)",
+        &long,
+    ] {
+        assert_eq!(value(expression), Ok(Value::Null), "{expression}");
+    }
+}
+
+#[test]
+fn what_cannot_be_computed_is_refused_with_the_reason() {
+    for (expression, reason) in [
+        ("", "Expected: an expression"),
+        (
+            "small small",
+            "`small` stands where it should end at Line: 1, Column: 7",
+        ),
+        ("1; drop table cards", "`;` stands where it should end"),
+        ("count_1h", "`count_1h` is no feature of the service"),
+        ("user + 1", "`+` does not take (string, int64)"),
+        (
+            "case when 1 then 2 end",
+            "`case` does not take (int64, int64, null)",
+        ),
+        ("ln()", "`ln` does not take ()"),
+        ("coalesce()", "`coalesce` does not take ()"),
+        ("sum(small)", "`sum` is no function; there are now, coalesce"),
+        ("cast(small as date)", "`date` is no type to cast to"),
+        ("1 << 2", "`<<` is nothing that a transformation can do"),
+        ("taste", "it gives vector(2), which no model reads"),
+        ("null", "it is always null"),
+        ("1e999", "`1e999` is no finite number"),
+    ] {
+        let refused = value(expression).unwrap_err();
+        assert!(refused.contains(reason), "{expression}: {refused}");
+    }
+}
+
+#[test]
+fn no_text_overflows_the_stack_or_keeps_the_parser_busy() {
+    for part in [
+        "(",
+        "1+",
+        "not ",
+        "- ",
+        "cast(",
+        "case ",
+        "case when ",
+        "abs(",
+        "extract(",
+        "1 in (",
+        "[",
+        "1::int",
+    ] {
+        for tail in ["", "1"] {
+            let text = part.repeat((TEXT_BYTES_MAX - 1) / part.len()) + tail;
+            assert!(value(&text).is_err(), "{part}");
+        }
+    }
+    let chain = "1+".repeat(2_000);
+    for text in [
+        format!("1::int{}", "[]".repeat(2_000)),
+        format!("({chain}1, 2)"),
+        format!("({chain}1) is true"),
+        format!("{chain}1 << 2"),
+    ] {
+        assert!(value(&text).is_err());
+    }
+}

@@ -1,0 +1,162 @@
+"""Rows come from a folder by themselves, travel by Arrow Flight, and are looked at in SQL."""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pytest
+from manual import Reader, block, commands
+from pyarrow import flight
+from test_security import guard
+
+import covey
+
+PAGE = "docs/rows.md"
+PAYMENTS = """card_id,paid_at,amount
+c1,2026-01-01T10:00:00Z,5
+c1,2026-01-02T10:00:00Z,7
+c2,2026-01-02T11:00:00Z,-1
+c3,never,3
+"""
+
+
+def start(reader: Reader) -> Path:
+    """A node with the view of the manual. Returns the folder in which it may read."""
+    lake = reader.folder / "var" / "lake"
+    (lake / "payments").mkdir(parents=True)
+    listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
+    reader.type(f"covey start --data-dir n1 --init rows {listen} --allow-source {lake} &")
+    reader.write("view.yaml", block(PAGE, "yaml", "kind: Entity"))
+    reader.type("covey apply -f view.yaml")
+    return lake
+
+
+def declare(reader: Reader, address: object, *, code: int = 0) -> str:
+    source = block(PAGE, "yaml", "kind: Source").replace("/var/lake/payments", str(address))
+    reader.write("source.yaml", source.replace("10s", "1s"))
+    return reader.type("covey apply -f source.yaml", code=code)
+
+
+def test_the_page_as_it_stands(reader: Reader) -> None:
+    folder = start(reader) / "payments"
+    (folder / "first.csv").write_text(PAYMENTS)
+    declare(reader, folder)
+    reader.until("covey source list --output json", '"rows": 2')
+    _, listed, newest, days, letters = (reader.json(command) for command in commands(PAGE))
+    assert (listed[0]["refused"], listed[0]["last_unreadable"]) == (2, f"line 5 of {folder}/first.csv")
+    assert newest == [{"card_id": "c1", "amount": 7}]
+    assert [list(day.values()) for day in days] == [["2026-01-01", 5], ["2026-01-02", 7]]
+    assert [letter["card"] for letter in letters] == ["c2"]
+    reader.write("fly.py", reader.here(block(PAGE, "python", "flight")))
+    printed = reader.type(f"{sys.executable} fly.py")
+    assert '"accepted":1' in printed
+    assert "12.5" in printed
+
+
+def test_a_broken_file_holds_up_no_other_and_a_changed_one_adds_what_is_new(reader: Reader) -> None:
+    lake = start(reader)
+    assert "--allow-source" in declare(reader, reader.folder / "n1", code=1)
+    (lake / "payments" / "a.parquet").write_text("PAR1")
+    (lake / "payments" / "b.csv").write_text(PAYMENTS)
+    declare(reader, lake / "payments")
+    assert "cannot change" in declare(reader, lake, code=1)
+    reader.until("covey source list", "a.parquet")
+    (lake / "payments" / "a.parquet").unlink()
+    (lake / "payments" / "_b.csv").write_text(PAYMENTS + "c4,2026-01-03T10:00:00Z,9\n" * 2)
+    (lake / "payments" / "_b.csv").rename(lake / "payments" / "b.csv")
+    reader.until("covey source list --output json", '"rows": 6')
+    reader.until("covey source list --output json", '"trouble": ""')
+    reader.write("cards.yaml", "kind: FeatureService\nname: cards\nviews: [{view: card_payments}]")
+    reader.type("covey apply -f cards.yaml")
+    with covey.connect(reader.environment["COVEY_ENDPOINT"]) as client:
+        asked = {"card_id": ["c1", "c4"], "at": ["2026-01-02T12:00:00Z", "2026-01-03T12:00:00Z"]}
+        sums = client.features("cards", asked, as_of="at")["card_payments__amount_sum_1d"]
+        assert sums.to_pylist() == [7, 18]
+    reader.type("covey source remove payments")
+    assert reader.json("covey source list") == []
+
+
+def test_a_query_changes_nothing_and_ends_at_its_limits(reader: Reader) -> None:
+    start(reader)
+    reader.write("rows.csv", PAYMENTS)
+    reader.type("covey feature push card_payments --file rows.csv --rename paid_at=event_time")
+    endless = "with recursive n(i) as (select 1 union all select i + 1 from n)"
+    for query, options, reason in [
+        ("delete from card_payments", "", "only reads"),
+        ('attach "made.db" as made', "", "only reads"),
+        ('vacuum into "made.db"', "", "only reads"),
+        ("select 1; select 2", "", "only reads"),
+        ("select * from cards", "", "view `cards` does not exist"),
+        ("select * from old.card_payments", "", "history.VIEW"),
+        ('select "amout" from card_payments', "", "no such column"),
+        ("select * from history.card_payments", "--max-rows 1", "more than 1 rows"),
+        (f"{endless} select max(i) from n", "--timeout 2s", "--timeout"),
+    ]:
+        assert reason in reader.type(f"covey sql '{query}' {options}", code=1), query
+    assert not (reader.folder / "made.db").exists()
+    assert reader.json(f"covey sql '{endless} select i, i from n' --limit 1") == [{"i": 1, "i:2": 1}]
+    joined = "select count(*) as n from history.card_payments, card_payments, json_each(json_array(1, 2, 3))"
+    assert reader.json(f"covey sql '{joined}'") == [{"n": 2 * 1 * 3}]
+    later = "covey sql 'select event_time from history.card_payments' --from 2026-01-02"
+    assert reader.json(later) == [{"event_time": "2026-01-02 10:00:00"}]
+
+
+def put(node: flight.FlightClient, rows: pa.Table, options: flight.FlightCallOptions | None = None) -> object:
+    writer, results = node.do_put(flight.FlightDescriptor.for_path("things"), rows.schema, options)
+    with writer:
+        for number, batch in enumerate(rows.to_batches(20_000)):
+            writer.write_with_metadata(batch, pa.py_buffer((rows.num_rows + number).to_bytes(16, "big")))
+        writer.done_writing()
+        result = results.read()
+    return json.loads(result.to_pybytes())
+
+
+def test_flight_brings_back_what_it_was_given_to_those_who_may_see_it(tmp_path: Path) -> None:
+    count = 60_000
+    rows = pa.table(
+        {
+            "id": np.arange(count) % 50_000,
+            "event_time": pa.array(np.arange(count), pa.timestamp("us", "UTC")),
+            "name": pa.array([f"n{row}" for row in range(count)], mask=np.arange(count) % 3 == 0),
+            "place": pa.FixedSizeListArray.from_arrays(np.arange(2 * count, dtype=np.float32), 2),
+        }
+    )
+    with covey.start(tmp_path / "node") as client:
+        assert client.node
+        columns = [
+            covey.Column("name", "string", nullable=True, pii=True),
+            covey.Column("place", "vector(2)"),
+        ]
+        client.apply(
+            covey.Entity(name="thing", join_keys={"id": "int64"}),
+            covey.FeatureView(name="things", entity="thing", columns=columns),
+        )
+        node = flight.connect(f"grpc://{client.node.endpoint}")
+        newest, history = (info.endpoints[0].ticket for info in node.list_flights())
+        assert node.do_get(history).read_all().num_rows == 0
+        assert node.get_schema(flight.FlightDescriptor.for_path("things")).schema.names == rows.schema.names
+        for _ in range(2):
+            assert put(node, rows) == {"accepted": count, "refused": 0, "reasons": []}
+        assert node.do_get(history).read_all().sort_by("event_time").to_pydict() == rows.to_pydict()
+        assert (
+            node.do_get(newest).read_all().sort_by("event_time").to_pydict() == rows.slice(10_000).to_pydict()
+        )
+        with pytest.raises(pa.ArrowInvalid, match="column `id`"):
+            put(node, rows.drop_columns("id").slice(0, 1))
+
+        tokens = guard(client.node.endpoint, {"ann": "scientist", "shop": "service"}, tmp_path)
+        ann, shop = (
+            flight.FlightCallOptions(headers=[(b"authorization", f"Bearer {tokens[name]}".encode())])
+            for name in ("ann", "shop")
+        )
+        assert node.do_get(history, ann).read_all()["name"].null_count == count
+        with pytest.raises(flight.FlightUnauthenticatedError):
+            node.do_get(history).read_all()
+        with pytest.raises(flight.FlightUnauthorizedError):
+            node.do_get(history, shop).read_all()
+        with pytest.raises(flight.FlightUnauthorizedError):
+            put(node, rows.slice(0, 2), shop)

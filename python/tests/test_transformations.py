@@ -1,0 +1,222 @@
+"""Transformations give what DuckDB gives, and the same online, in training sets and to models."""
+
+from __future__ import annotations
+
+import json
+import math
+from pathlib import Path
+
+import environments
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from manual import Reader, block
+from test_security import guard
+
+import covey
+
+DUCKDB = "duckdb==2.0.1"
+ROWS = 300
+WRITTEN = """
+i + j; i - j * 3; i / j; i % j; -i; x + i; x * y - 1.5e0; x / y; x % y; i * 9223372036854775807;
+abs(i); abs(x); sign(i); sign(x); round(x); round(x, 1); round(x * 100, -1); floor(x); ceil(x);
+sqrt(x); exp(x); ln(x); log10(x); log2(x); power(x, j); sin(x); cos(x); atan2(x, y);
+asin(x / 3); acos(x / 3); radians(x);
+i = j; i != x; x < y; x >= i; s > t; b and c; b or c; not b; b = c;
+i between j and 2; x not between -1 and y; i in (1, j, 3); s not in ('a', t);
+x is null; s is not null; i is distinct from j; s is not distinct from t;
+case when b then i when c then x end; case i when 1 then s when j then t else 'other' end;
+coalesce(i, x, 0); nullif(i, j); least(i, j, x); greatest(s, t);
+s || '-' || t; upper(s); lower(s); length(s); starts_with(s, t); ends_with(s, t); contains(s, t);
+substring(s, 2); substring(s, 2, 3); split_part(s, '@', 2); split_part(s, '.', -1);
+epoch(m); year(m); month(m); day(m); hour(m); minute(m); dayofweek(m); extract(hour from m);
+cast(x as bigint); cast(b as bigint); i::double; cast(s as double); cast(i as varchar); b::varchar
+"""
+EXPRESSIONS = [each.strip() for each in WRITTEN.split(";")]
+ANSWER = """
+import duckdb, json
+for expression in json.load(open("expressions.json")):
+    rows = duckdb.sql(f"select try({expression}) from 'rows.parquet'").fetchall()
+    print(json.dumps([value for (value,) in rows]))
+"""
+
+
+def made_rows() -> pa.Table:
+    """Values of every type, a seventh of them missing."""
+    random = np.random.default_rng(3)
+    texts = ["", "a", "Zoë@example.org", "a.b.c", " 12.5", "ÉCOLE", "org", "7"]
+    moments = random.integers(-(10**16), 10**16, ROWS).astype("datetime64[us]")
+    columns = {
+        **{name: random.integers(-4, 5, ROWS) for name in "ij"},
+        **{name: np.round(random.normal(0, 3, ROWS) * 4) / 4 for name in "xy"},
+        **{name: random.choice(texts, ROWS) for name in "st"},
+        **{name: random.random(ROWS) < 0.5 for name in "bc"},
+        "m": moments,
+    }
+    return pa.table(
+        {name: pa.array(values, mask=random.random(ROWS) < 1 / 7) for name, values in columns.items()}
+    )
+
+
+def test_every_function_gives_what_duckdb_gives(client: covey.Client, reader: Reader) -> None:
+    rows = made_rows()
+    pq.write_table(rows, reader.folder / "rows.parquet")
+    reader.write("expressions.json", json.dumps(EXPRESSIONS))
+    reader.write("answer.py", ANSWER)
+    answers = reader.type(f"{environments.kept('duckdb', [DUCKDB])} answer.py").splitlines()
+    client.apply(
+        covey.FeatureService(
+            name="calculator",
+            request={
+                "i": "int64",
+                "j": "int64",
+                "x": "float64",
+                "y": "float64",
+                "s": "string",
+                "t": "string",
+                "b": "bool",
+                "c": "bool",
+                "m": "timestamp",
+            },
+            transformations={f"e{number}": text for number, text in enumerate(EXPRESSIONS)},
+        )
+    )
+    found = client.features("calculator", rows)
+    for number, (expression, answer) in enumerate(zip(EXPRESSIONS, answers, strict=True)):
+        theirs = [
+            None if isinstance(it, float) and not math.isfinite(it) else it for it in json.loads(answer)
+        ]
+        assert any(it is not None for it in theirs), expression
+        # The last bit of a function such as `exp` differs between libraries.
+        near = [pytest.approx(it, rel=1e-15, abs=0) if isinstance(it, float) else it for it in theirs]
+        assert found[f"e{number}"].to_pylist() == near, expression
+
+
+def declare(client: covey.Client, *, is_personal: bool) -> pd.DataFrame:
+    """Payments, each an example too, under the service of the manual."""
+    windows = [("count", "1h"), ("count", "1d"), ("mean", "30d")]
+    client.apply(
+        covey.Entity(name="card", join_keys={"card_id": "string"}),
+        covey.FeatureView(
+            name="card_payments",
+            entity="card",
+            columns=[covey.Column("amount", "float64", pii=is_personal), covey.Column("fraud", "bool")],
+            aggregates=[covey.Aggregate("amount", function, window) for function, window in windows],  # type: ignore[arg-type]
+        ),
+    )
+    random = np.random.default_rng(5)
+    amounts = random.gamma(2.0, 20.0, ROWS)
+    times = pd.date_range("2026-01-01", periods=ROWS, freq="10min", tz="UTC")
+    cards = [f"c{card}" for card in random.integers(0, 5, ROWS)]
+    payments = pd.DataFrame({"card_id": cards, "event_time": times, "amount": amounts, "fraud": amounts > 70})
+    client.push("card_payments", payments)
+    return payments
+
+
+def apply_the_manual(client: covey.Client, reader: Reader) -> None:
+    assert client.node
+    reader.environment["COVEY_ENDPOINT"] = f"http://{client.node.endpoint}"
+    reader.write("fraud.yaml", block("docs/transformations.md", "yaml", "kind: FeatureService"))
+    reader.type("covey apply -f fraud.yaml")
+    assert reader.json("covey apply -f fraud.yaml --dry-run")[0]["change"] == "unchanged"
+    spine = covey.Spine(view="card_payments", since="2026-01-01", until="2026-02-01")
+    client.apply(covey.Dataset(name="frauds", service="fraud", spine=spine, label="fraud"))
+
+
+def test_a_training_set_and_a_model_get_the_bits_that_are_read_online(tmp_path: Path, reader: Reader) -> None:
+    with covey.start(tmp_path / "node") as client:
+        payments = declare(client, is_personal=False)
+        apply_the_manual(client, reader)
+        computed = ["burst", "unusual", "at_night"]
+        online = client.features("fraud", payments, as_of="event_time").to_pandas()
+        pd.testing.assert_frame_equal(
+            client.dataset("frauds").to_pandas()[computed], online[computed], check_exact=True
+        )
+        counts = [online[f"card_payments__amount_count_{window}"].astype(float) for window in ("1h", "1d")]
+        np.testing.assert_array_equal(online["burst"].astype(float), counts[0] / counts[1])
+        assert set(payments["event_time"][online["at_night"].astype(bool).to_numpy()].dt.hour) <= {
+            1,
+            2,
+            3,
+            4,
+            5,
+        }
+        assert online["at_night"].any()
+
+        inputs = [name for name in online.columns if name == "amount" or "__" in name]
+        training = {
+            "dataset": "frauds",
+            "algorithm": "logistic_regression",
+            "model": "risk",
+            "alias": "champion",
+        }
+        client.apply(
+            covey.Training(id="first", exclude=inputs, **training),  # type: ignore[arg-type]
+            covey.Deployment(name="risk", model="risk", alias="champion"),
+        )
+        asked = {"card_id": ["c1", "c1"], "amount": [5.0, 500.0]}
+        low, high = client.predict("risk", asked, as_of="2026-01-03")["prediction"].to_pylist()
+        assert low < 0.5 < high
+        unused = [each["feature"] for each in reader.json("covey feature usage --unused")]
+        assert unused == ["amount", "fraud"]
+        assert reader.json("covey sql 'select count(burst) as n from datasets.frauds'") == [
+            {"n": online["burst"].count()}
+        ]
+
+
+def test_what_does_not_fit_is_refused_when_it_is_declared(tmp_path: Path) -> None:
+    with covey.start(tmp_path / "node") as client:
+        declare(client, is_personal=False)
+
+        def service(**transformations: str) -> None:
+            views = [covey.Selection("card_payments")]
+            client.apply(covey.FeatureService(name="all", views=views, transformations=transformations))
+
+        for transformations, reason in [
+            (
+                {"a": "card_payments.fraud + 1"},
+                r"transformations\[0\].expression.*does not take \(bool, int64\)",
+            ),
+            ({"a": "b", "b": "1"}, "`b` is no feature of the service"),
+            ({"a": "1 +"}, r"transformations\[0\].expression"),
+            ({"card_id": "1"}, "`card_id` is there twice"),
+        ]:
+            with pytest.raises(covey.InvalidError, match=reason):
+                service(**transformations)
+        service(twice="2 * card_payments__amount_count_1h")
+        columns = [covey.Column("amount", "float64"), covey.Column("fraud", "bool")]
+        with pytest.raises(
+            covey.InvalidError, match="transformation `twice` of feature service `all` would break"
+        ):
+            client.apply(
+                covey.FeatureView(
+                    name="card_payments",
+                    entity="card",
+                    columns=columns,
+                    aggregates=[covey.Aggregate("amount", "mean", "30d")],
+                )
+            )
+
+
+def test_personal_data_does_not_get_out_through_a_transformation(tmp_path: Path, reader: Reader) -> None:
+    with covey.start(tmp_path / "node") as client:
+        payments = declare(client, is_personal=True).tail(3)
+        apply_the_manual(client, reader)
+        assert client.node
+        tokens = guard(client.node.endpoint, {"ann": "scientist"}, tmp_path)
+        ann, root = (covey.connect(client.node.endpoint, token=tokens[name]) for name in ("ann", "root"))
+        with ann, root:
+            seen = {
+                who: who.features("fraud", payments, as_of="event_time").to_pandas() for who in (ann, root)
+            }
+            for name, is_shown in [("burst", True), ("unusual", False), ("at_night", False)]:
+                assert (seen[ann][name].count(), seen[root][name].count()) == (3 * is_shown, 3), name
+            root.apply(covey.FeatureService(name="fraud", request={"amount": "float64"}))
+        reader.environment["COVEY_TOKEN"] = tokens["ann"]
+        assert "unusual" in reader.type("covey sql 'select unusual from datasets.frauds'", code=1)
+        counted = reader.json(
+            "covey sql 'select count(*) as n, count(amount) as seen from history.card_payments'"
+        )
+        assert counted == [{"n": ROWS, "seen": 0}]

@@ -1,0 +1,201 @@
+//! Where a source is, and whether it lies within what an operator has allowed.
+
+use std::fmt;
+use std::path::{Component, Path, PathBuf};
+use std::str::FromStr;
+
+/// A place with rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Address {
+    /// A folder with files, or with a table.
+    Folder(Folder),
+    /// `kafka://host:port/topic`; `kafkas://` with TLS.
+    Topic(TopicName),
+}
+
+/// A folder, or a single file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Folder {
+    /// A path of this machine.
+    Local(PathBuf),
+    /// `s3://bucket/prefix`.
+    Bucket {
+        /// The bucket's name.
+        name: String,
+        /// What its keys begin with, without a slash at either end; empty for all.
+        prefix: String,
+    },
+}
+
+/// A topic of Kafka.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TopicName {
+    /// The brokers that are asked first, each as `host:port`.
+    pub brokers: Vec<String>,
+    /// Whether they speak TLS.
+    pub has_tls: bool,
+    /// The topic's name; empty for all, in what is allowed.
+    pub topic: String,
+}
+
+impl FromStr for Address {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (scheme, rest) = text.split_once("://").unwrap_or(("file", text));
+        let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
+        if scheme != "file" && host.contains('@') {
+            return Err(
+                "a user and a password do not belong into an address; give them in the environment"
+                    .to_owned(),
+            );
+        }
+        let path = path.trim_end_matches('/');
+        let is_plain = path.is_empty() || is_below(path);
+        match scheme {
+            "file" if rest.starts_with('/') && is_plain => Ok(Self::Folder(Folder::Local(rest.into()))),
+            "s3" if is_name(host) && is_plain => Ok(Self::Folder(Folder::Bucket {
+                name: host.to_owned(),
+                prefix: path.to_owned(),
+            })),
+            "kafka" | "kafkas" if host.split(',').all(is_broker) && (path.is_empty() || is_name(path)) => {
+                Ok(Self::Topic(TopicName {
+                    brokers: host.split(',').map(str::to_owned).collect(),
+                    has_tls: scheme == "kafkas",
+                    topic: path.to_owned(),
+                }))
+            }
+            _ => Err(format!(
+                "`{text}` is none of /path, s3://bucket/path and kafka://host:port/topic, without `..` in it"
+            )),
+        }
+    }
+}
+
+/// Whether a path with slashes leads downwards only.
+pub(crate) fn is_below(path: &str) -> bool {
+    path.split('/').all(|part| !matches!(part, "" | "." | ".."))
+}
+
+fn is_name(text: &str) -> bool {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    is_below(text) && text.chars().all(is_allowed)
+}
+
+fn is_broker(text: &str) -> bool {
+    text.rsplit_once(':')
+        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+}
+
+impl Address {
+    /// Whether it is this one, or lies in it. Links on this machine are followed first.
+    pub fn lies_in(&self, allowed: &Self) -> bool {
+        match (self, allowed) {
+            (Self::Folder(Folder::Local(path)), Self::Folder(Folder::Local(root))) => {
+                real(path).starts_with(real(root))
+            }
+            (
+                Self::Folder(Folder::Bucket { name, prefix }),
+                Self::Folder(Folder::Bucket {
+                    name: bucket,
+                    prefix: root,
+                }),
+            ) => name == bucket && Path::new(prefix).starts_with(root),
+            (Self::Topic(name), Self::Topic(allowed)) => {
+                name.has_tls == allowed.has_tls
+                    && name.brokers.iter().all(|broker| allowed.brokers.contains(broker))
+                    && (allowed.topic.is_empty() || allowed.topic == name.topic)
+            }
+            (_, _) => false,
+        }
+    }
+}
+
+/// A path without links, as far as it exists.
+fn real(path: &Path) -> PathBuf {
+    let resolve = |known: PathBuf, next: Component<'_>| {
+        let longer = known.join(next);
+        longer.canonicalize().unwrap_or(longer)
+    };
+    path.components().fold(PathBuf::new(), resolve)
+}
+
+impl fmt::Display for Folder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Local(path) => write!(f, "{}", path.display()),
+            Self::Bucket { name, prefix } => write!(f, "s3://{name}/{prefix}"),
+        }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Folder(folder) => folder.fmt(f),
+            Self::Topic(TopicName {
+                brokers,
+                has_tls,
+                topic,
+            }) => {
+                let scheme = if *has_tls { "kafkas" } else { "kafka" };
+                write!(f, "{scheme}://{}/{topic}", brokers.join(","))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lies_in(address: &str, allowed: &str) -> bool {
+        address
+            .parse::<Address>()
+            .unwrap()
+            .lies_in(&allowed.parse().unwrap())
+    }
+
+    #[test]
+    fn what_only_begins_like_an_allowed_place_is_not_in_it() {
+        for (address, allowed, expected) in [
+            ("s3://lake/cards/2026", "s3://lake/cards/", true),
+            ("s3://lake/cards", "s3://lake", true),
+            ("s3://lake/cards-secret", "s3://lake/cards", false),
+            ("s3://lakes/cards", "s3://lake", false),
+            ("file:///srv/rows/cards", "/srv/rows", true),
+            ("/srv/rows2", "/srv/rows", false),
+            ("kafka://b:9092/cards", "kafka://a:9092,b:9092", true),
+            ("kafka://a:9092,c:9092/cards", "kafka://a:9092", false),
+            ("kafka://a:9092/cards", "kafkas://a:9092", false),
+            ("kafka://a:9092/wages", "kafka://a:9092/cards", false),
+            ("/lake", "s3://lake", false),
+        ] {
+            assert_eq!(lies_in(address, allowed), expected, "{address} in {allowed}");
+        }
+    }
+
+    #[test]
+    fn a_link_does_not_lead_out_of_an_allowed_folder() {
+        let (allowed, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        std::os::unix::fs::symlink(other.path(), allowed.path().join("out")).unwrap();
+        let root = allowed.path().to_str().unwrap();
+        assert!(lies_in(&format!("{root}/later"), root));
+        assert!(!lies_in(&format!("{root}/out/later"), root));
+    }
+
+    #[test]
+    fn what_is_no_address_is_refused_without_showing_a_password() {
+        for text in [
+            "rows",
+            "/srv/../etc",
+            "s3://lake/a/../b",
+            "s3://",
+            "http://lake/a",
+            "kafka://a/cards",
+            "s3://me:secret@lake",
+        ] {
+            assert!(!text.parse::<Address>().unwrap_err().contains("secret"), "{text}");
+        }
+    }
+}

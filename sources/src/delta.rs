@@ -1,0 +1,195 @@
+//! The data files of the newest version of a Delta table: its last checkpoint, and the commits after that.
+//!
+//! By the Delta Transaction Log Protocol, version 1 for readers, and version 3 as far as its features leave the data files readable by
+//! themselves.
+
+use std::collections::BTreeMap;
+
+use covey_files::Fault;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::records;
+use crate::store::{FILES_MAX, Store};
+use crate::table::DataFile;
+
+const LOG: &str = "_delta_log";
+/// What is read of a checkpoint.
+const COLUMNS: &[&str] = &[
+    "add.path",
+    "add.partitionValues",
+    "add.deletionVector",
+    "metaData.configuration",
+    "protocol",
+];
+/// Features that a table may ask of its readers, as long as it does not use the first two.
+const TOLERATED: [&str; 6] = [
+    "deletionVectors",
+    "columnMapping",
+    "timestampNtz",
+    "typeWidening",
+    "vacuumProtocolCheck",
+    "variantType",
+];
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Action {
+    add: Option<File>,
+    remove: Option<File>,
+    meta_data: Option<Metadata>,
+    protocol: Option<Protocol>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct File {
+    path: String,
+    partition_values: Option<BTreeMap<String, Option<String>>>,
+    deletion_vector: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+struct Metadata {
+    #[serde(default)]
+    configuration: BTreeMap<String, Option<String>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Protocol {
+    reader_features: Option<Vec<String>>,
+}
+
+#[derive(Default)]
+struct Snapshot {
+    files: BTreeMap<String, File>,
+    metadata: Metadata,
+    protocol: Protocol,
+}
+
+/// The files of the table in a folder; `None` if there is no such table.
+pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault> {
+    let log = store.list(LOG).await?;
+    if log.is_empty() {
+        return Ok(None);
+    }
+    let log = Log::of(log.iter().map(|entry| entry.path.as_str()));
+    let mut snapshot = Snapshot::default();
+    let mut checkpoints = log.checkpoints.iter().rev();
+    let checkpoint = checkpoints.find(|((_, parts), found)| *parts == found.len());
+    for path in checkpoint.into_iter().flat_map(|(_, parts)| parts) {
+        let actions = records::of_parquet(store.bytes(path).await?, COLUMNS).await;
+        snapshot.apply(actions.map_err(|error| store.damaged(path, &error))?);
+    }
+    let first = checkpoint.map_or(0, |((version, _), _)| version.saturating_add(1));
+    for ((version, path), expected) in log.commits.range(first..).zip(first..) {
+        if *version != expected {
+            let reason = format!(
+                "version {expected} is missing before it, and no checkpoint of the first kind replaces it"
+            );
+            return Err(store.damaged(path, &reason));
+        }
+        let bytes = store.bytes(path).await?;
+        let actions: Result<_, _> = serde_json::Deserializer::from_slice(&bytes).into_iter().collect();
+        snapshot.apply(actions.map_err(|error| store.damaged(path, &error))?);
+    }
+    if let Some(obstacle) = snapshot.obstacle() {
+        let what = format!(
+            "the Delta table `{}` has {obstacle}, which Covey does not read",
+            store.folder
+        );
+        return Err(Fault::new(
+            what,
+            "write its rows into a table without that, or into Parquet files",
+        ));
+    }
+    let files = snapshot.files.into_values().map(|file| file.within(store));
+    files.collect::<Result<_, _>>().map(Some)
+}
+
+/// The files of a log.
+#[derive(Default)]
+struct Log<'a> {
+    commits: BTreeMap<u64, &'a str>,
+    /// By the version and the number of parts that there should be.
+    checkpoints: BTreeMap<(u64, usize), Vec<&'a str>>,
+}
+
+impl<'a> Log<'a> {
+    fn of(paths: impl Iterator<Item = &'a str>) -> Self {
+        let mut log = Self::default();
+        for path in paths {
+            let words: Vec<&str> = path[LOG.len() + 1..].split('.').collect();
+            let Ok(version) = words[0].parse() else { continue };
+            let parts = match words[1..] {
+                ["json"] => {
+                    log.commits.insert(version, path);
+                    None
+                }
+                ["checkpoint", "parquet"] => Some(1),
+                ["checkpoint", _, parts, "parquet"] => parts.parse().ok(),
+                _ => None,
+            };
+            if let Some(parts) = parts {
+                log.checkpoints.entry((version, parts)).or_default().push(path);
+            }
+        }
+        log
+    }
+}
+
+impl Snapshot {
+    /// Takes in one commit. It may remove a file and add it again, in any order.
+    fn apply(&mut self, actions: Vec<Action>) {
+        for removed in actions.iter().filter_map(|action| action.remove.as_ref()) {
+            self.files.remove(&removed.path);
+        }
+        for action in actions {
+            self.files
+                .extend(action.add.map(|file| (file.path.clone(), file)));
+            if let Some(metadata) = action.meta_data {
+                self.metadata = metadata;
+            }
+            if let Some(protocol) = action.protocol {
+                self.protocol = protocol;
+            }
+        }
+    }
+
+    /// What keeps the data files from being read by themselves.
+    fn obstacle(&self) -> Option<String> {
+        let mapping = self.metadata.configuration.get("delta.columnMapping.mode");
+        if mapping
+            .and_then(Option::as_deref)
+            .is_some_and(|mode| mode != "none")
+        {
+            return Some("column mapping".to_owned());
+        }
+        if self.files.values().any(|file| file.deletion_vector.is_some()) {
+            return Some("deletion vectors".to_owned());
+        }
+        if self.files.len() > FILES_MAX {
+            return Some(format!("more than {FILES_MAX} files"));
+        }
+        let mut features = self.protocol.reader_features.iter().flatten();
+        let unknown = features.find(|feature| !TOLERATED.contains(&feature.as_str()));
+        unknown.map(|feature| format!("the feature `{feature}`"))
+    }
+}
+
+impl File {
+    fn within(self, store: &Store) -> Result<DataFile, Fault> {
+        let path = percent_encoding::percent_decode_str(&self.path).decode_utf8();
+        let path = path.ok().filter(|path| !path.contains(":/"));
+        let constants = self.partition_values.into_iter().flatten();
+        // An empty text stands for null, too.
+        let constants =
+            constants.filter_map(|(name, text)| Some((name, text.filter(|text| !text.is_empty())?)));
+        Ok(DataFile {
+            path: path.ok_or_else(|| store.outside(&self.path))?.into_owned(),
+            version: String::new(),
+            constants: constants.collect(),
+        })
+    }
+}

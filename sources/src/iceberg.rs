@@ -1,0 +1,172 @@
+//! The data files of the current snapshot of an Iceberg table, by its newest metadata file, the list of manifests, and these.
+//!
+//! By the Iceberg Table Specification, versions 1 and 2. No catalog is asked.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use covey_files::Fault;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::records;
+use crate::store::{FILES_MAX, Store};
+use crate::table::DataFile;
+
+/// The status of a manifest's entry whose file is not in the snapshot any more.
+const DELETED: i32 = 2;
+/// What is read of manifests and their lists.
+const FIELDS: &[&str] = &[
+    "manifest_path",
+    "status",
+    "data_file",
+    "content",
+    "file_path",
+    "file_format",
+];
+/// The most that a packed metadata file is unpacked to.
+const UNPACKED_BYTES_MAX: u64 = 256 << 20;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Metadata {
+    location: String,
+    current_snapshot_id: Option<i64>,
+    #[serde(default)]
+    snapshots: Vec<Snapshot>,
+    #[serde(default)]
+    schemas: Vec<Schema>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct Snapshot {
+    snapshot_id: i64,
+    manifest_list: String,
+}
+
+#[derive(Deserialize)]
+struct Schema {
+    fields: Vec<Field>,
+}
+
+#[derive(Deserialize)]
+struct Field {
+    id: i64,
+    name: String,
+}
+
+#[derive(Deserialize)]
+struct Manifest {
+    manifest_path: String,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    status: i32,
+    data_file: File,
+}
+
+#[derive(Deserialize)]
+struct File {
+    /// 0 for rows; other files say which rows are deleted.
+    #[serde(default)]
+    content: i32,
+    file_path: String,
+    file_format: String,
+}
+
+/// The files of the table in a folder; `None` if there is no such table.
+pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault> {
+    let entries = store.list("metadata").await?;
+    let numbered = entries
+        .iter()
+        .filter_map(|entry| Some((version(&entry.path)?, &entry.path)));
+    let Some((_, newest)) = numbered.max() else {
+        return Ok(None);
+    };
+    let metadata =
+        Metadata::read(&store.bytes(newest).await?).map_err(|error| store.damaged(newest, &error))?;
+    let refused = |obstacle: String| {
+        let what = format!(
+            "the Iceberg table `{}` has {obstacle}, which Covey does not read",
+            store.folder
+        );
+        Fault::new(
+            what,
+            "write its rows into a table without that, or into Parquet files",
+        )
+    };
+    if let Some(name) = metadata.renamed() {
+        return Err(refused(format!("a column `{name}` that was renamed or replaced")));
+    }
+    let mut snapshots = metadata.snapshots.iter();
+    let Some(current) = snapshots.find(|snapshot| Some(snapshot.snapshot_id) == metadata.current_snapshot_id)
+    else {
+        return Ok(Some(Vec::new()));
+    };
+    let mut files = Vec::new();
+    for Manifest { manifest_path } in metadata.records(store, &current.manifest_list).await? {
+        let entries: Vec<Entry> = metadata.records(store, &manifest_path).await?;
+        for Entry { data_file: file, .. } in entries.into_iter().filter(|entry| entry.status != DELETED) {
+            match (file.content, file.file_format.eq_ignore_ascii_case("parquet")) {
+                _ if files.len() == FILES_MAX => return Err(refused(format!("more than {FILES_MAX} files"))),
+                (0, true) => files.push(DataFile {
+                    path: metadata.within(store, &file.file_path)?.to_owned(),
+                    ..DataFile::default()
+                }),
+                (0, false) => return Err(refused(format!("files of {}", file.file_format))),
+                (_, _) => return Err(refused("delete files".to_owned())),
+            }
+        }
+    }
+    files.sort_by(|one, other| one.path.cmp(&other.path));
+    Ok(Some(files))
+}
+
+/// The number of a metadata file: `v7.metadata.json`, or `00007-` and a UUID before that ending.
+fn version(path: &str) -> Option<u64> {
+    let name = path.strip_prefix("metadata/")?.strip_suffix(".metadata.json")?;
+    name.trim_start_matches('v')
+        .split(['-', '.'])
+        .next()?
+        .parse()
+        .ok()
+}
+
+impl Metadata {
+    fn read(bytes: &[u8]) -> serde_json::Result<Self> {
+        match bytes.starts_with(b"\x1f\x8b") {
+            true => serde_json::from_reader(flate2::read::GzDecoder::new(bytes).take(UNPACKED_BYTES_MAX)),
+            false => serde_json::from_slice(bytes),
+        }
+    }
+
+    /// A name that does not mean the same column in all data files. Iceberg knows columns by their numbers, and Covey by their names.
+    fn renamed(&self) -> Option<&str> {
+        let (mut names, mut ids) = (BTreeMap::new(), BTreeMap::new());
+        let mut fields = self.schemas.iter().flat_map(|schema| &schema.fields);
+        let changed = fields.find(|field| {
+            *names.entry(field.id).or_insert(&field.name) != &field.name
+                || *ids.entry(&field.name).or_insert(field.id) != field.id
+        });
+        changed.map(|field| field.name.as_str())
+    }
+
+    /// A path from the table's folder on. The table may have been written under another address than it is read at.
+    fn within<'a>(&self, store: &Store, path: &'a str) -> Result<&'a str, Fault> {
+        let rest = path.strip_prefix(self.location.trim_end_matches('/'));
+        rest.and_then(|rest| rest.strip_prefix('/'))
+            .ok_or_else(|| store.outside(path))
+    }
+
+    async fn records<T: DeserializeOwned + Send + 'static>(
+        &self,
+        store: &Store,
+        path: &str,
+    ) -> Result<Vec<T>, Fault> {
+        let path = self.within(store, path)?;
+        let records = records::of_avro(store.bytes(path).await?, FIELDS).await;
+        records.map_err(|error| store.damaged(path, &error))
+    }
+}

@@ -1,0 +1,101 @@
+//! The nested records with which tables describe themselves, from Parquet and from Avro, in the form that they have as JSON.
+
+use std::error::Error;
+
+use arrow::array::{Array, AsArray as _, RecordBatch, StructArray};
+use arrow::datatypes::{DataType, Int32Type, Int64Type};
+use arrow::error::ArrowError;
+use arrow_avro::reader::ReaderBuilder;
+use arrow_avro::schema::{AvroSchema, SCHEMA_METADATA_KEY};
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use serde::de::DeserializeOwned;
+use serde_json::Value as Json;
+
+type Records<T> = Result<Vec<T>, Box<dyn Error + Send + Sync>>;
+
+/// The records of a Parquet file, of which only these columns are read; nested ones are named with dots.
+pub(crate) async fn of_parquet<T: DeserializeOwned + Send + 'static>(
+    bytes: Vec<u8>,
+    columns: &'static [&str],
+) -> Records<T> {
+    let read = move || {
+        let file = ParquetRecordBatchReaderBuilder::try_new(bytes::Bytes::from(bytes))?;
+        let wanted = ProjectionMask::columns(file.parquet_schema(), columns.iter().copied());
+        records(file.with_projection(wanted).build()?)
+    };
+    tokio::task::spawn_blocking(read).await?
+}
+
+/// The records of an Avro file, of which only the fields with these names are read, at any depth.
+pub(crate) async fn of_avro<T: DeserializeOwned + Send + 'static>(
+    bytes: Vec<u8>,
+    fields: &'static [&str],
+) -> Records<T> {
+    let read = move || {
+        let whole = ReaderBuilder::new().build(bytes.as_slice())?;
+        let written = whole.avro_header().get(SCHEMA_METADATA_KEY).unwrap_or_default();
+        let mut schema = serde_json::from_slice(written)?;
+        keep(&mut schema, fields);
+        let wanted = ReaderBuilder::new().with_reader_schema(AvroSchema::new(schema.to_string()));
+        records(wanted.build(bytes.as_slice())?)
+    };
+    tokio::task::spawn_blocking(read).await?
+}
+
+/// Takes all other fields out of the schema of a record. Arrow could not hold some of them, such as a record without fields.
+fn keep(record: &mut Json, names: &[&str]) {
+    if let Some(Json::Array(fields)) = record.get_mut("fields") {
+        fields.retain(|field| field["name"].as_str().is_some_and(|name| names.contains(&name)));
+        fields
+            .iter_mut()
+            .for_each(|field| keep(&mut field["type"], names));
+    }
+}
+
+fn records<T: DeserializeOwned>(
+    batches: impl Iterator<Item = Result<RecordBatch, ArrowError>>,
+) -> Records<T> {
+    let mut found = Vec::new();
+    for batch in batches {
+        let rows = StructArray::from(batch?);
+        for row in 0..rows.len() {
+            found.push(serde_json::from_value(json(&rows, row))?);
+        }
+    }
+    Ok(found)
+}
+
+/// What no description of files needs, such as statistics, becomes null, and what is null is left out of its record.
+fn json(array: &dyn Array, row: usize) -> Json {
+    if array.is_null(row) {
+        return Json::Null;
+    }
+    match array.data_type() {
+        DataType::Utf8 => array.as_string::<i32>().value(row).into(),
+        DataType::LargeUtf8 => array.as_string::<i64>().value(row).into(),
+        DataType::Utf8View => array.as_string_view().value(row).into(),
+        DataType::Int32 => array.as_primitive::<Int32Type>().value(row).into(),
+        DataType::Int64 => array.as_primitive::<Int64Type>().value(row).into(),
+        DataType::List(item) if !item.data_type().is_nested() => {
+            let items = array.as_list::<i32>().value(row);
+            (0..items.len()).map(|item| json(&items, item)).collect()
+        }
+        DataType::Map(..) => {
+            let pairs = array.as_map().value(row);
+            let pair = |at| {
+                Some((
+                    json(pairs.column(0), at).as_str()?.to_owned(),
+                    json(pairs.column(1), at),
+                ))
+            };
+            (0..pairs.len()).filter_map(pair).collect()
+        }
+        DataType::Struct(fields) => {
+            let columns = fields.iter().zip(array.as_struct().columns());
+            let fields = columns.map(|(field, column)| (field.name().clone(), json(column, row)));
+            fields.filter(|(_, value)| !value.is_null()).collect()
+        }
+        _ => Json::Null,
+    }
+}

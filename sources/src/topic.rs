@@ -1,0 +1,181 @@
+//! The messages of a Kafka topic, by partition and offset. It belongs to no consumer group: whoever reads keeps the offsets.
+//!
+//! `COVEY_KAFKA_USERNAME` and `COVEY_KAFKA_PASSWORD` in the environment prove who reads, by the SASL mechanism in `COVEY_KAFKA_MECHANISM`.
+//! `COVEY_KAFKA_CA` names a file with the authorities of brokers with TLS.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use covey_files::Fault;
+use covey_state::Timestamp;
+use rskafka::BackoffConfig;
+use rskafka::client::error::{Error, ProtocolError};
+use rskafka::client::partition::{OffsetAt, PartitionClient, UnknownTopicHandling};
+use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
+
+use crate::address::TopicName;
+
+/// For how long a request is repeated, and how long one may take in all.
+const REPEATED_FOR: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The bytes that are asked for at once; and if these hold no whole batch of messages.
+const FETCHED_BYTES: [i32; 2] = [256 << 10, 16 << 20];
+
+/// A connection to the brokers of a topic.
+#[derive(Debug)]
+pub struct Topic {
+    client: Client,
+    name: String,
+}
+
+/// One partition.
+#[derive(Debug)]
+pub struct Partition(PartitionClient);
+
+/// A message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Message {
+    /// Its place in the partition.
+    pub offset: i64,
+    /// The time that its producer has given it.
+    pub at: Timestamp,
+    /// `None` for a tombstone.
+    pub value: Option<Vec<u8>>,
+}
+
+impl Topic {
+    /// Connects to one of the brokers.
+    ///
+    /// # Errors
+    /// If none answers, or none lets us in.
+    pub async fn connect(name: &TopicName) -> Result<Self, Fault> {
+        let backoff = BackoffConfig {
+            deadline: Some(REPEATED_FOR),
+            ..BackoffConfig::default()
+        };
+        let mut builder = ClientBuilder::new(name.brokers.clone())
+            .client_id("covey")
+            .backoff_config(backoff);
+        if name.has_tls {
+            let ca = std::env::var_os("COVEY_KAFKA_CA").map(PathBuf::from);
+            let tls = covey_tls::outside::client(ca.as_deref());
+            builder = builder.tls_config(Arc::new(tls.map_err(|error| failed(&name.topic, &error))?));
+        }
+        if let Some(sasl) = sasl()? {
+            builder = builder.sasl_config(sasl);
+        }
+        Ok(Self {
+            client: asked(&name.topic, builder.build()).await?,
+            name: name.topic.clone(),
+        })
+    }
+
+    /// The numbers of its partitions now.
+    ///
+    /// # Errors
+    /// If the brokers do not answer, or have no such topic.
+    pub async fn partitions(&self) -> Result<Vec<i32>, Fault> {
+        let mut topics = asked(&self.name, self.client.list_topics()).await?.into_iter();
+        let found = topics.find(|topic| topic.name == self.name).ok_or_else(|| {
+            let what = format!("topic `{}` does not exist, or may not be read", self.name);
+            Fault::new(what, "check its name")
+        })?;
+        Ok(found.partitions.into_iter().collect())
+    }
+
+    /// Connects to the leader of a partition.
+    ///
+    /// # Errors
+    /// If it does not answer.
+    pub async fn partition(&self, number: i32) -> Result<Partition, Fault> {
+        let client = self
+            .client
+            .partition_client(&self.name, number, UnknownTopicHandling::Retry);
+        asked(&self.name, client).await.map(Partition)
+    }
+}
+
+impl Partition {
+    /// The offset of the oldest message that is kept.
+    ///
+    /// # Errors
+    /// If the broker does not answer.
+    pub async fn earliest(&self) -> Result<i64, Fault> {
+        asked(self.0.topic(), self.0.get_offset(OffsetAt::Earliest)).await
+    }
+
+    /// The offset that the next message will have.
+    ///
+    /// # Errors
+    /// If the broker does not answer.
+    pub async fn end(&self) -> Result<i64, Fault> {
+        asked(self.0.topic(), self.0.get_offset(OffsetAt::Latest)).await
+    }
+
+    /// Some messages from an offset on, without waiting for any; none at the end.
+    ///
+    /// # Errors
+    /// If the broker does not answer, or does not have this offset.
+    pub async fn fetch(&self, offset: i64) -> Result<Vec<Message>, Fault> {
+        let (topic, number) = (self.0.topic(), self.0.partition());
+        for bytes in FETCHED_BYTES {
+            let fetched = async {
+                match self.0.fetch_records(offset, 1..bytes, 0).await {
+                    Err(Error::ServerError {
+                        protocol_error: ProtocolError::OffsetOutOfRange,
+                        ..
+                    }) => Ok(None),
+                    other => other.map(Some),
+                }
+            };
+            let (records, end) = asked(topic, fetched).await?.ok_or_else(|| {
+                let what =
+                    format!("partition {number} of topic `{topic}` does not have offset {offset} any more");
+                Fault::new(
+                    what,
+                    "push what is missing from elsewhere, and declare the source with `skip_lost: true`",
+                )
+            })?;
+            // The marks of transactions have offsets, too, and may be all that came.
+            if !records.is_empty() || end <= offset.saturating_add(1) {
+                let message = |found: rskafka::record::RecordAndOffset| Message {
+                    offset: found.offset,
+                    at: Timestamp::from_micros(found.record.timestamp.timestamp_micros()),
+                    value: found.record.value,
+                };
+                return Ok(records.into_iter().map(message).collect());
+            }
+        }
+        Ok(Vec::new())
+    }
+}
+
+fn sasl() -> Result<Option<SaslConfig>, Fault> {
+    let setting = |name: &str| std::env::var(format!("COVEY_KAFKA_{name}")).ok();
+    let Some(user) = setting("USERNAME") else {
+        return Ok(None);
+    };
+    let credentials = Credentials::new(user, setting("PASSWORD").unwrap_or_default());
+    match setting("MECHANISM").as_deref() {
+        None | Some("PLAIN") => Ok(Some(SaslConfig::Plain(credentials))),
+        Some("SCRAM-SHA-256") => Ok(Some(SaslConfig::ScramSha256(credentials))),
+        Some("SCRAM-SHA-512") => Ok(Some(SaslConfig::ScramSha512(credentials))),
+        Some(other) => Err(Fault::new(
+            format!("COVEY_KAFKA_MECHANISM is `{other}`"),
+            "give PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512",
+        )),
+    }
+}
+
+async fn asked<T>(topic: &str, request: impl Future<Output = Result<T, Error>>) -> Result<T, Fault> {
+    match tokio::time::timeout(PATIENCE, request).await {
+        Ok(answer) => answer.map_err(|error| failed(topic, &error)),
+        Err(late) => Err(failed(topic, &late)),
+    }
+}
+
+fn failed(topic: &str, error: &dyn std::error::Error) -> Fault {
+    let next = "check the brokers, and the variables that begin with COVEY_KAFKA_";
+    Fault::new(format!("topic `{topic}`: {error}"), next)
+}

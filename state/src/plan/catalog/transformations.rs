@@ -1,0 +1,113 @@
+//! Decides the transformations of feature services.
+//!
+//! Invariants: the types of every declared transformation fit the newest schemas; whatever a name was ever computed from stays noted,
+//! because training sets and records of predictions keep its values, and may have to hide them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use crate::catalog::{FeatureService, FeatureView, InstalledView};
+use crate::key::Key;
+use crate::plan::draft::{Draft, Stop};
+use crate::plan::field::{check_column_name, check_text, ensure, invalid, within};
+use crate::record::Record;
+use crate::transformation::{Formula, TRANSFORMATIONS_MAX};
+use crate::value::DataType;
+
+/// The types of features by their names in vectors.
+type Types = BTreeMap<String, DataType>;
+
+/// Checks the transformations of a service whose other features are in order, and notes what they are computed from.
+pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result<(), Stop> {
+    let declared = &service.transformations;
+    if declared.is_empty() {
+        return Ok(());
+    }
+    within(
+        declared.len(),
+        TRANSFORMATIONS_MAX,
+        "transformations of a service",
+    )?;
+    let (mut types, keys) = given(draft, service, None)?;
+    let mut origins: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (position, transformation) in declared.iter().enumerate() {
+        let (field, name) = (format!("transformations[{position}]"), &transformation.name);
+        check_column_name(&format!("{field}.name"), name)?;
+        let is_new = !types.contains_key(name) && !keys.contains(name);
+        ensure(is_new, &format!("{field}.name"), || {
+            format!("`{name}` is there twice")
+        })?;
+        let field = format!("{field}.expression");
+        check_text(&field, &transformation.text)?;
+        let formula = Formula::new(transformation, &|name| types.get(name).copied());
+        let formula = formula.map_err(|reason| invalid(field, reason))?;
+        types.insert(formula.name, formula.data_type);
+        let inputs = transformation.expression.features().into_iter();
+        let inputs = inputs.flat_map(|input| origins.get(input).cloned().unwrap_or_else(|| [input].into()));
+        origins.insert(name, inputs.collect());
+    }
+    for (name, inputs) in origins {
+        for input in inputs {
+            let place = Key::Derived(name.to_owned(), input.to_owned());
+            if draft.view().get(&place)?.is_none() {
+                draft.put(place, Record::Marker);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Refuses the next version of a view if a transformation could not be computed from it.
+pub(super) fn check_they_still_fit(draft: &Draft<'_>, next: &FeatureView) -> Result<(), Stop> {
+    let mut services = Vec::new();
+    draft.scan(&Key::Service(String::new()), &mut |_, record| {
+        let Record::Service(service) = record else {
+            return ControlFlow::Break(());
+        };
+        let reads_it = service.views.iter().any(|selection| selection.view == next.name);
+        services.extend((reads_it && !service.transformations.is_empty()).then_some(service));
+        ControlFlow::Continue(())
+    })?;
+    for service in services {
+        let (mut types, _) = given(draft, &service, Some(next))?;
+        for transformation in &service.transformations {
+            let formula = Formula::new(transformation, &|name| types.get(name).copied());
+            let formula = formula.map_err(|reason| {
+                let (name, service) = (&transformation.name, &service.name);
+                let reason =
+                    format!("transformation `{name}` of feature service `{service}` would break: {reason}");
+                invalid("aggregates", reason)
+            })?;
+            types.insert(formula.name, formula.data_type);
+        }
+    }
+    Ok(())
+}
+
+/// The features that a service reads or is given, and the names of its join keys; with `next` in the place of the view of its name.
+fn given(
+    draft: &Draft<'_>,
+    service: &FeatureService,
+    next: Option<&FeatureView>,
+) -> Result<(Types, BTreeSet<String>), Stop> {
+    let request = service.request.iter();
+    let mut types: Types = request
+        .map(|feature| (feature.name.clone(), feature.data_type))
+        .collect();
+    let mut keys = BTreeSet::new();
+    for selection in &service.views {
+        let name = &selection.view;
+        let known: InstalledView = draft.need(&Key::View(name.clone()), "feature view", name)?;
+        let view = next
+            .filter(|next| next.name == *name)
+            .unwrap_or(&known.definition);
+        for (position, feature) in view.feature_names().iter().enumerate() {
+            if selection.features.is_empty() || selection.features.contains(feature) {
+                types.insert(selection.name_of(feature), view.feature_type(position));
+            }
+        }
+        let names = known.join_keys.iter().map(|key| selection.key_name(&key.name));
+        keys.extend(names.map(str::to_owned));
+    }
+    Ok((types, keys))
+}

@@ -1,0 +1,158 @@
+//! A transformation whose names are looked up and whose types fit, ready to be computed.
+
+use std::borrow::Cow;
+
+use super::compute::{self, widened};
+use super::function::Function;
+use super::signature::{self, Type};
+use super::{DEPTH_MAX, Expression, TEXT_BYTES_MAX, Transformation};
+use crate::id::Timestamp;
+use crate::value::{DataType, Value};
+
+/// A checked transformation.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Formula {
+    /// The name of the feature that it gives.
+    pub name: String,
+    /// The type of that feature.
+    pub data_type: DataType,
+    /// The names of the features that it reads, each once.
+    pub inputs: Vec<String>,
+    /// The number of its constants, features and operations, which its cost follows.
+    pub size: usize,
+    root: Term,
+}
+
+/// A part of a formula.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Term {
+    Constant(Value),
+    /// The input at this position.
+    Input(usize),
+    Now,
+    Call(Function, Vec<Term>),
+}
+
+/// The row that a formula is computed for.
+pub(super) struct Row<'a> {
+    inputs: &'a [&'a [Value]],
+    number: usize,
+    now: Timestamp,
+}
+
+impl Formula {
+    /// Checks a transformation against the features before it, of which `type_of` gives the types.
+    ///
+    /// # Errors
+    /// What does not fit, in words for whoever wrote the expression.
+    pub fn new(
+        transformation: &Transformation,
+        type_of: &dyn Fn(&str) -> Option<DataType>,
+    ) -> Result<Self, String> {
+        let mut checker = Checker {
+            type_of,
+            inputs: Vec::new(),
+            size: 0,
+        };
+        let (root, data_type) = checker.term(&transformation.expression, 0)?;
+        let data_type = data_type.ok_or("it is always null")?;
+        if !data_type.is_early() {
+            return Err(format!("it gives {data_type}, which no model reads"));
+        }
+        Ok(Self {
+            name: transformation.name.clone(),
+            data_type,
+            inputs: checker.inputs,
+            size: checker.size,
+            root,
+        })
+    }
+
+    /// The value for one row of some columns, which are those of [`Self::inputs`] in their order. `now` is the moment as of which the
+    /// row is read.
+    ///
+    /// # Panics
+    /// If a column is missing or has no such row.
+    pub fn compute(&self, inputs: &[&[Value]], row: usize, now: Timestamp) -> Value {
+        let row = Row {
+            inputs,
+            number: row,
+            now,
+        };
+        match self.root.value(&row) {
+            value if matches!(&*value, Value::String(text) if text.len() > TEXT_BYTES_MAX) => Value::Null,
+            value => value.into_owned(),
+        }
+    }
+}
+
+impl Term {
+    pub(super) fn value<'a>(&'a self, row: &Row<'a>) -> Cow<'a, Value> {
+        match self {
+            Self::Constant(value) => Cow::Borrowed(value),
+            Self::Input(input) => widened(Cow::Borrowed(&row.inputs[*input][row.number])),
+            Self::Now => Cow::Owned(Value::Timestamp(row.now)),
+            Self::Call(function, arguments) => compute::call(*function, arguments, row),
+        }
+    }
+}
+
+struct Checker<'a> {
+    type_of: &'a dyn Fn(&str) -> Option<DataType>,
+    inputs: Vec<String>,
+    size: usize,
+}
+
+impl Checker<'_> {
+    fn term(&mut self, expression: &Expression, depth: usize) -> Result<(Term, Type), String> {
+        if depth > DEPTH_MAX {
+            return Err(format!("more than {DEPTH_MAX} operations lie in each other"));
+        }
+        self.size += 1;
+        match expression {
+            Expression::Constant(value) => {
+                let value = widened(Cow::Borrowed(value));
+                Ok((Term::Constant(value.clone().into_owned()), value.data_type()))
+            }
+            Expression::Now => Ok((Term::Now, Some(DataType::Timestamp))),
+            Expression::Feature(name) => self.input(name),
+            Expression::Call(function, arguments) => self.call(*function, arguments, depth),
+        }
+    }
+
+    fn input(&mut self, name: &str) -> Result<(Term, Type), String> {
+        let data_type = (self.type_of)(name).ok_or_else(|| {
+            format!(
+                "`{name}` is no feature of the service; those of views are called `view__feature`, and a transformation knows those \
+                 before it"
+            )
+        })?;
+        let known = self.inputs.iter().position(|known| known == name);
+        let position = known.unwrap_or_else(|| {
+            self.inputs.push(name.to_owned());
+            self.inputs.len() - 1
+        });
+        Ok((Term::Input(position), Some(signature::widened(data_type))))
+    }
+
+    fn call(
+        &mut self,
+        function: Function,
+        arguments: &[Expression],
+        depth: usize,
+    ) -> Result<(Term, Type), String> {
+        let checked = arguments.iter().map(|argument| self.term(argument, depth + 1));
+        let (terms, given): (Vec<Term>, Vec<Type>) = checked.collect::<Result<_, _>>()?;
+        let signature = signature::of(function, &given).ok_or_else(|| {
+            let name = |given: &Type| given.map_or_else(|| "null".to_owned(), |given| given.to_string());
+            let given: Vec<String> = given.iter().map(name).collect();
+            format!("`{}` does not take ({})", function.word(), given.join(", "))
+        })?;
+        let converted = terms.into_iter().zip(given.into_iter().zip(signature.takes));
+        let converted = converted.map(|(term, types)| match types {
+            (Some(DataType::Int64), Some(DataType::Float64)) => Term::Call(Function::ToFloat, vec![term]),
+            (_, _) => term,
+        });
+        Ok((Term::Call(function, converted.collect()), signature.gives))
+    }
+}
