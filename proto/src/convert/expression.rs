@@ -1,6 +1,6 @@
 //! The expressions of transformations: from the text of SQL to the tree that the log holds.
 //!
-//! The grammar is that of `sqlparser`. Only the words of [`KEYWORDS`] mean something to it, so a feature may be called `user` or `date`.
+//! The grammar is that of `sqlparser`. Only a few keywords mean something to it, so a feature may be called `user` or `date`.
 
 use covey_state::Value;
 use covey_state::transformation::{DEPTH_MAX, Expression, Function, Transformation};
