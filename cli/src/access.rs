@@ -8,7 +8,7 @@ use covey_state::Length;
 use tokio::time::{Instant, sleep};
 use tonic::Request;
 
-use crate::contexts::{Context, Contexts};
+use crate::contexts::{Context, Contexts, unknown};
 use crate::error::{CliError, chain};
 use crate::output::Output;
 
@@ -95,6 +95,13 @@ impl Access {
             (_, name) => known?.chosen(name.as_deref())?.cloned(),
         };
         self.connect_to(&self.completed(context)).await
+    }
+
+    /// Connects to the cluster of a context, with nothing but its own token and certificate.
+    pub(crate) async fn connect_to_context(&self, name: &str) -> Result<Client, CliError> {
+        let known = Contexts::load()?;
+        let context = known.contexts.get(name).ok_or_else(|| unknown(name))?;
+        self.connect_to(context).await
     }
 
     /// The options, with what they do not name from the context. The token and the certificate of a cluster are not shown to another

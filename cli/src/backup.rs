@@ -1,4 +1,4 @@
-//! Backups as they lie in a folder: written by `covey backup`, read by `covey restore`.
+//! Backups as they lie in a folder, of a disk or of an S3-compatible store: written by `covey backup`, read by `covey restore`.
 //!
 //! ```text
 //! FOLDER/
@@ -15,24 +15,24 @@ mod check;
 pub(crate) mod pieces;
 pub mod sealed;
 pub(crate) mod shelf;
+pub(crate) mod store;
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
 use std::io::Read;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
 use sealed::Keys;
+use store::Store;
 
 /// The form of new backups.
 pub const FORMAT: u32 = 2;
 /// The oldest form that is read: each backup has the files of its groups to itself, and nothing is encrypted.
 const FORMAT_FIRST: u32 = 1;
 /// What stands behind the name of a backup that is not complete.
-pub(crate) const UNFINISHED: &str = ".unfinished";
+const UNFINISHED: &str = ".unfinished";
 const MANIFEST: &str = "backup.json";
 const FILES: &str = "files";
 
@@ -108,6 +108,8 @@ impl Manifest {
 /// A complete backup.
 #[derive(Debug, Clone)]
 pub struct Backup {
+    /// What keeps its files.
+    store: Store,
     /// The folder with all backups.
     root: PathBuf,
     /// Its name in there.
@@ -121,8 +123,9 @@ pub struct Backup {
 impl Backup {
     /// Opens the backup at `path`, or the newest one in the folder `path`.
     pub fn open(path: &Path) -> Result<Self, CliError> {
-        if !path.join(MANIFEST).exists() {
-            let newest = Self::all(path)?.pop();
+        let store = Store::of(path)?;
+        if !Self::is_in(&store, path)? {
+            let newest = Self::all_in(&store, path)?.pop();
             return newest.ok_or_else(|| {
                 CliError::refused(
                     format!("`{}` holds no backup", path.display()),
@@ -130,12 +133,10 @@ impl Backup {
                 )
             });
         }
-        // The name is needed even if the path is relative, or ends in `..`.
-        let path = path
-            .canonicalize()
-            .map_err(|error| CliError::file(path, &error))?;
+        let path = store.absolute(path)?;
         let root = path.parent().unwrap_or(Path::new("/"));
         Self::named(
+            &store,
             root,
             path.file_name()
                 .unwrap_or_default()
@@ -146,22 +147,30 @@ impl Backup {
 
     /// Every backup in a folder, the newest last.
     pub fn all(root: &Path) -> Result<Vec<Self>, CliError> {
-        let unreadable = |error: std::io::Error| CliError::file(root, &error);
-        let mut names = Vec::new();
-        for entry in fs::read_dir(root).map_err(unreadable)? {
-            let entry = entry.map_err(unreadable)?;
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if !name.ends_with(UNFINISHED) && entry.path().join(MANIFEST).exists() {
-                names.push(name);
-            }
-        }
-        names.sort_unstable();
-        names.into_iter().map(|name| Self::named(root, name)).collect()
+        Self::all_in(&Store::of(root)?, root)
     }
 
-    fn named(root: &Path, name: String) -> Result<Self, CliError> {
+    fn all_in(store: &Store, root: &Path) -> Result<Vec<Self>, CliError> {
+        let mut names = store.folders(root)?;
+        names.sort_unstable();
+        let mut backups = Vec::new();
+        for name in names {
+            if !name.ends_with(UNFINISHED) && Self::is_in(store, &root.join(&name))? {
+                backups.push(Self::named(store, root, name)?);
+            }
+        }
+        Ok(backups)
+    }
+
+    /// Whether a folder is that of a complete backup.
+    pub(crate) fn is_in(store: &Store, folder: &Path) -> Result<bool, CliError> {
+        store.has(&folder.join(MANIFEST))
+    }
+
+    fn named(store: &Store, root: &Path, name: String) -> Result<Self, CliError> {
         let path = root.join(&name).join(MANIFEST);
-        let text = fs::read_to_string(&path).map_err(|error| CliError::file(&path, &error))?;
+        let text = store.open(&path).and_then(std::io::read_to_string);
+        let text = text.map_err(|error| store.failed(&path, &error))?;
         let unusable = |reason: String| {
             CliError::refused(
                 format!("`{}` cannot be read: {reason}", path.display()),
@@ -176,6 +185,7 @@ impl Backup {
             )));
         }
         Ok(Self {
+            store: store.clone(),
             root: root.to_owned(),
             name,
             manifest,
@@ -202,10 +212,10 @@ impl Backup {
         let named = |error: std::io::Error| {
             std::io::Error::new(error.kind(), format!("`{}`: {error}", path.display()))
         };
-        let file = File::open(path).map_err(named)?;
+        let file = self.store.open(path).map_err(named)?;
         Ok(match self.manifest.key {
             Some(_) => Box::new(self.keys.open(file)?),
-            None => Box::new(file),
+            None => file,
         })
     }
 
@@ -241,27 +251,9 @@ impl Backup {
     }
 }
 
-/// Makes a folder that only its owner can read: backups hold personal data.
-pub(crate) fn private_folder(path: &Path) -> Result<(), CliError> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(|error| CliError::file(path, &error))
-}
-
 /// Where a file of the artifact store is, in a folder with backups, if it is encrypted with the key of this name, or not at all.
-pub(crate) fn stored_file(root: &Path, key: Option<&str>, sha256: &str) -> PathBuf {
+fn stored_file(root: &Path, key: Option<&str>, sha256: &str) -> PathBuf {
     let files = key.map_or_else(|| FILES.to_owned(), |key| format!("{FILES}-{key}"));
     let shelf = &sha256[..2.min(sha256.len())];
     root.join(files).join(shelf).join(sha256)
-}
-
-/// Writes what a backup holds and gives it its name, durably. Everything else must be durable.
-pub(crate) fn complete(root: &Path, name: &str, manifest: &Manifest) -> std::io::Result<()> {
-    let unfinished = root.join(format!("{name}{UNFINISHED}"));
-    let path = unfinished.join(MANIFEST);
-    fs::write(&path, serde_json::to_vec_pretty(manifest)?)?;
-    for path in [&path, &unfinished] {
-        File::open(path)?.sync_all()?;
-    }
-    fs::rename(&unfinished, root.join(name))?;
-    File::open(root)?.sync_all()
 }

@@ -26,6 +26,7 @@ pub(crate) mod pipeline;
 pub(crate) mod predict;
 pub(crate) mod predictions;
 pub(crate) mod rebalance;
+pub(crate) mod replication;
 pub(crate) mod rollout;
 pub(crate) mod run;
 pub(crate) mod source;
@@ -77,6 +78,8 @@ pub enum Verb {
     Group(group::Group),
     /// Plan anew where the groups should be
     Rebalance(rebalance::Rebalance),
+    /// Change how many replicas each group has
+    ReplicationFactor(replication::Factor),
     /// See how far an upgrade is, and end it
     #[command(
         subcommand,
@@ -87,7 +90,7 @@ pub enum Verb {
     Upgrade(upgrade::Upgrade),
     /// Compare the replicas of the groups and name the first difference
     Verify(verify::Verify),
-    /// Copy everything that the cluster holds into a folder, and look after the copies
+    /// Copy everything that the cluster holds into a folder or a bucket, and look after the copies
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -275,6 +278,7 @@ impl Verb {
             Self::Node(verb) => verb.run(access).await,
             Self::Group(verb) => verb.run(access).await,
             Self::Rebalance(verb) => verb.run(access).await,
+            Self::ReplicationFactor(verb) => verb.run(access).await,
             Self::Upgrade(verb) => verb.run(access).await,
             Self::Verify(verb) => verb.run(access).await,
             Self::Backup(verb) => verb.run(access).await,

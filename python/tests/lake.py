@@ -61,6 +61,16 @@ def iceberg(address: str, step: str, *numbers: str) -> None:
             schema.rename_column("amount", "price")
 
 
+def spoil(step: str, key: str) -> None:
+    """Deletes an object of the bucket `lake`, or writes something else into it."""
+    import boto3
+
+    if step == "delete":
+        boto3.client("s3").delete_object(Bucket="lake", Key=key)
+    else:
+        boto3.client("s3").put_object(Bucket="lake", Key=key, Body=b"something else")
+
+
 def brokers() -> None:
     """Runs the three brokers that librdkafka has for tests, and prints their addresses."""
     from confluent_kafka import Producer

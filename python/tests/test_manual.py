@@ -176,6 +176,7 @@ def test_operations_from_three_nodes_to_three_regions_and_back_to_one_node(reade
 
     for number, place in enumerate([("us", "a"), ("us", "b"), ("ap", "a")], 5):
         join(number, *place)
+    page.type("replication-factor 5", "replication-factor 3")
     assert "region" in page.type("namespace create", "namespace set", "namespace show")
 
     reader.stop()

@@ -1,9 +1,11 @@
 //! Reads the places where rows lie outside of Covey: folders, S3-compatible stores, tables of Delta Lake and Iceberg, topics of Kafka.
 //!
 //! It finds files and messages; `covey-files` makes rows of them. Invariants: nothing is read that lies outside the address that was given,
-//! whatever a table's own files say; a table whose rows cannot be told from its data files alone is refused by name.
+//! whatever a table's own files say; a table whose rows cannot be told from its data files alone is refused by name. Backups in a
+//! store are written and read through [`Bucket`].
 
 mod address;
+mod bucket;
 mod delta;
 mod iceberg;
 mod records;
@@ -12,5 +14,6 @@ mod table;
 mod topic;
 
 pub use address::{Address, Folder, TopicName};
+pub use bucket::{Bucket, ObjectReader, ObjectWriter};
 pub use table::{DataFile, Table};
 pub use topic::{Message, Partition, Topic};

@@ -54,20 +54,7 @@ impl Store {
                 path.canonicalize()
                     .map_err(|error| Fault::unreadable(path, &error))?,
             ),
-            Folder::Bucket { name, prefix } => {
-                covey_tls::outside::share_algorithms();
-                let retry = RetryConfig {
-                    retry_timeout: PATIENCE,
-                    ..RetryConfig::default()
-                };
-                let bucket = AmazonS3Builder::from_env()
-                    .with_bucket_name(name)
-                    .with_retry(retry);
-                Kind::Bucket(
-                    bucket.build().map_err(|error| failed(&folder, &error))?,
-                    prefix.clone(),
-                )
-            }
+            Folder::Bucket { name, prefix } => Kind::Bucket(connect(name)?, prefix.clone()),
         };
         Ok(Self { folder, kind })
     }
@@ -161,6 +148,21 @@ impl Store {
         let what = format!("`{path}` is no file within `{}`", self.folder);
         Fault::new(what, "put the file itself there")
     }
+}
+
+/// The client of a bucket.
+pub(crate) fn connect(name: &str) -> Result<AmazonS3, Fault> {
+    covey_tls::outside::share_algorithms();
+    let retry = RetryConfig {
+        retry_timeout: PATIENCE,
+        ..RetryConfig::default()
+    };
+    let bucket = AmazonS3Builder::from_env()
+        .with_bucket_name(name)
+        .with_retry(retry);
+    bucket
+        .build()
+        .map_err(|error| failed(&format!("s3://{name}"), &error))
 }
 
 fn failed(name: &dyn std::fmt::Display, error: &dyn std::error::Error) -> Fault {

@@ -139,18 +139,15 @@ pub enum Command {
         #[cbor(n(2), with = "crate::packed")]
         rows: Vec<row::IncomingRow>,
         /// Rows to refuse whatever the schema says, by position, with the reason, for instance a missing time.
-        #[n(3)]
-        #[cbor(skip_if = "BTreeMap::is_empty")]
+        #[cbor(n(3), skip_if = "BTreeMap::is_empty")]
         #[serde(skip)]
         faults: BTreeMap<u32, String>,
         /// For each row its number among equal rows of the upload, from 1: fewer must be stored already. Empty to store all.
-        #[n(4)]
-        #[cbor(skip_if = "Vec::is_empty")]
+        #[cbor(n(4), skip_if = "Vec::is_empty")]
         #[serde(skip)]
         copies: Vec<u32>,
         /// Positions of the rows that delete their event, in a view with an event key.
-        #[n(5)]
-        #[cbor(skip_if = "BTreeSet::is_empty")]
+        #[cbor(n(5), skip_if = "BTreeSet::is_empty")]
         #[serde(skip)]
         deleted: BTreeSet<u32>,
     },
@@ -235,8 +232,7 @@ pub enum Command {
         #[n(4)]
         loss: f64,
         /// So many bytes of the checkpoint before stay, in front of this one.
-        #[n(5)]
-        #[cbor(skip_if = "crate::request::is_zero")]
+        #[cbor(n(5), skip_if = "crate::request::is_zero")]
         #[serde(skip)]
         kept: u64,
     },
@@ -256,8 +252,7 @@ pub enum Command {
         #[n(3)]
         metrics: BTreeMap<String, f64>,
         /// The files that it has written, if it is a batch prediction.
-        #[n(4)]
-        #[cbor(skip_if = "Vec::is_empty")]
+        #[cbor(n(4), skip_if = "Vec::is_empty")]
         #[serde(skip)]
         output: Vec<Artifact>,
     },
@@ -395,4 +390,7 @@ pub enum Command {
     /// Data: changes a source, or how far it has been read.
     #[n(42)]
     Source(#[n(0)] crate::source::SourceCommand),
+    /// Control: changes how many voters a group has; the placements follow.
+    #[n(43)]
+    SetReplicationFactor(#[n(0)] u32),
 }

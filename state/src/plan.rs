@@ -126,6 +126,7 @@ fn decide(draft: &mut Draft<'_>, command: &Command) -> Decided {
         Command::SetPlacement { group, expected, placement } => placement::set(draft, *group, *expected, placement),
         Command::PutNamespace { name, policy, groups } => namespace::put(draft, name, policy, *groups),
         Command::RaiseVersion => topology::raise_version(draft),
+        Command::SetReplicationFactor(factor) => topology::set_factor(draft, *factor),
         Command::FoundGroup { group, node } => placement::found(draft, *group, *node),
         Command::Access(command) => access::decide(draft, command),
         Command::Alert(command) => alerting::decide(draft, command),
@@ -178,8 +179,6 @@ fn decide(draft: &mut Draft<'_>, command: &Command) -> Decided {
             drift::record_labels(draft, deployment, *window_micros, labels)
         }
         Command::StartPipeline { pipeline, trigger, as_of } => pipeline::start(draft, pipeline, trigger, *as_of),
-        Command::AdvancePipeline { name, number, from, stage } => {
-            pipeline::advance(draft, (name, *number), *from, stage)
-        }
+        Command::AdvancePipeline { name, number, from, stage } => pipeline::advance(draft, (name, *number), *from, stage),
     }
 }

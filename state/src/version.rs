@@ -69,6 +69,7 @@ impl Command {
                 true
             }
             Self::Alert(_) | Self::Track(_) | Self::Note(_) | Self::Rollout(..) | Self::Scale(..) => true,
+            Self::SetReplicationFactor(_) => true,
             Self::PutEntity(entity) => !entity.annotations.is_empty(),
             Self::PutView(view) => is_new_view(view),
             Self::InstallSchema(installed) => is_new_view(&installed.definition),

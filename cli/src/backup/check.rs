@@ -65,9 +65,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::backup::{
-        FORMAT, FORMAT_FIRST, Group, GroupFile, Manifest, UNFINISHED, complete, stored_file,
-    };
+    use crate::backup::store::Store;
+    use crate::backup::{FORMAT, FORMAT_FIRST, Group, GroupFile, Manifest, UNFINISHED, stored_file};
 
     /// Writes what a backup of the first form holds, without its name.
     fn written(root: &Path, name: &str) -> Manifest {
@@ -110,7 +109,7 @@ mod tests {
         assert!(Backup::open(root).unwrap_err().what().contains("holds no backup"));
         for name in ["2026-01-02", "2026-01-01"] {
             let manifest = written(root, name);
-            complete(root, name, &manifest).unwrap();
+            Store::Disk.complete(&root.join(name), &manifest).unwrap();
         }
         written(root, "2026-01-03");
         assert_eq!(Backup::open(root).unwrap().name, "2026-01-02");
@@ -123,7 +122,9 @@ mod tests {
     fn a_flipped_byte_and_a_missing_file_are_named() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
-        complete(root, "one", &written(root, "one")).unwrap();
+        Store::Disk
+            .complete(&root.join("one"), &written(root, "one"))
+            .unwrap();
         let backup = Backup::open(root).unwrap();
         let group = &backup.manifest.groups[&0];
         fs::write(backup.whole_file(0, &group.files[0]), b"sows").unwrap();
@@ -137,13 +138,25 @@ mod tests {
     }
 
     #[test]
+    fn a_backup_whose_folder_was_deleted_meanwhile_is_not_completed() {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path();
+        let manifest = written(root, "one");
+        fs::remove_dir_all(root.join(format!("one{UNFINISHED}"))).unwrap();
+        assert!(Store::Disk.complete(&root.join("one"), &manifest).is_err());
+        assert!(Backup::all(root).unwrap().is_empty());
+    }
+
+    #[test]
     fn a_backup_of_a_later_form_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let manifest = Manifest {
             format: FORMAT + 1,
             ..written(folder.path(), "one")
         };
-        complete(folder.path(), "one", &manifest).unwrap();
+        Store::Disk
+            .complete(&folder.path().join("one"), &manifest)
+            .unwrap();
         let refused = Backup::open(folder.path()).unwrap_err().to_string();
         assert!(refused.contains("its format is 3"), "{refused}");
     }

@@ -6,9 +6,9 @@
 //! Invariants: no two files share a key; of a file that was changed, shortened or put together from others, nothing is given out that was
 //! not written there.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,6 +17,7 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
+use super::store::Unfinished;
 use crate::error::CliError;
 
 const MARK: &[u8; 8] = b"covey-b\x01";
@@ -116,9 +117,8 @@ impl Keys {
         self.0.iter().any(|key| key.name() == name)
     }
 
-    /// Creates a file, encrypted if there is a key.
-    pub(crate) fn create(&self, path: &Path) -> io::Result<Target> {
-        let file = File::create(path)?;
+    /// Writes into a file, encrypted if there is a key.
+    pub(crate) fn seal(&self, file: Unfinished) -> io::Result<Target> {
         match self.0.first() {
             Some(key) => Ok(Target::Sealed(Box::new(Sealing::begin(file, key)?))),
             None => Ok(Target::Plain(file)),
@@ -159,16 +159,16 @@ fn nonce(number: u64, is_last: bool) -> Nonce {
 
 /// A file of a backup that is being written.
 pub(crate) enum Target {
-    Plain(File),
-    Sealed(Box<Sealing<File>>),
+    Plain(Unfinished),
+    Sealed(Box<Sealing<Unfinished>>),
 }
 
 impl Target {
-    /// Writes what is left, and makes the file durable.
+    /// Writes what is left, makes the file durable and gives it its name.
     pub(crate) fn finish(self) -> io::Result<()> {
         match self {
-            Self::Plain(file) => file.sync_all(),
-            Self::Sealed(sealing) => sealing.finish()?.sync_all(),
+            Self::Plain(file) => file.finish(),
+            Self::Sealed(sealing) => sealing.finish()?.finish(),
         }
     }
 }

@@ -3,18 +3,19 @@
 //! Invariant: a content has its name only when all of it is there and durable.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
 use std::path::{Path, PathBuf};
 
 use covey_state::Digest;
 
-use super::sealed::Keys;
-use super::{Backup, FILES, Piece, UNFINISHED, private_folder, stored_file};
+use super::sealed::{Keys, Target};
+use super::store::Store;
+use super::{Backup, FILES, Piece, UNFINISHED, stored_file};
 use crate::error::CliError;
 
 /// The shared contents of a folder that are encrypted with the same key, or not at all.
 pub(crate) struct Shelf<'a> {
+    store: &'a Store,
     root: &'a Path,
     keys: &'a Keys,
     key: Option<String>,
@@ -22,9 +23,14 @@ pub(crate) struct Shelf<'a> {
 
 impl<'a> Shelf<'a> {
     /// The shelf for new backups in `root` with the present key.
-    pub(crate) fn new(root: &'a Path, keys: &'a Keys) -> Self {
+    pub(crate) fn new(store: &'a Store, root: &'a Path, keys: &'a Keys) -> Self {
         let key = keys.present();
-        Self { root, keys, key }
+        Self {
+            store,
+            root,
+            keys,
+            key,
+        }
     }
 
     /// Stores a content, unless it is there. Returns its name, and how many bytes that took.
@@ -33,26 +39,32 @@ impl<'a> Shelf<'a> {
             sha256: Digest::of(content).to_string(),
             bytes: content.len() as u64,
         };
-        let path = stored_file(self.root, self.key.as_deref(), &piece.sha256);
-        if path.exists() {
+        let Some(mut target) = self.begin(&piece.sha256)? else {
             return Ok((piece, 0));
-        }
-        let folder = path.parent().unwrap_or(self.root);
-        private_folder(folder)?;
-        let written = self.write(&path, folder, content);
-        written.map_err(|error| CliError::file(&path, &error))?;
+        };
+        let written = target.write_all(content).and_then(|()| target.finish());
+        written.map_err(|error| self.failed(&piece.sha256, &error))?;
         let new = piece.bytes;
         Ok((piece, new))
     }
 
-    fn write(&self, path: &Path, folder: &Path, content: &[u8]) -> io::Result<()> {
-        let mut unfinished = path.as_os_str().to_owned();
-        unfinished.push(UNFINISHED);
-        let mut target = self.keys.create(Path::new(&unfinished))?;
-        target.write_all(content)?;
-        target.finish()?;
-        fs::rename(&unfinished, path)?;
-        File::open(folder)?.sync_all()
+    /// Begins the content with this SHA-256; `None` if it is there.
+    pub(crate) fn begin(&self, sha256: &str) -> Result<Option<Target>, CliError> {
+        let path = self.path(sha256);
+        if self.store.has(&path)? {
+            return Ok(None);
+        }
+        let target = self.store.create(&path).and_then(|file| self.keys.seal(file));
+        target.map(Some).map_err(|error| self.failed(sha256, &error))
+    }
+
+    /// The error of a content that cannot be written.
+    pub(crate) fn failed(&self, sha256: &str, error: &io::Error) -> CliError {
+        self.store.failed(&self.path(sha256), error)
+    }
+
+    fn path(&self, sha256: &str) -> PathBuf {
+        stored_file(self.root, self.key.as_deref(), sha256)
     }
 }
 
@@ -94,70 +106,54 @@ impl Read for Joined<'_> {
 /// Deletes a backup, and every content that no other backup of its folder refers to, also of backups that were given up. Returns the bytes
 /// that became free.
 pub(crate) fn remove(backup: &Backup) -> Result<u64, CliError> {
-    let root = &backup.root;
-    if let Some(unfinished) = unfinished(root)? {
-        return Err(CliError::refused(
-            format!(
-                "`{}` is being written, or was not completed",
-                unfinished.display()
-            ),
-            "wait until it is complete; if nobody writes it, delete that folder, then repeat the command",
-        ));
+    let Backup { store, root, .. } = backup;
+    let folders = store.folders(root)?;
+    for folder in folders.iter().map(|name| root.join(name)) {
+        if store.is_unfinished(&folder)? {
+            return Err(CliError::refused(
+                format!("`{}` is being written, or was not completed", folder.display()),
+                "wait until it is complete; if nobody writes it, delete that folder, then repeat the command",
+            ));
+        }
     }
-    let others = Backup::all(root)?;
+    let others = Backup::all_in(store, root)?;
     let others = others.iter().filter(|other| other.name != backup.name);
     let needed: BTreeSet<PathBuf> = others.flat_map(Backup::shared).collect();
-    let folder = root.join(&backup.name);
-    fs::remove_dir_all(&folder).map_err(|error| CliError::file(&folder, &error))?;
+    store.remove_backup(&root.join(&backup.name))?;
     let mut freed = 0;
-    for path in contents(root).map_err(|error| CliError::file(root, &error))? {
-        if needed.contains(&path) {
-            continue;
+    for name in folders.iter().filter(|name| name.starts_with(FILES)) {
+        let shelf = root.join(name);
+        for (path, bytes) in store.files(&shelf)? {
+            if is_content(&shelf, &path) && !needed.contains(&path) {
+                store.remove(&path)?;
+                freed += bytes;
+            }
         }
-        let removed = fs::metadata(&path).and_then(|found| fs::remove_file(&path).map(|()| found.len()));
-        freed += removed.map_err(|error| CliError::file(&path, &error))?;
     }
     Ok(freed)
 }
 
-/// Where all shared contents of a folder are, whatever key they are encrypted with.
-fn contents(root: &Path) -> io::Result<Vec<PathBuf>> {
-    let below = |folder: &Path| -> io::Result<Vec<PathBuf>> {
-        fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect()
-    };
-    let mut found = Vec::new();
-    for folder in below(root)? {
-        let name = folder.file_name().unwrap_or_default().to_string_lossy();
-        if name.starts_with(FILES) {
-            for shelf in below(&folder)? {
-                found.extend(below(&shelf)?);
-            }
-        }
-    }
-    Ok(found)
-}
-
-/// A backup that is not complete.
-fn unfinished(root: &Path) -> Result<Option<PathBuf>, CliError> {
-    let entries = fs::read_dir(root).map_err(|error| CliError::file(root, &error))?;
-    let paths = entries.filter_map(Result::ok).map(|entry| entry.path());
-    Ok(paths
-        .into_iter()
-        .find(|path| path.to_string_lossy().ends_with(UNFINISHED)))
+/// Whether a backup has written this file of a shelf. A bucket may hold other things under names that begin alike.
+fn is_content(shelf: &Path, path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let sha256 = name.strip_suffix(UNFINISHED).unwrap_or(&name);
+    let is_hash = sha256.len() == 64 && sha256.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_hash && path == shelf.join(&sha256[..2]).join(&*name)
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+    use std::fs;
 
     use super::*;
-    use crate::backup::{FORMAT, Group, GroupFile, Manifest, complete};
+    use crate::backup::{FORMAT, Group, GroupFile, Manifest};
 
     /// A backup with one file of a group, made of these contents.
     fn written(root: &Path, name: &str, contents: &[&[u8]]) -> u64 {
         let (keys, mut pieces, mut added) = (Keys::default(), Vec::new(), 0);
         for content in contents {
-            let (piece, new) = Shelf::new(root, &keys).put(content).unwrap();
+            let (piece, new) = Shelf::new(&Store::Disk, root, &keys).put(content).unwrap();
             pieces.push(piece);
             added += new;
         }
@@ -174,7 +170,7 @@ mod tests {
             files: vec![file],
             ..Group::default()
         };
-        private_folder(&root.join(format!("{name}{UNFINISHED}"))).unwrap();
+        Store::Disk.begin(&root.join(name)).unwrap();
         let manifest = Manifest {
             format: FORMAT,
             cluster: ("id".to_owned(), "fraud".to_owned()),
@@ -185,7 +181,7 @@ mod tests {
             key: None,
             added,
         };
-        complete(root, name, &manifest).unwrap();
+        Store::Disk.complete(&root.join(name), &manifest).unwrap();
         added
     }
 
@@ -198,7 +194,7 @@ mod tests {
         let one = Backup::open(&root.join("one")).unwrap();
         assert_eq!(one.faults(&|_| {}), Vec::<String>::new());
         let keys = Keys::default();
-        Shelf::new(root, &keys).put(b"given up").unwrap();
+        Shelf::new(&Store::Disk, root, &keys).put(b"given up").unwrap();
         assert_eq!(remove(&one).unwrap(), 11);
         let two = Backup::open(root).unwrap();
         assert_eq!((two.name.as_str(), two.faults(&|_| {})), ("two", vec![]));

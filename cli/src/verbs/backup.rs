@@ -1,10 +1,9 @@
-//! `covey backup`: copies everything that a cluster holds into a folder, and looks after these copies.
+//! `covey backup`: copies everything that a cluster holds into a folder or a bucket, and looks after these copies.
 
 mod group_file;
 mod replacement;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -16,10 +15,11 @@ use covey_state::Digest;
 use sha2::{Digest as _, Sha256};
 
 use super::token;
-use crate::access::Access;
-use crate::backup::sealed::{KeyFile, Keys, Target};
+use crate::access::{Access, patiently};
+use crate::backup::sealed::{KeyFile, Keys};
 use crate::backup::shelf::{self, Shelf};
-use crate::backup::{Backup, FORMAT, Group, Manifest, UNFINISHED, complete, private_folder, stored_file};
+use crate::backup::store::Store;
+use crate::backup::{Backup, FORMAT, Group, Manifest};
 use crate::error::CliError;
 use crate::output::{Card, Listing, Output, remark};
 use crate::progress;
@@ -29,14 +29,16 @@ pub(super) use replacement::Replacement;
 /// Verbs of `covey backup`.
 #[derive(Debug, clap::Subcommand)]
 pub enum BackupVerb {
-    /// Copy everything that the cluster holds into a folder, while it goes on
+    /// Copy everything that the cluster holds into a folder or a bucket, while it goes on
     #[command(after_help = "Examples:\n  \
         covey backup create /backups/fraud --backup-key-file backup.key\n  \
+        covey backup create s3://backups/fraud --backup-key-file backup.key\n  \
         covey backup create /backups/fraud --backup-key-file <(vault kv get -field=key secret/covey)\n\n\
         Everything that was acknowledged before is in it. What earlier backups in the folder have is not stored again. It has\n\
-        the personal data of the cluster: without a key, anybody who gets the folder can read them.")]
+        the personal data of the cluster: without a key, anybody who gets the folder can read them. A store is found by\n\
+        AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.")]
     Create {
-        /// The folder, for this backup and others
+        /// The folder or s3://BUCKET/PREFIX, for this backup and others
         folder: PathBuf,
         #[command(flatten)]
         key: KeyFile,
@@ -44,7 +46,7 @@ pub enum BackupVerb {
     /// List the backups in a folder
     #[command(after_help = "Examples:\n  covey backup list /backups/fraud")]
     List {
-        /// The folder
+        /// The folder, or s3://BUCKET/PREFIX
         folder: PathBuf,
     },
     /// Read a whole backup and name what is missing or damaged
@@ -52,7 +54,7 @@ pub enum BackupVerb {
         covey backup verify /backups/fraud                           the newest one\n  \
         covey backup verify /backups/fraud/2026-12-20T21-40-16Z")]
     Verify {
-        /// A backup, or a folder with backups
+        /// A backup, or a folder with backups; also s3://BUCKET/PREFIX
         backup: PathBuf,
         #[command(flatten)]
         key: KeyFile,
@@ -165,18 +167,18 @@ async fn create(client: &Client, root: &Path, keys: &Keys) -> Result<String, Cli
         .trim_end_matches('Z')
         .replace(':', "-")
         + "Z";
-    if root.join(&name).exists() {
+    let (store, path) = (Store::of(root)?, root.join(&name));
+    if Backup::is_in(&store, &path)? {
         let what = format!("backup `{name}` was begun in this second");
         return Err(CliError::unavailable(what, "repeat the command"));
     }
-    let unfinished = root.join(format!("{name}{UNFINISHED}"));
-    private_folder(&unfinished)?;
-    let shelf = Shelf::new(root, keys);
+    store.begin(&path)?;
+    let shelf = Shelf::new(&store, root, keys);
     let mut taken = Taken::new(&shelf);
     let catalog = taken.all(client).await?;
     let (mut files, mut added) = (BTreeMap::new(), taken.added.values().sum::<u64>());
     for artifact in taken.artifacts.into_values() {
-        added += fetch(client, (root, keys), &artifact).await?;
+        added += fetch(client, &shelf, &artifact).await?;
         files.insert(artifact.sha256, artifact.bytes);
     }
     let manifest = Manifest {
@@ -189,46 +191,37 @@ async fn create(client: &Client, root: &Path, keys: &Keys) -> Result<String, Cli
         key: keys.present(),
         added,
     };
-    complete(root, &name, &manifest).map_err(|error| CliError::file(&unfinished, &error))?;
+    store.complete(&path, &manifest)?;
     Ok(name)
 }
 
 /// Downloads a file of the artifact store, unless an earlier backup has it. Returns how many bytes were new.
-async fn fetch(
-    client: &Client,
-    (root, keys): (&Path, &Keys),
-    artifact: &v1::Artifact,
-) -> Result<u64, CliError> {
-    let path = stored_file(root, keys.present().as_deref(), &artifact.sha256);
-    if path.exists() {
+async fn fetch(client: &Client, shelf: &Shelf<'_>, artifact: &v1::Artifact) -> Result<u64, CliError> {
+    let v1::Artifact { name, sha256, .. } = artifact;
+    let Some(mut target) = shelf.begin(sha256)? else {
         return Ok(0);
-    }
-    let folder = path.parent().unwrap_or(root);
-    let unwritten = |error: std::io::Error| CliError::file(&path, &error);
-    private_folder(folder)?;
-    let unfinished = v1::BackupFile {
-        name: format!("{}{UNFINISHED}", artifact.sha256),
-        bytes: artifact.bytes,
-        sha256: artifact.sha256.clone(),
-        ..v1::BackupFile::default()
     };
-    let written = folder.join(&unfinished.name);
-    let request = v1::DownloadArtifactRequest {
+    let unwritten = |error: std::io::Error| shelf.failed(sha256, &error);
+    let request = patiently(v1::DownloadArtifactRequest {
         artifact: Some(artifact.clone()),
-    };
+    });
     let bar = progress::bar(artifact.bytes, "downloading");
     let mut parts = client.registry().download_artifact(request).await?.into_inner();
-    let mut writing = Writing::begin(folder, unfinished, keys)?;
+    let (mut hasher, mut bytes) = (Sha256::new(), 0);
     while let Some(part) = parts.message().await? {
-        writing.write(&part.data)?;
+        hasher.update(&part.data);
+        bytes += part.data.len() as u64;
+        target.write_all(&part.data).map_err(unwritten)?;
         bar.inc(part.data.len() as u64);
     }
     bar.finish_and_clear();
-    writing.finish()?;
-    let renamed = fs::rename(written, &path);
-    let synced = |()| File::open(folder).and_then(|folder| folder.sync_all());
-    renamed.and_then(synced).map_err(unwritten)?;
-    Ok(artifact.bytes)
+    let found = Digest::new(hasher.finalize().into()).to_string();
+    if (bytes, &found) != (artifact.bytes, sha256) {
+        let what = format!("`{name}` came with {bytes} bytes that hash to {found} instead of {sha256}");
+        return Err(CliError::unavailable(what, "repeat the command"));
+    }
+    target.finish().map_err(unwritten)?;
+    Ok(bytes)
 }
 
 /// What has been copied so far.
@@ -317,50 +310,4 @@ impl<'a> Taken<'a> {
 
 fn broken(doing: &str) -> CliError {
     CliError::unavailable(format!("{doing}: the node ended early"), "repeat the command")
-}
-
-/// A file of the artifact store that is being received.
-struct Writing {
-    expected: v1::BackupFile,
-    path: PathBuf,
-    file: Target,
-    hasher: Sha256,
-    bytes: u64,
-}
-
-impl Writing {
-    fn begin(folder: &Path, expected: v1::BackupFile, keys: &Keys) -> Result<Self, CliError> {
-        let path = folder.join(&expected.name);
-        let file = keys
-            .create(&path)
-            .map_err(|error| CliError::file(&path, &error))?;
-        Ok(Self {
-            expected,
-            path,
-            file,
-            hasher: Sha256::new(),
-            bytes: 0,
-        })
-    }
-
-    fn write(&mut self, data: &[u8]) -> Result<(), CliError> {
-        self.hasher.update(data);
-        self.bytes += data.len() as u64;
-        let written = self.file.write_all(data);
-        written.map_err(|error| CliError::file(&self.path, &error))
-    }
-
-    /// Makes the file durable, if it is what the node has promised.
-    fn finish(self) -> Result<(), CliError> {
-        let found = Digest::new(self.hasher.finalize().into()).to_string();
-        if (self.bytes, &found) != (self.expected.bytes, &self.expected.sha256) {
-            let what = format!(
-                "`{}` came with {} bytes that hash to {found} instead of {}",
-                self.expected.name, self.bytes, self.expected.sha256
-            );
-            return Err(CliError::unavailable(what, "repeat the command"));
-        }
-        let finished = self.file.finish();
-        finished.map_err(|error| CliError::file(&self.path, &error))
-    }
 }

@@ -1,5 +1,6 @@
 //! `covey model`: shows models, their immutable versions, and the aliases that point to versions.
 
+mod copy;
 mod export;
 mod external;
 mod import;
@@ -69,6 +70,8 @@ pub enum Model {
         all trees; each feature is an input of the model, numbers as double."
     )]
     Export(export::Export),
+    /// Copy a version to another cluster, with its files, report, reference profile and lineage
+    Copy(copy::Transfer),
     /// Fetch the files of a version
     #[command(after_help = "Examples:\n  covey model download flight_delay@2 --to model-files")]
     Download {
@@ -167,6 +170,7 @@ impl Model {
                 card(&version, access.output).print(access.output);
             }
             Self::Export(export) => export.run(&client).await?,
+            Self::Copy(transfer) => transfer.run(&client, access).await?,
             Self::Alias(alias) => alias.run(&client, access.output).await?,
             Self::Download { which, to } => {
                 let found = which.find(&client).await?;

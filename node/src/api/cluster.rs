@@ -12,7 +12,7 @@ use tracing::Instrument as _;
 
 use crate::caller::Caller;
 use crate::context::Context;
-use crate::membership::{Meeting, activity, groups, namespaces, operate, report};
+use crate::membership::{Meeting, activity, groups, namespaces, operate, replication, report};
 use crate::{backup, doctor, upgrade, verify};
 
 /// Limit of progress messages that the caller has not read yet.
@@ -158,6 +158,15 @@ impl Cluster for ClusterApi {
         Ok(Response::new(
             backup::hand_out(&self.context, &caller, group).await?,
         ))
+    }
+
+    async fn set_replication_factor(
+        &self,
+        request: Request<v1::SetReplicationFactorRequest>,
+    ) -> Result<Response<v1::SetReplicationFactorReply>, Status> {
+        let caller = Caller::of(&request);
+        let reply = replication::set_factor(&self.context, &caller, request.into_inner()).await?;
+        Ok(Response::new(reply))
     }
 
     async fn list_namespaces(

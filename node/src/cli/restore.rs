@@ -18,7 +18,7 @@ use crate::run;
     The node of this directory then has everything alone; others join it as they join any cluster. It has a new id, so nodes of the\n\
     former cluster cannot take part. Stop that cluster first if clients could still write to it.")]
 pub(super) struct Restore {
-    /// A backup, or a folder with backups
+    /// A backup, or a folder with backups; also s3://BUCKET/PREFIX
     backup: PathBuf,
     #[command(flatten)]
     key: KeyFile,

@@ -8,6 +8,7 @@
 #[path = "../support/nodes.rs"]
 mod nodes;
 mod power_cut;
+mod replication;
 
 use std::collections::BTreeSet;
 use std::future::Future;

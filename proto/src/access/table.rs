@@ -90,6 +90,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Cluster/MoveReplica", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/TransferLeader", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/Rebalance", &[all(Alter, Cluster)]),
+    row("covey.v1.Cluster/SetReplicationFactor", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/VerifyGroup", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/ListNamespaces", &[all(Describe, Namespace)]),
     row("covey.v1.Cluster/PutNamespace", &[to(Alter, Namespace, "name")]),

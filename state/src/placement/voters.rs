@@ -107,10 +107,13 @@ impl Assignment<'_> {
         }
     }
 
-    /// The voter whose loss hurts the policy least; among equals the one with the highest cost.
+    /// The voter whose loss hurts the policy least; among equals one that cannot lead, then the one with the highest cost.
     fn most_dispensable(&self, group: usize) -> Option<NodeId> {
         let voters = self.voters[group].iter().copied();
-        voters.max_by_key(|node| (self.score_with(group, Some(*node), None), self.cost(*node), *node))
+        voters.max_by_key(|node| {
+            let score = self.score_with(group, Some(*node), None);
+            (score, !self.fleet.is_open(*node), self.cost(*node), *node)
+        })
     }
 
     /// The open node that satisfies the policy best; among equals a learner of the group, then the one with the lowest cost.

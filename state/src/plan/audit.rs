@@ -273,6 +273,7 @@ fn place(command: &Command, answer: &Answer) -> Option<Key> {
     };
     Some(match command {
         Command::InitCluster { .. } | Command::RegisterNode(_) | Command::RaiseVersion => Key::Cluster,
+        Command::SetReplicationFactor(_) => Key::Cluster,
         Command::UpdateNode(node, _) | Command::SetNodeState(node, _) => Key::Node(*node),
         Command::SetPlacement { group, .. } | Command::FoundGroup { group, .. } => Key::Placement(*group),
         Command::PutNamespace { name, .. } => Key::Namespace(name.clone()),

@@ -1,4 +1,4 @@
-//! Decides the cluster's own description: its creation, its version and its nodes.
+//! Decides the cluster's own description: its creation, its version, its replication factor and its nodes.
 //!
 //! Invariants: there is one cluster; a node's id is assigned once and never again; so is its certificate's name; a removed node stays
 //! removed and is in no placement; no node is decommissioned that a group's voters or a namespace's policy need.
@@ -60,12 +60,7 @@ pub(super) fn init(draft: &mut Draft<'_>, cluster: Cluster, first: &NodeSpec) ->
         "groups",
         || format!("{} is not a power of two from 1 to {SLOTS}", cluster.groups),
     )?;
-    let factor = cluster.replication_factor;
-    ensure(
-        factor % 2 == 1 && factor <= REPLICATION_FACTOR_MAX,
-        "replication_factor",
-        || format!("{factor} is not an odd number from 1 to {REPLICATION_FACTOR_MAX}"),
-    )?;
+    check_factor(cluster.replication_factor)?;
     check_spec(first)?;
     for group in 0..=cluster.groups {
         let placement = Placement {
@@ -122,6 +117,45 @@ pub(super) fn raise_version(draft: &mut Draft<'_>) -> Decided {
         draft.put(Key::Cluster, cluster);
     }
     Ok(Answer::Number(u64::from(draft.version.get())))
+}
+
+/// Changes the replication factor. It rises only as far as there are nodes, and does not fall to one below a namespace that is to
+/// survive something, because the control group would not.
+pub(super) fn set_factor(draft: &mut Draft<'_>, factor: u32) -> Decided {
+    let mut cluster = cluster(draft)?;
+    check_factor(factor)?;
+    if factor == cluster.replication_factor {
+        return Ok(Answer::Done);
+    }
+    let nodes = nodes(draft)?;
+    let active = nodes
+        .iter()
+        .filter(|node| node.state == NodeState::Active)
+        .count();
+    if factor > cluster.replication_factor && active < factor as usize {
+        let state = format!("too small for replication factor {factor}, with {active} active node(s)");
+        let hint = format!("add {} first with `covey node add`", factor as usize - active);
+        return Err(wrong_state("cluster", &cluster.name, state, hint).into());
+    }
+    for namespace in namespace::all(draft)? {
+        if factor == 1 && namespace.policy.home().is_some() {
+            let (name, policy) = (&namespace.name, &namespace.policy);
+            let state = format!("in need of a control group with more than one voter ({policy})");
+            let hint = format!("take its policy away first with `covey namespace set {name}`");
+            return Err(wrong_state("namespace", name, state, hint).into());
+        }
+    }
+    cluster.replication_factor = factor;
+    draft.put(Key::Cluster, cluster);
+    Ok(Answer::Done)
+}
+
+fn check_factor(factor: u32) -> Result<(), Rejection> {
+    ensure(
+        factor % 2 == 1 && factor <= REPLICATION_FACTOR_MAX,
+        "replication_factor",
+        || format!("{factor} is not an odd number from 1 to {REPLICATION_FACTOR_MAX}"),
+    )
 }
 
 /// Gives a joining node its id.

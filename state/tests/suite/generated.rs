@@ -92,6 +92,7 @@ fn known_at(version: ClusterVersion, mut command: Command) -> Command {
             Command::Access(_)
             | Command::Alert(_)
             | Command::Source(_)
+            | Command::SetReplicationFactor(_)
             | Command::Observe(_)
             | Command::Erase(_)
             | Command::Track(_)
@@ -172,6 +173,7 @@ fn topology() -> impl Strategy<Value = Command> {
     );
     prop_oneof![
         1 => Just(samples::init()),
+        1 => (1u32..4).prop_map(Command::SetReplicationFactor),
         2 => (1u64..5).prop_map(|number| Command::RegisterNode(samples::node(number))),
         1 => (1u64..5, 1u64..5).prop_map(|(id, spec)| Command::UpdateNode(NodeId::new(id), samples::node(spec))),
         3 => (1u64..5, select(states)).prop_map(|(id, state)| Command::SetNodeState(NodeId::new(id), state)),

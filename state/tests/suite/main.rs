@@ -19,6 +19,7 @@ mod laws;
 mod missing;
 mod placement;
 mod refusals;
+mod replication;
 mod rollouts;
 mod samples;
 mod second_life;

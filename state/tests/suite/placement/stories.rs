@@ -185,6 +185,18 @@ fn the_dead_are_replaced_only_where_others_can_take_over_and_come_back_to_their_
 }
 
 #[test]
+fn with_a_lower_factor_the_voters_stay_that_can_lead() {
+    let mut problem = plain(3, 8);
+    let before = place(&problem, &place(&problem, &Placements::new()));
+    problem.replication_factor = 1;
+    problem.silent.insert(NodeId::new(1));
+    problem.nodes[1].state = NodeState::Draining;
+    for placed in place(&problem, &before).values() {
+        assert_eq!(placed.voters, BTreeSet::from([NodeId::new(3)]));
+    }
+}
+
+#[test]
 fn two_heavy_groups_do_not_share_a_node_for_long() {
     let mut problem = plain(4, 8);
     problem.replication_factor = 1;

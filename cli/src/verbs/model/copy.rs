@@ -1,0 +1,235 @@
+//! `covey model copy`: registers a version of one cluster in another one, with the same files.
+//!
+//! Invariants: a version that is there already is not made again; a cluster is shown no credentials but its own.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+
+use covey_client::Client;
+use covey_proto::v1;
+use covey_proto::v1::get_version_request::Which;
+use tonic::Code;
+
+use super::{VersionChoice, all_versions, card, version_of};
+use crate::access::{Access, patiently};
+use crate::error::CliError;
+use crate::output::remark;
+use crate::verbs::artifact;
+
+/// Stands between a cluster's name and that of its job or training set, which cannot have it.
+const OF_CLUSTER: char = '/';
+
+/// Options of `covey model copy`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    covey model copy flight_delay@2 --to prod\n  \
+    covey model copy flight_delay@champion --context staging --to prod --set-alias candidate\n\n\
+    The version gets the next number there, unless one with the same files and inputs is there already. Its feature service has\n\
+    to be declared there first.")]
+pub struct Transfer {
+    /// MODEL@VERSION or MODEL@ALIAS; MODEL alone is its newest version
+    model: String,
+    /// The cluster to copy to, as `covey login` has named it
+    #[arg(long, value_name = "CONTEXT")]
+    to: String,
+    /// Point this alias to the copy
+    #[arg(long, value_name = "ALIAS")]
+    set_alias: Option<String>,
+}
+
+impl Transfer {
+    pub(super) async fn run(self, from: &Client, access: &Access) -> Result<(), CliError> {
+        let original = self.original(from).await?;
+        artifact::check_given_out("the version", &original.personal)?;
+        let there = |error: CliError| error.during(&format!("in `{}`", self.to));
+        let to = access.connect_to_context(&self.to).await.map_err(there)?;
+        let (model, cluster) = (&original.model, cluster_name(from).await?);
+        let spec = of_cluster(original.spec.unwrap_or_default(), &cluster);
+        let known = all_versions(&to, model).await.map_err(there)?;
+        let known = known.into_iter().find(|version| is_copy(version, &spec));
+        let is_new = known.is_none();
+        let copy = match known {
+            Some(known) => known,
+            None => {
+                let spec = with_files(from, &to, spec).await?;
+                register(from, &to, model, spec).await.map_err(there)?
+            }
+        };
+        let origin = format!("{cluster}{OF_CLUSTER}{model}@{}", original.number);
+        if let Some(alias) = self.set_alias.clone() {
+            let request = v1::SetAliasRequest {
+                model: model.clone(),
+                alias,
+                version: copy.number,
+                reason: format!("copied from {origin}"),
+                ..v1::SetAliasRequest::default()
+            };
+            let set = to.registry().set_alias(request).await;
+            set.map_err(|status| there(status.into()))?;
+        }
+        card(&copy, access.output)
+            .with("new", is_new)
+            .print(access.output);
+        let done = if is_new { "is now" } else { "was already" };
+        remark(&format!(
+            "{origin} {done} version {} in `{}`",
+            copy.number, self.to
+        ));
+        Ok(())
+    }
+
+    async fn original(&self, from: &Client) -> Result<v1::ModelVersion, CliError> {
+        match self.model.split_once('@') {
+            Some((model, alias)) if !alias.bytes().all(|digit| digit.is_ascii_digit()) => {
+                version_of(from, model, Which::Alias(alias.to_owned())).await
+            }
+            _ => {
+                let model = self.model.parse();
+                let model =
+                    model.map_err(|reason: String| CliError::usage(reason, "see `covey model list`"))?;
+                VersionChoice { model, alias: None }.find(from).await
+            }
+        }
+    }
+}
+
+/// The name of a cluster, for those who may know it.
+async fn cluster_name(client: &Client) -> Result<String, CliError> {
+    match client.cluster().get_status(v1::GetStatusRequest {}).await {
+        Ok(status) => Ok(status.into_inner().name),
+        Err(status) if status.code() == Code::PermissionDenied => Ok("elsewhere".to_owned()),
+        Err(status) => Err(status.into()),
+    }
+}
+
+/// The version with the cluster's name before its job and its training set. The other cluster may have others of these names, and the
+/// gate of a pipeline must not take such a set for the one that its champion has learnt from.
+fn of_cluster(mut spec: v1::VersionSpec, cluster: &str) -> v1::VersionSpec {
+    if let Some(lineage) = &mut spec.lineage {
+        for name in [&mut lineage.job, &mut lineage.dataset] {
+            if !name.is_empty() && !name.contains(OF_CLUSTER) {
+                *name = format!("{cluster}{OF_CLUSTER}{name}");
+            }
+        }
+    }
+    spec
+}
+
+/// Whether a version has these files and reads the same inputs. One whose files the caller may not see is known by its lineage.
+fn is_copy(version: &v1::ModelVersion, wanted: &v1::VersionSpec) -> bool {
+    version.spec.as_ref().is_some_and(|spec| {
+        let is_same = match version.personal.is_empty() {
+            true => spec.artifacts == wanted.artifacts,
+            false => spec.lineage == wanted.lineage && spec.metrics == wanted.metrics,
+        };
+        is_same && spec.service == wanted.service && spec.signature == wanted.signature
+    })
+}
+
+/// Brings the files of a version over, one at a time through a private folder, and returns it with their manifests there.
+async fn with_files(
+    from: &Client,
+    to: &Client,
+    mut spec: v1::VersionSpec,
+) -> Result<v1::VersionSpec, CliError> {
+    let folder = tempfile::Builder::new()
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir();
+    let folder = folder.map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
+    let path = folder.path().join("file");
+    for file in &mut spec.artifacts {
+        artifact::download(from, file, &path).await?;
+        let uploaded = artifact::upload(to, &path).await;
+        let uploaded = uploaded.map_err(|error| error.during(&format!("uploading `{}`", file.name)))?;
+        if uploaded.sha256 != file.sha256 {
+            let (name, found) = (&file.name, &uploaded.sha256);
+            let what = format!("`{name}` arrived with SHA-256 {found} instead of {}", file.sha256);
+            return Err(CliError::unavailable(
+                what,
+                "repeat the command; no version was made",
+            ));
+        }
+        file.chunks = uploaded.chunks;
+    }
+    Ok(spec)
+}
+
+/// Registers the version. Its model is made only when nothing else is missing, so that a refusal leaves none without versions.
+async fn register(
+    from: &Client,
+    to: &Client,
+    model: &str,
+    spec: v1::VersionSpec,
+) -> Result<v1::ModelVersion, CliError> {
+    let request = v1::CreateVersionRequest {
+        model: model.to_owned(),
+        spec: Some(spec),
+    };
+    match to.registry().create_version(patiently(request.clone())).await {
+        Ok(version) => return Ok(version.into_inner()),
+        Err(status) if status.code() != Code::NotFound => return Err(status.into()),
+        Err(status) if !status.message().starts_with("model ") => {
+            let next = "declare it there with `covey apply --context`, and repeat the command";
+            return Err(CliError::from(status).and_next(next));
+        }
+        Err(_) => {}
+    }
+    let made = v1::CreateModelRequest {
+        name: model.to_owned(),
+        description: description(from, model).await,
+    };
+    to.registry().create_model(made).await?;
+    Ok(to
+        .registry()
+        .create_version(patiently(request))
+        .await?
+        .into_inner())
+}
+
+/// What a model predicts; empty for those who may not list the models.
+async fn description(client: &Client, model: &str) -> String {
+    let listed = client.registry().list_models(v1::ListModelsRequest {}).await;
+    let mut models = listed.into_iter().flat_map(|reply| reply.into_inner().models);
+    let found = models.find(|known| known.name == model);
+    found.map(|found| found.description).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn trained(sha256: &str) -> v1::VersionSpec {
+        v1::VersionSpec {
+            artifacts: vec![v1::Artifact {
+                sha256: sha256.to_owned(),
+                ..v1::Artifact::default()
+            }],
+            lineage: Some(v1::Lineage {
+                job: format!("job-{sha256}"),
+                dataset: "june".to_owned(),
+                ..v1::Lineage::default()
+            }),
+            ..v1::VersionSpec::default()
+        }
+    }
+
+    #[test]
+    fn the_copy_of_a_copy_names_the_cluster_that_has_trained_it() {
+        let twice = of_cluster(of_cluster(trained("a"), "test"), "staging");
+        let lineage = twice.lineage.unwrap();
+        assert_eq!((&*lineage.job, &*lineage.dataset), ("test/job-a", "test/june"));
+    }
+
+    #[test]
+    fn a_version_is_known_again_also_if_its_files_are_hidden() {
+        let wanted = |sha256| of_cluster(trained(sha256), "test");
+        let mut there = v1::ModelVersion {
+            spec: Some(wanted("a")),
+            ..v1::ModelVersion::default()
+        };
+        assert!(is_copy(&there, &wanted("a")) && !is_copy(&there, &wanted("b")));
+        there.personal.push("age".to_owned());
+        there.spec.as_mut().unwrap().artifacts.clear();
+        assert!(is_copy(&there, &wanted("a")) && !is_copy(&there, &wanted("b")));
+    }
+}

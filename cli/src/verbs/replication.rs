@@ -1,0 +1,65 @@
+//! `covey replication-factor`: changes how many voters each group has, and waits until they have them.
+
+use covey_proto::v1;
+use covey_state::Length;
+
+use crate::access::Access;
+use crate::error::CliError;
+use crate::output::{Card, remark};
+use crate::waiting::{Look, wait_for};
+
+/// Options of `covey replication-factor`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    covey replication-factor 5            on five nodes or more: any two may be lost\n  \
+    covey replication-factor 1 --force    before a cluster shrinks to one node\n\n\
+    The cluster goes on meanwhile. `covey status` shows the present factor.")]
+pub struct Factor {
+    /// 1, 3, 5 or 7
+    factor: u32,
+    /// Go down to 1, although the loss of any node then loses data
+    #[arg(long)]
+    force: bool,
+    /// How long to wait until every group has its voters; 0s does not wait
+    #[arg(long, default_value = "10m", value_name = "LENGTH")]
+    wait: Length,
+}
+
+impl Factor {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let client = access.connect().await?;
+        let request = v1::SetReplicationFactorRequest {
+            replication_factor: self.factor,
+            force: self.force,
+        };
+        let reply = client
+            .cluster()
+            .set_replication_factor(request)
+            .await?
+            .into_inner();
+        Card::default()
+            .with("replication factor", self.factor)
+            .with("previous", reply.previous)
+            .print(access.output);
+        if self.wait.micros() == 0 {
+            return Ok(());
+        }
+        wait_for("groups get their voters", self.wait.duration(), async || {
+            let status = client
+                .cluster()
+                .get_status(v1::GetStatusRequest {})
+                .await?
+                .into_inner();
+            // No group moves before the groups are placed anew, either.
+            let voters: u64 = status.nodes.iter().map(|node| node.replicas).sum();
+            Ok(if voters == reply.voters && status.groups_moving == 0 {
+                Look::Reached(())
+            } else {
+                Look::NotYet(format!("{voters} voters, to be {}", reply.voters))
+            })
+        })
+        .await?;
+        remark("every group is where it should be");
+        Ok(())
+    }
+}

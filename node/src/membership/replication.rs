@@ -1,0 +1,84 @@
+//! Changes the replication factor. The control group decides what it can know; what only the nodes can tell is checked here.
+//!
+//! Invariant: no replica is given up while one that may be all that is left of its group is damaged or out of reach.
+
+use covey_proto::v1;
+use covey_state::placement::{Problem, place};
+use covey_state::topology::NodeState;
+use covey_state::{Command, GroupId, Rejection};
+
+use super::operate::{REPORT_LIMIT, fresh_catalog};
+use super::plan::problem;
+use super::report::Reports;
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::error::Failure;
+
+/// Sets the replication factor. The leader of the control group then places the groups anew.
+pub async fn set_factor(
+    context: &Context,
+    caller: &Caller,
+    request: v1::SetReplicationFactorRequest,
+) -> Result<v1::SetReplicationFactorReply, Failure> {
+    let factor = request.replication_factor;
+    let copy = fresh_catalog(context, caller).await?;
+    let reports = Reports::gather(context, caller, &copy, REPORT_LIMIT).await;
+    let observed = reports.observed();
+    let observed = observed.ok_or_else(|| Failure::unavailable("the leader of the control group"))?;
+    let mut problem =
+        problem(&copy, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being made,"))?;
+    let previous = problem.replication_factor;
+    if factor < previous {
+        if factor == 1 && !request.force {
+            let hint = "make a backup, and use force";
+            return Err(refusal(
+                ("replication factor", "1"),
+                "one copy of everything, so that the loss of any node loses data",
+                hint,
+            ));
+        }
+        check_sound(&problem, &reports)?;
+    }
+    let command = Command::SetReplicationFactor(factor);
+    context
+        .groups
+        .ask_unique(caller, GroupId::CONTROL, command)
+        .await?;
+    tracing::info!(previous, factor, "the replication factor is set");
+    problem.replication_factor = factor;
+    let planned = context
+        .compute
+        .run_now(move || place(&problem, &copy.placements))
+        .await;
+    let voters = planned.values().map(|placed| placed.voters.len() as u64).sum();
+    Ok(v1::SetReplicationFactorReply { previous, voters })
+}
+
+/// Refuses while the planner might keep a replica that is of no use. It keeps none on nodes that are dead or leave.
+fn check_sound(problem: &Problem, reports: &Reports) -> Result<(), Failure> {
+    let mut staying = problem.nodes.iter().filter(|node| {
+        matches!(node.state, NodeState::Active | NodeState::Draining) && !problem.dead.contains(&node.id)
+    });
+    if let Some(node) = staying.find(|node| !reports.has(node.id)) {
+        let hint = "start it, or wait until `covey status` calls it dead; then lower the replication factor";
+        return Err(refusal(("node", &node.id.to_string()), "not answering", hint));
+    }
+    let mut replicas = reports.replicas();
+    match replicas.find(|(_, replica)| !replica.fault.is_empty() || !replica.damaged.is_empty()) {
+        Some((node, replica)) => Err(refusal(
+            ("group", &GroupId::new(replica.group).to_string()),
+            &format!("damaged or stopped on node {node}"),
+            "see `covey group list --all-nodes`, and lower the replication factor when it is rebuilt",
+        )),
+        None => Ok(()),
+    }
+}
+
+fn refusal((kind, name): (&str, &str), state: &str, hint: &str) -> Failure {
+    Failure::Rejected(Rejection::WrongState {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        state: state.to_owned(),
+        hint: hint.to_owned(),
+    })
+}

@@ -1,0 +1,119 @@
+//! The replication factor of a running cluster goes up and down, and nothing that was acknowledged is lost.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use tokio::process::Command;
+
+use crate::nodes::{Node, Nodes, until};
+use crate::{models, settled, write};
+
+/// The exit code of a command and all that it prints. It is repeated while leaders change.
+async fn covey(node: &Node, words: &str) -> (i32, String) {
+    until(words, || async {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
+        command.args(["--endpoint", &format!("http://{}", node.api()), "--user", "ada"]);
+        let output = command.args(words.split(' ')).output().await.unwrap();
+        let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        Some((output.status.code().unwrap(), printed)).filter(|(code, _)| *code != 3)
+    })
+    .await
+}
+
+async fn done(node: &Node, words: &str) -> String {
+    let (code, printed) = covey(node, words).await;
+    assert_eq!(code, 0, "{words}: {printed}");
+    printed
+}
+
+async fn refused(node: &Node, words: &str, told: &str) {
+    let (code, printed) = covey(node, words).await;
+    assert!(code != 0 && printed.contains(told), "{words}: {printed}");
+}
+
+/// Sets the factor while models are written, and returns their names.
+async fn set_while_writing(node: &Node, factor: usize) -> BTreeSet<String> {
+    let is_set = Cell::new(false);
+    let setting = async {
+        done(node, &format!("replication-factor {factor} --force --wait 60s")).await;
+        is_set.set(true);
+    };
+    let writing = async {
+        let mut written = BTreeSet::new();
+        while !is_set.get() {
+            let name = format!("m{factor}-{}", written.len());
+            write(node, &name).await;
+            written.insert(name);
+        }
+        written
+    };
+    let ((), written) = tokio::join!(setting, writing);
+    for group in 0..=2 {
+        assert_eq!(settled(node, group).await.0.len(), factor, "group {group}");
+    }
+    written
+}
+
+async fn holds(node: &Node, written: &BTreeSet<String>) {
+    assert_eq!(&until("the models are listed", || models(node)).await, written);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_a_factor_raised_to_five_any_two_nodes_may_be_lost() {
+    let mut cluster = Nodes::start(3, 2).await;
+    refused(cluster.node(0), "replication-factor 5", "add 2 first").await;
+    refused(cluster.node(0), "replication-factor 4", "4 is not an odd number").await;
+    cluster.join();
+    cluster.join();
+    cluster.settled(5).await;
+    let mut written = set_while_writing(cluster.node(0), 5).await;
+    let trail = done(
+        cluster.node(0),
+        "audit list --user ada --object cluster --output json",
+    )
+    .await;
+    assert!(trail.contains(r#""outcome": "done""#), "{trail}");
+
+    cluster.node_mut(0).kill();
+    cluster.node_mut(1).kill();
+    write(cluster.node(2), "without-two").await;
+    written.insert("without-two".to_owned());
+    holds(cluster.node(2), &written).await;
+    refused(
+        cluster.node(2),
+        "replication-factor 3",
+        "node `n1` is not answering",
+    )
+    .await;
+
+    cluster.node_mut(0).start(None);
+    cluster.node_mut(1).start(None);
+    assert_eq!(cluster.settled(5).await.replication_factor, 5);
+    written.extend(set_while_writing(cluster.node(2), 3).await);
+    holds(cluster.node(0), &written).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_three_shrinks_to_one_node_and_grows_again() {
+    let mut cluster = Nodes::start(3, 2).await;
+    refused(cluster.node(0), "replication-factor 1", "use force").await;
+    let mut written = set_while_writing(cluster.node(0), 1).await;
+    for node in ["n2", "n3"] {
+        done(cluster.node(0), &format!("node decommission {node} --wait 60s")).await;
+        until("the node is removed", || async {
+            (covey(cluster.node(0), &format!("node remove {node}")).await.0 == 0).then_some(())
+        })
+        .await;
+    }
+    (0..3).for_each(|position| cluster.node_mut(position).kill());
+    cluster.node_mut(0).start(None);
+    assert_eq!(cluster.settled(1).await.replication_factor, 1);
+    holds(cluster.node(0), &written).await;
+
+    cluster.join();
+    cluster.join();
+    cluster.settled(3).await;
+    written.extend(set_while_writing(cluster.node(0), 3).await);
+    cluster.node_mut(0).kill();
+    holds(cluster.node(3), &written).await;
+}
