@@ -264,12 +264,9 @@ fn digests(
 
 /// The key of the record that a command of a user is about, if there is one.
 fn place(command: &Command, answer: &Answer) -> Option<Key> {
-    let numbered = |key: &dyn Fn(u64) -> Key| {
-        if let Answer::Number(number) = answer {
-            Some(key(*number))
-        } else {
-            None
-        }
+    let numbered = |key: &dyn Fn(u64) -> Key| match answer {
+        Answer::Number(number) => Some(key(*number)),
+        _ => None,
     };
     Some(match command {
         Command::InitCluster { .. } | Command::RegisterNode(_) | Command::RaiseVersion => Key::Cluster,
