@@ -10,6 +10,7 @@ mod feed;
 mod local;
 mod namespace;
 mod operation;
+mod program;
 pub(crate) mod rollout;
 pub(crate) mod scaling;
 pub(crate) mod search;
@@ -58,6 +59,8 @@ pub(crate) enum Kind {
     RoleBinding,
     /// Predictions for every row of a file.
     BatchPrediction,
+    /// A command or a container image that a node runs once.
+    Job,
 }
 
 impl Kind {
@@ -79,6 +82,7 @@ impl Kind {
             Self::Role => "Role",
             Self::RoleBinding => "RoleBinding",
             Self::BatchPrediction => "BatchPrediction",
+            Self::Job => "Job",
         }
     }
 }
@@ -98,7 +102,7 @@ pub(crate) enum Object {
     Model(Import),
     /// See [`Kind::Dataset`].
     Dataset(v1::DatasetSpec),
-    /// See [`Kind::Training`]: the job's id and what to do.
+    /// See [`Kind::Training`] and [`Kind::Job`]: the job's id and what to do.
     Training(String, v1::JobSpec),
     /// See [`Kind::Pipeline`].
     Pipeline(v1::Pipeline),
@@ -128,6 +132,7 @@ impl Object {
             Self::FeatureService(_) => Kind::FeatureService,
             Self::Model(_) => Kind::Model,
             Self::Dataset(_) => Kind::Dataset,
+            Self::Training(_, spec) if spec.run.is_some() => Kind::Job,
             Self::Training(..) => Kind::Training,
             Self::Pipeline(_) => Kind::Pipeline,
             Self::Deployment(_) => Kind::Deployment,
@@ -252,6 +257,7 @@ fn object(document: &source::Document, folder: &Path) -> Result<Object, source::
             .read::<local::BatchDefinition>()?
             .of_folder(folder)
             .map(Object::BatchPrediction),
+        Kind::Job => document.read::<program::JobDefinition>()?.of_folder(folder),
     }
     .map_err(|reason: String| document.fault(reason))
 }

@@ -8,6 +8,7 @@ pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod cert;
 pub(crate) mod context;
+pub(crate) mod cost;
 pub(crate) mod dataset;
 pub(crate) mod debug;
 pub(crate) mod deploy;
@@ -53,6 +54,8 @@ pub enum Verb {
     Status(status::Status),
     /// Watch what the cluster does now
     Top(top::Top),
+    /// Show what models, views and teams cost, and what is idle
+    Cost(cost::Cost),
     /// Find what is wrong, or soon will be, and what to do about it
     Doctor(doctor::Doctor),
     /// Collect what helps others to find a fault
@@ -273,6 +276,7 @@ impl Verb {
         match self {
             Self::Status(verb) => verb.run(access).await,
             Self::Top(verb) => verb.run(access).await,
+            Self::Cost(verb) => verb.run(access).await,
             Self::Doctor(verb) => verb.run(access).await,
             Self::Debug(verb) => verb.run(access).await,
             Self::Node(verb) => verb.run(access).await,

@@ -254,23 +254,17 @@ impl ImportedModel {
 }
 
 /// The positions of texts among the categories, NaN where there is none.
-fn positions(texts: &[Option<String>], categories: &[String]) -> Vec<f64> {
+fn positions(texts: &covey_ml::Texts, categories: &[String]) -> Vec<f64> {
     let place = |place: Option<usize>| place.map_or(f64::NAN, |place| place as f64);
     // For a few texts, the index would cost more than it saves.
     if texts.len() < 16 {
-        let position = |text: &String| categories.iter().position(|category| category == text);
-        return texts
-            .iter()
-            .map(|text| place(text.as_ref().and_then(position)))
-            .collect();
+        let position = |text: &str| categories.iter().position(|category| category == text);
+        return texts.iter().map(|text| place(text.and_then(position))).collect();
     }
     let places = categories.iter().enumerate().rev();
     let index: HashMap<&str, usize> = places
         .map(|(place, category)| (category.as_str(), place))
         .collect();
-    let position = |text: &String| index.get(text.as_str()).copied();
-    texts
-        .iter()
-        .map(|text| place(text.as_ref().and_then(position)))
-        .collect()
+    let position = |text: &str| index.get(text).copied();
+    texts.iter().map(|text| place(text.and_then(position))).collect()
 }

@@ -12,6 +12,7 @@ use crate::error::{Error, Result};
 
 use crate::boosting::settings::{Ensemble, Settings, within};
 use crate::training::fold::Fold;
+use crate::training::latest::Latest;
 pub use known::{ALGORITHMS, Known, Word};
 pub use wishes::Wishes;
 
@@ -92,7 +93,7 @@ pub enum Algorithm {
     GrownTrees {
         /// How the trees grow.
         settings: Box<Settings>,
-        /// The share of the rows, the last ones, that judge when to stop; none are kept aside if training does not stop early.
+        /// The share of the rows, the latest ones, that judge when to stop; none are kept aside if training does not stop early.
         validation_share: f64,
         /// The column whose values tell queries apart, for trees that learn the order of their rows.
         #[serde(default)]
@@ -133,6 +134,13 @@ pub enum Algorithm {
         /// The wishes.
         wishes: Wishes,
     },
+    /// One that holds rows out, on rows that are not in the order of their times.
+    Dated {
+        /// The algorithm.
+        algorithm: Box<Algorithm>,
+        /// The rows that are held out.
+        latest: Latest,
+    },
 }
 
 impl Algorithm {
@@ -150,6 +158,7 @@ impl Algorithm {
         match self {
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
+            | Algorithm::Dated { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.plain(),
             other => other,
         }
@@ -174,6 +183,7 @@ impl Algorithm {
             },
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
+            | Algorithm::Dated { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.known(),
         }
     }
@@ -216,7 +226,24 @@ impl Algorithm {
             | Algorithm::KMeans { .. } => false,
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
+            | Algorithm::Dated { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.is_distributed(),
+        }
+    }
+
+    /// The share of the rows that is not learnt from, but judges when to stop or corrects probabilities. A trial has a fold for that.
+    pub fn held_out_share(&self) -> Option<f64> {
+        match (self, self.plain()) {
+            (Algorithm::Tried { .. }, _) => None,
+            (
+                _,
+                Algorithm::GrownTrees {
+                    settings,
+                    validation_share,
+                    ..
+                },
+            ) => (settings.patience > 0 || settings.calibration.is_some()).then_some(*validation_share),
+            _ => None,
         }
     }
 
@@ -281,7 +308,9 @@ impl Algorithm {
                 validation_share,
                 queries: _,
             } => check_grown(settings, *validation_share),
-            Algorithm::Tried { algorithm, .. } | Algorithm::Wishing { algorithm, .. } => algorithm.check(),
+            Algorithm::Tried { algorithm, .. }
+            | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Wishing { algorithm, .. } => algorithm.check(),
             Algorithm::Named { algorithm, classes } => naming::check(algorithm, classes),
         }
     }

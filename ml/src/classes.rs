@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::boosting::settings::CLASSES_MAX;
 use crate::error::{Error, Result};
+use crate::frame::texts::Texts;
 
 /// Bytes of the name of a class.
 pub const NAME_BYTES_MAX: usize = 256;
@@ -21,14 +22,14 @@ impl ClassCounts {
     ///
     /// # Errors
     /// [`Error::Limit`] if there are too many classes, or a name is too long: such a column holds no classes.
-    pub fn of(labels: &[Option<String>]) -> Result<ClassCounts> {
+    pub fn of(labels: &Texts) -> Result<ClassCounts> {
         let mut counts = ClassCounts::default();
         for label in labels.iter().flatten() {
             match counts.0.get_mut(label) {
                 Some(count) => *count += 1,
                 None => {
                     limit("bytes of a label", label.len(), NAME_BYTES_MAX)?;
-                    counts.0.insert(label.clone(), 1);
+                    counts.0.insert(label.to_owned(), 1);
                     limit("number of different labels", counts.0.len(), CLASSES_MAX as usize)?;
                 }
             }
@@ -75,10 +76,12 @@ impl ClassCounts {
 }
 
 /// The numbers of some labels: NaN for a missing one, and the number after all others for one that is none of these classes.
-pub fn numbers(labels: &[Option<String>], classes: &[String]) -> Vec<f64> {
-    let number = |label: &Option<String>| match label {
+pub fn numbers(labels: &Texts, classes: &[String]) -> Vec<f64> {
+    let number = |label: Option<&str>| match label {
         None => f64::NAN,
-        Some(name) => classes.binary_search(name).unwrap_or(classes.len()) as f64,
+        Some(name) => classes
+            .binary_search_by(|class| class.as_str().cmp(name))
+            .unwrap_or(classes.len()) as f64,
     };
     labels.iter().map(number).collect()
 }
@@ -110,7 +113,7 @@ fn limit(what: &str, actual: usize, limit: usize) -> Result<()> {
 mod tests {
     use super::*;
 
-    fn labels(names: &[&str]) -> Vec<Option<String>> {
+    fn labels(names: &[&str]) -> Texts {
         let label = |name: &&str| (!name.is_empty()).then(|| (*name).to_owned());
         names.iter().map(label).collect()
     }
@@ -136,7 +139,7 @@ mod tests {
 
     #[test]
     fn a_column_that_holds_no_classes_is_refused_at_once() {
-        let ids: Vec<Option<String>> = (0..2_000).map(|id| Some(format!("order {id}"))).collect();
+        let ids: Texts = (0..2_000).map(|id| Some(format!("order {id}"))).collect();
         assert_eq!(
             ClassCounts::of(&ids).unwrap_err().to_string(),
             "number of different labels is 1001, over the limit of 1000"

@@ -4,6 +4,8 @@
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
+use crate::frame::texts::Texts;
+
 /// With fewer rows for each known text, to look it up by halving is as quick as to learn them all first.
 const ROWS_EACH_MIN: usize = 4;
 
@@ -64,7 +66,7 @@ impl<'a> Dictionary<'a> {
 }
 
 /// How often each text appears, in no particular order.
-pub(crate) fn counts(values: &[Option<String>]) -> Vec<(&str, u64)> {
+pub(crate) fn counts(values: &Texts) -> Vec<(&str, u64)> {
     let (mut dictionary, mut counts) = (Dictionary::default(), Vec::new());
     for text in values.iter().flatten() {
         let place = dictionary.learn(text);
@@ -77,10 +79,7 @@ pub(crate) fn counts(values: &[Option<String>]) -> Vec<(&str, u64)> {
 }
 
 /// The place of each value among sorted names; nothing for one that is missing or none of them.
-pub(crate) fn places<'a>(
-    names: &'a [String],
-    values: &'a [Option<String>],
-) -> impl Iterator<Item = Option<usize>> + 'a {
+pub(crate) fn places<'a>(names: &'a [String], values: &'a Texts) -> impl Iterator<Item = Option<usize>> + 'a {
     let mut dictionary = Dictionary::default();
     if values.len() >= ROWS_EACH_MIN * names.len() {
         names.iter().for_each(|name| {
@@ -88,7 +87,7 @@ pub(crate) fn places<'a>(
         });
     }
     let is_learnt = !dictionary.texts.is_empty();
-    values.iter().map(move |value| match value.as_deref() {
+    values.iter().map(move |value| match value {
         None => None,
         Some(text) if is_learnt => dictionary.find(text),
         Some(text) => names.binary_search_by(|name| name.as_str().cmp(text)).ok(),
@@ -101,7 +100,7 @@ mod tests {
 
     use super::*;
 
-    fn values(rows: usize) -> Vec<Option<String>> {
+    fn values(rows: usize) -> Texts {
         let value = |row: usize| (!row.is_multiple_of(11)).then(|| format!("{}", row * row % 97));
         (0..rows).map(value).collect()
     }
@@ -116,7 +115,7 @@ mod tests {
         let found = counts(&values);
         assert_eq!(found.len(), expected.len());
         assert_eq!(found.into_iter().collect::<BTreeMap<_, _>>(), expected);
-        assert!(counts(&[None]).is_empty());
+        assert!(counts(&vec![None].into()).is_empty());
     }
 
     #[test]
@@ -126,9 +125,9 @@ mod tests {
             let values = values(rows);
             let expected = values
                 .iter()
-                .map(|value| names.iter().position(|name| Some(name) == value.as_ref()));
+                .map(|value| names.iter().position(|name| Some(name.as_str()) == value));
             assert!(places(&names, &values).eq(expected), "{rows} rows");
         }
-        assert_eq!(places(&[], &[Some("a".to_owned())]).next(), Some(None));
+        assert_eq!(places(&[], &vec![Some("a".to_owned())].into()).next(), Some(None));
     }
 }

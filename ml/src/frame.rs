@@ -5,6 +5,8 @@
 //! Invariants: every column has as many values as the frame has rows; names are unique. Integers, booleans
 //! and timestamps arrive as floats; a missing number is NaN and a missing text is `None`.
 
+pub mod texts;
+
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
@@ -12,6 +14,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
+use texts::Texts;
 
 /// The kind of values a column holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +40,7 @@ pub enum ColumnValues {
     /// Numbers. NaN and the infinities count as missing wherever a feature is read.
     Float(Vec<f64>),
     /// Texts.
-    Text(Vec<Option<String>>),
+    Text(Texts),
 }
 
 impl ColumnValues {
@@ -66,29 +69,22 @@ impl ColumnValues {
     fn with_capacity(&self, rows: usize) -> ColumnValues {
         match self {
             ColumnValues::Float(_) => ColumnValues::Float(Vec::with_capacity(rows)),
-            ColumnValues::Text(_) => ColumnValues::Text(Vec::with_capacity(rows)),
+            ColumnValues::Text(_) => ColumnValues::Text(Texts::with_capacity(rows)),
         }
     }
 
     fn slice(&self, range: Range<usize>) -> ColumnValues {
         match self {
             ColumnValues::Float(values) => ColumnValues::Float(values[range].to_vec()),
-            ColumnValues::Text(values) => ColumnValues::Text(values[range].to_vec()),
+            ColumnValues::Text(values) => ColumnValues::Text(range.map(|row| values.at(row)).collect()),
         }
     }
 
     fn keep(&self, kept: &[bool]) -> ColumnValues {
-        fn pick<T: Clone>(values: &[T], kept: &[bool]) -> Vec<T> {
-            values
-                .iter()
-                .zip(kept)
-                .filter(|(_, keep)| **keep)
-                .map(|(value, _)| value.clone())
-                .collect()
-        }
+        let rows = (0..kept.len()).filter(|row| kept[*row]);
         match self {
-            ColumnValues::Float(values) => ColumnValues::Float(pick(values, kept)),
-            ColumnValues::Text(values) => ColumnValues::Text(pick(values, kept)),
+            ColumnValues::Float(values) => ColumnValues::Float(rows.map(|row| values[row]).collect()),
+            ColumnValues::Text(values) => ColumnValues::Text(rows.map(|row| values.at(row)).collect()),
         }
     }
 }
@@ -115,7 +111,7 @@ impl Column {
     pub fn text(name: impl Into<String>, values: Vec<Option<String>>) -> Column {
         Column {
             name: name.into(),
-            values: ColumnValues::Text(values),
+            values: ColumnValues::Text(values.into()),
         }
     }
 }
@@ -201,7 +197,7 @@ impl Frame {
     }
 
     /// The texts of the column of that name.
-    pub fn texts(&self, name: &str) -> Result<&[Option<String>]> {
+    pub fn texts(&self, name: &str) -> Result<&Texts> {
         self.column_near(name, 0)?.texts()
     }
 
@@ -254,7 +250,7 @@ impl Frame {
                 let more = frame.column_near(&column.name, position)?;
                 match &mut column.values {
                     ColumnValues::Float(values) => values.extend_from_slice(more.floats()?),
-                    ColumnValues::Text(values) => values.extend_from_slice(more.texts()?),
+                    ColumnValues::Text(values) => values.extend(more.texts()?.iter()),
                 }
             }
             joined.rows += frame.rows;
@@ -281,7 +277,7 @@ impl Column {
     }
 
     /// The texts of this column.
-    pub fn texts(&self) -> Result<&[Option<String>]> {
+    pub fn texts(&self) -> Result<&Texts> {
         match &self.values {
             ColumnValues::Text(values) => Ok(values),
             ColumnValues::Float(_) => Err(self.kind_error(ValueKind::Text)),
@@ -326,74 +322,4 @@ fn repeated(columns: &[Column]) -> Option<&str> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn sample() -> Frame {
-        Frame::new(vec![
-            Column::float("x", vec![1.0, 2.0, f64::NAN]),
-            Column::text("c", vec![Some("a".into()), None, Some("b".into())]),
-        ])
-        .unwrap()
-    }
-
-    #[test]
-    fn a_frame_refuses_uneven_and_repeated_columns() {
-        let uneven = Frame::new(vec![Column::float("x", vec![1.0]), Column::float("y", vec![])]);
-        assert_eq!(
-            uneven,
-            Err(Error::ColumnLength {
-                name: "y".into(),
-                expected: 1,
-                actual: 0
-            })
-        );
-        let repeated = Frame::new(vec![Column::float("x", vec![]), Column::float("x", vec![])]);
-        assert_eq!(repeated, Err(Error::DuplicateColumn { name: "x".into() }));
-        let many = |last: &str| {
-            let names = (0..100).map(|number| number.to_string()).chain([last.to_owned()]);
-            Frame::new(names.map(|name| Column::float(name, vec![1.0])).collect())
-        };
-        assert_eq!(many("7"), Err(Error::DuplicateColumn { name: "7".into() }));
-        assert_eq!(many("x").unwrap().columns().len(), 101);
-    }
-
-    #[test]
-    fn a_wrong_kind_is_named_with_its_column() {
-        let error = sample().floats("c").unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            "column \"c\" must hold float values and holds text values"
-        );
-        assert_eq!(
-            sample().texts("z"),
-            Err(Error::MissingColumn { name: "z".into() })
-        );
-    }
-
-    #[test]
-    fn a_frame_from_the_wire_is_checked_like_any_other() {
-        let uneven = vec![Column::float("x", vec![1.0]), Column::float("y", vec![])];
-        let bytes = postcard::to_allocvec(&uneven).unwrap();
-        assert!(postcard::from_bytes::<Frame>(&bytes).is_err());
-        let bytes = postcard::to_allocvec(&sample()).unwrap();
-        assert_eq!(
-            postcard::from_bytes::<Frame>(&bytes).unwrap().texts("c"),
-            sample().texts("c")
-        );
-    }
-
-    #[test]
-    fn slicing_and_joining_give_the_rows_back() {
-        let frame = sample();
-        let parts = [frame.slice(0..1).unwrap(), frame.slice(1..3).unwrap()];
-        let joined = Frame::concat(&parts).unwrap();
-        assert_eq!(joined.texts("c"), frame.texts("c"));
-        assert_eq!(joined.rows(), 3);
-        assert!(frame.slice(2..4).is_err());
-        assert_eq!(
-            frame.keep(&[true, false, false]).unwrap().floats("x").unwrap(),
-            [1.0]
-        );
-    }
-}
+mod tests;

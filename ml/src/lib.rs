@@ -37,6 +37,7 @@ pub use algorithm::{Algorithm, Output};
 pub use drift::score::{DriftReport, FeatureDrift, Thresholds, Verdict, score};
 pub use error::{Error, Result};
 pub use feature::{FeatureKind, FeatureSpec};
+pub use frame::texts::Texts;
 pub use frame::{Column, ColumnValues, Frame, ValueKind};
 pub use model::{Artifact, Model, sha256_hex};
 pub use profile::ReferenceProfile;

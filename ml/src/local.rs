@@ -122,6 +122,7 @@ fn fit(
         | Algorithm::GrownTrees { .. }
         | Algorithm::Tried { .. }
         | Algorithm::Named { .. }
+        | Algorithm::Dated { .. }
         | Algorithm::Bayes { .. }
         | Algorithm::Clusters { .. }
         | Algorithm::Wishing { .. } => {

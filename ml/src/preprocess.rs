@@ -13,6 +13,7 @@
 pub mod encode;
 mod rare;
 pub mod sums;
+pub mod survey;
 
 use serde::{Deserialize, Serialize};
 

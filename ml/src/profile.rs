@@ -191,17 +191,22 @@ fn broken(reason: String) -> Error {
     }
 }
 
+impl FeatureProfile {
+    /// Freezes the bins of a feature that has these sums in so many rows.
+    pub(crate) fn of(spec: &FeatureSpec, sums: &FeatureSums, rows: u64) -> FeatureProfile {
+        FeatureProfile {
+            name: spec.name.clone(),
+            shape: match sums {
+                FeatureSums::Numeric(sums) => FeatureShape::Numeric(NumericShape::by_quantiles(sums)),
+                FeatureSums::Categorical(sums) => FeatureShape::Categorical(CategoricalShape::of(sums, rows)),
+            },
+        }
+    }
+}
+
 /// Freezes the bins of every feature.
 pub fn shape_features(features: &[FeatureSpec], sums: &PreprocessSums) -> Vec<FeatureProfile> {
-    let shape = |(spec, of_feature): (&FeatureSpec, &FeatureSums)| FeatureProfile {
-        name: spec.name.clone(),
-        shape: match of_feature {
-            FeatureSums::Numeric(of_feature) => FeatureShape::Numeric(NumericShape::by_quantiles(of_feature)),
-            FeatureSums::Categorical(of_feature) => {
-                FeatureShape::Categorical(CategoricalShape::of(of_feature, sums.rows))
-            }
-        },
-    };
+    let shape = |(spec, of_feature)| FeatureProfile::of(spec, of_feature, sums.rows);
     features.iter().zip(&sums.features).map(shape).collect()
 }
 

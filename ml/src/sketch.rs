@@ -32,18 +32,14 @@ pub struct QuantileSketch {
 impl QuantileSketch {
     /// Summarises finite values sorted in ascending order.
     pub fn of_sorted(values: &[f64]) -> QuantileSketch {
-        let points = distinct(values.iter().map(|value| Point {
-            value: *value,
-            weight: 1,
-        }));
         QuantileSketch {
-            points: shrink(points, POINTS_MAX),
+            points: summarised(values, POINTS_MAX),
         }
     }
 
     /// Summarises numbers in any order, leaving out those that are not finite.
     pub fn of(values: &[f64]) -> QuantileSketch {
-        let mut finite: Vec<f64> = values.iter().copied().filter(|value| value.is_finite()).collect();
+        let mut finite = finite(values);
         sort(&mut finite);
         QuantileSketch::of_sorted(&finite)
     }
@@ -104,6 +100,34 @@ impl QuantileSketch {
     }
 }
 
+/// The finite ones of some numbers.
+pub(crate) fn finite(values: &[f64]) -> Vec<f64> {
+    let mut finite = values.to_vec();
+    finite.retain(|value| value.is_finite());
+    finite
+}
+
+/// At most `limit` points for numbers in ascending order: what [`shrink`] leaves of a point for each, without memory for all of those.
+pub(crate) fn summarised(sorted: &[f64], limit: usize) -> Vec<Point> {
+    let runs = || sorted.chunk_by(|one, next| one == next);
+    if runs().nth(limit).is_none() {
+        let point = |run: &[f64]| Point {
+            value: run[0],
+            weight: run.len() as u64,
+        };
+        return runs().map(point).collect();
+    }
+    let start = |share: u64| share_start(sorted.len() as u64, share, limit);
+    let median = |share: u64| {
+        let weight = start(share + 1) - start(share);
+        let middle = sorted[(start(share) + weight / 2) as usize];
+        // The first of equal values stands for them, which tells the two zeros apart.
+        let value = sorted[sorted.partition_point(|value| *value < middle)];
+        Point { value, weight }
+    };
+    distinct((0..limit as u64).map(median))
+}
+
 /// Sorts numbers by their total order, as whole numbers, which are compared faster.
 pub(crate) fn sort(values: &mut [f64]) {
     // Of negative numbers all bits but the sign are turned round, as `f64::total_cmp` does.
@@ -118,7 +142,7 @@ pub(crate) fn sort(values: &mut [f64]) {
 
 /// Joins neighbours of equal value.
 pub(crate) fn distinct(sorted: impl Iterator<Item = Point>) -> Vec<Point> {
-    let mut points: Vec<Point> = Vec::new();
+    let mut points: Vec<Point> = Vec::with_capacity(sorted.size_hint().0);
     for point in sorted {
         match points.last_mut() {
             Some(last) if last.value == point.value => last.weight += point.weight,
@@ -149,7 +173,7 @@ pub(crate) fn join(points: &mut Vec<Point>, more: &[Point]) {
 }
 
 /// At most `limit` points, each the median of an equal share of the weight.
-pub(crate) fn shrink(points: Vec<Point>, limit: usize) -> Vec<Point> {
+fn shrink(points: Vec<Point>, limit: usize) -> Vec<Point> {
     if points.len() <= limit {
         return points;
     }
@@ -189,6 +213,21 @@ mod tests {
             let mut joined = points(own);
             join(&mut joined, &points(more));
             assert_eq!(joined, points(&[own, more].concat()));
+        }
+    }
+
+    #[test]
+    fn sorted_numbers_are_summarised_as_a_point_for_each_would_be() {
+        for (rows, different) in [(0, 1), (900, 7), (900, 8), (9, 9), (900, 9), (1_001, 500)] {
+            let value = |row: i32| f64::from(row % different - 3) * if row % 5 == 0 { -1.0 } else { 1.0 };
+            let mut values: Vec<f64> = (0..rows).map(value).collect();
+            sort(&mut values);
+            let each = distinct(values.iter().map(|value| Point {
+                value: *value,
+                weight: 1,
+            }));
+            let (found, expected) = (summarised(&values, 8), shrink(each, 8));
+            assert_eq!(format!("{found:?}"), format!("{expected:?}"));
         }
     }
 

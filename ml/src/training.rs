@@ -9,8 +9,10 @@ pub mod curve;
 mod fit;
 pub mod fold;
 pub mod growing;
+pub mod latest;
 mod measuring;
 mod reduce;
+mod seen;
 pub mod task;
 pub mod trainer;
 
@@ -120,8 +122,8 @@ impl TrainingSpec {
                     .enumerate()
                     .map(|(row, number)| !number.is_nan() && is_taken(row))
                     .collect();
-                let labels = numbers.iter().zip(&taken).filter(|(_, taken)| **taken);
-                let labels: Vec<f64> = labels.map(|(number, _)| *number).collect();
+                let mut labels = Vec::with_capacity(numbers.len());
+                labels.extend((0..taken.len()).filter(|row| taken[*row]).map(|row| numbers[row]));
                 self.check_labels(label, &labels)?;
                 (partition.keep(&taken)?, labels)
             }

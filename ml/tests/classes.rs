@@ -120,8 +120,8 @@ fn every_classifier_learns_the_names_of_a_text_column() {
         let model = Model::new(artifact.clone()).unwrap();
         assert_eq!(model.classes(), ["chargeback", "fraud", "none"], "{algorithm}");
         let found = answers(&artifact, &frame);
-        let right = found.predictions.iter().zip(labels);
-        let right = right.filter(|(class, label)| Some(&model.classes()[**class as usize]) == label.as_ref());
+        let right = found.predictions.iter().zip(labels.iter());
+        let right = right.filter(|(class, label)| Some(&*model.classes()[**class as usize]) == *label);
         let right = right.count() as f64 / 400.0;
         // Colours are anything but normal: scikit-learn's naive Bayes finds 0.32 of the classes.
         let least = if algorithm == "naive_bayes" { 0.3 } else { 0.6 };
@@ -146,11 +146,7 @@ fn every_classifier_learns_the_names_of_a_text_column() {
 fn of_two_classes_the_second_by_name_has_the_probability() {
     let frame = rows();
     let labels = frame.texts("outcome").unwrap().iter();
-    let two = labels.map(|label| {
-        label
-            .as_ref()
-            .map(|name| if name == "none" { "ok" } else { "bad" }.to_owned())
-    });
+    let two = labels.map(|label| label.map(|name| if name == "none" { "ok" } else { "bad" }.to_owned()));
     let numbers = two
         .clone()
         .map(|label| f64::from(u8::from(label.as_deref() == Some("ok"))));
@@ -196,7 +192,7 @@ fn texts_are_refused_where_numbers_are_learnt_and_one_class_alone_by_its_name() 
     let number = refused("gradient_boosting_regression", &[], &frame);
     assert!(number.contains("objective is one for numbers"), "{number}");
     let labels = frame.texts("outcome").unwrap().iter();
-    let is_fraud: Vec<bool> = labels.map(|label| label.as_deref() == Some("fraud")).collect();
+    let is_fraud: Vec<bool> = labels.map(|label| label == Some("fraud")).collect();
     let one = refused("naive_bayes", &[], &frame.keep(&is_fraud).unwrap());
     assert!(
         one.contains("have the label fraud, and naive_bayes needs both"),

@@ -52,7 +52,9 @@ fn with_row(all: &Frame, row: usize, kept: Option<&str>) -> Frame {
     let columns = all.columns().iter().map(|column| match &column.values {
         _ if Some(column.name.as_str()) == kept => column.clone(),
         ColumnValues::Float(values) => Column::float(&column.name, vec![values[row]; all.rows()]),
-        ColumnValues::Text(values) => Column::text(&column.name, vec![values[row].clone(); all.rows()]),
+        ColumnValues::Text(values) => {
+            Column::text(&column.name, vec![values.at(row).map(str::to_owned); all.rows()])
+        }
     });
     Frame::new(columns.collect()).unwrap()
 }

@@ -137,6 +137,7 @@ impl Watching {
         let caller = Caller::internal("alerts");
         let known = books(&self.context, &caller, Consistency::Local).await?;
         if known.is_empty() {
+            self.measures = Measures::default();
             return Ok(());
         }
         let troubles = self.measures.troubles(&self.context, &known).await;

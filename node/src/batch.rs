@@ -194,6 +194,7 @@ fn only_batch(spec: JobSpec) -> JobSpec {
         batch: spec.batch,
         text_parameters: [].into(),
         search: None,
+        run: None,
     }
 }
 

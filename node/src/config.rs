@@ -104,6 +104,10 @@ pub struct Config {
     pub finalize_upgrades: bool,
     /// Whether the node runs the commands and images of external models.
     pub allow_external_models: bool,
+    /// Whether the node runs the commands of jobs, as its own user.
+    pub allow_job_commands: bool,
+    /// Whether the node runs the container images of jobs.
+    pub allow_job_images: bool,
     /// The places in which the node reads sources.
     pub allowed_sources: Vec<Address>,
     /// What this node shows on its connections, and whom it believes; `None` without TLS.
@@ -157,6 +161,8 @@ impl Config {
             lease_reads: options.lease_reads,
             finalize_upgrades: options.finalize_upgrades,
             allow_external_models: options.allow_external_models,
+            allow_job_commands: options.allow_job_commands,
+            allow_job_images: options.allow_job_images,
             tls: certificate::open(files, oldest)?,
             receivers: Receivers::open(options.alert_receivers.as_deref())?,
             issuer,
@@ -298,6 +304,8 @@ impl fmt::Display for Config {
         writeln!(f, "lease-reads = {}", self.lease_reads)?;
         writeln!(f, "finalize-upgrades = {}", self.finalize_upgrades)?;
         writeln!(f, "allow-external-models = {}", self.allow_external_models)?;
+        writeln!(f, "allow-job-commands = {}", self.allow_job_commands)?;
+        writeln!(f, "allow-job-images = {}", self.allow_job_images)?;
         let places: Vec<String> = self.allowed_sources.iter().map(Address::to_string).collect();
         writeln!(f, "allow-source = {places:?}")?;
         if let Some(files) = self.tls.as_ref().map(Identity::files)

@@ -1,5 +1,5 @@
 //! External models: programs and container images that speak the Open Inference Protocol. Each loaded version has a process of its own,
-//! which this node starts, asks and ends.
+//! which this node starts, asks and ends. The program of a job runs in the same way, once, as a [`JobProcess`].
 //!
 //! A version's first file is the [`Description`] of the model; its other files are put into the folder of the process. Between the
 //! node and the process stands a [`guard`](mod@guard): this binary under a hidden verb, which ends the process when the node is gone.
@@ -12,6 +12,7 @@ mod container;
 mod description;
 mod folder;
 mod guard;
+mod job;
 mod keeper;
 mod model;
 mod output;
@@ -20,6 +21,7 @@ mod process;
 pub(crate) use description::Description;
 pub(crate) use folder::{Folder, clean};
 pub(crate) use guard::{guard, own_binary};
+pub(crate) use job::{JobProcess, Way, has_container_engine};
 pub(crate) use model::ExternalModel;
 
 /// The name under which versions with external models are registered, in place of an algorithm.

@@ -12,6 +12,7 @@ pub(crate) mod dead_letters;
 pub(crate) mod frames;
 pub(crate) mod group;
 pub(crate) mod installer;
+pub(crate) mod load;
 pub(crate) mod lookup;
 pub(crate) mod nearest;
 pub(crate) mod online;

@@ -37,6 +37,7 @@ mod clock;
 mod config;
 mod context;
 mod control;
+mod cost;
 mod declared;
 mod disk;
 mod doctor;
@@ -60,6 +61,7 @@ mod peers;
 mod pipelines;
 #[cfg(feature = "planted-bugs")]
 mod planted;
+mod programs;
 mod recent_log;
 mod registry;
 mod rows;

@@ -5,6 +5,7 @@ mod activity;
 mod disk;
 mod inference;
 mod models;
+mod spending;
 
 use std::collections::BTreeMap;
 
@@ -20,6 +21,7 @@ use crate::memory::Part;
 pub use disk::DiskMetrics;
 pub use inference::{Answering, Effort, InferenceMetrics, Meter};
 pub use models::{InMemory, ModelFault, ModelMetrics};
+pub use spending::{Account, Spending};
 
 /// The metrics of a node.
 #[derive(Debug)]
@@ -47,6 +49,8 @@ pub struct Metrics {
     pub certificate_ends_at: IntGauge,
     /// Stored bytes that are encrypted with older data keys than new files are.
     pub older_key_bytes: IntGauge,
+    /// What models and views have taken.
+    pub spending: Spending,
 }
 
 /// The metrics of the node's memory, by part.
@@ -118,6 +122,7 @@ impl Metrics {
             clocks: ClockMetrics::new()?,
             disk: DiskMetrics::new()?,
             memory: MemoryMetrics::new()?,
+            spending: Spending::new(),
             certificate_ends_at: IntGauge::new(
                 "covey_certificate_end_timestamp_seconds",
                 "when the certificate of this node ends; 0 if it has none",

@@ -24,7 +24,7 @@ use crate::error::Failure;
 use crate::membership::{Membership, activity, report};
 use crate::peers::MESSAGE_BYTES_MAX;
 use crate::serving::ReplicaTable;
-use crate::{backup, batch, doctor, drift, erasure, features, serving, training};
+use crate::{backup, batch, cost, doctor, drift, erasure, features, serving, training};
 
 /// The implementation of the service.
 #[derive(Clone)]
@@ -290,6 +290,13 @@ impl NodePeer for NodePeerApi {
         _: Request<node_v1::TellActivityRequest>,
     ) -> Result<Response<v1::NodeActivity>, Status> {
         Ok(Response::new(activity::here(&self.context)))
+    }
+
+    async fn tell_costs(
+        &self,
+        _: Request<node_v1::TellCostsRequest>,
+    ) -> Result<Response<node_v1::NodeCosts>, Status> {
+        Ok(Response::new(cost::here(&self.context).await))
     }
 
     async fn tell_evidence(

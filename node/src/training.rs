@@ -12,6 +12,7 @@ mod claim;
 mod columns;
 mod coordinator;
 mod crew;
+mod dating;
 mod evaluate;
 mod fan_out;
 mod finish;
@@ -169,6 +170,7 @@ mod tests {
             batch: None,
             text_parameters: BTreeMap::new(),
             search: None,
+            run: None,
         }
     }
 

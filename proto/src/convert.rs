@@ -13,6 +13,7 @@ pub mod inference;
 mod monitoring;
 pub mod packed;
 mod pipeline;
+mod program;
 mod registry;
 mod serving;
 mod source;

@@ -196,3 +196,20 @@ def test_the_asyncio_client_does_the_same(store: covey.Client) -> None:
             return list(found["readings__gusts"].to_pylist())
 
     assert asyncio.run(pushed_and_read(store.node.endpoint)) == [0, 4_000, 8_000]
+
+
+def test_a_frame_replaces_all_rows_or_none(store: covey.Client) -> None:
+    store.apply(
+        covey.FeatureView(name="ratings", entity="station", columns=[covey.Column("stars", "int64", min=0)]),
+        covey.FeatureService(name="rated", views=[covey.Selection("ratings")]),
+    )
+
+    def stars() -> object:
+        return store.features("rated", {"station": ["a", "b"]})["ratings__stars"].to_pylist()
+
+    store.push("ratings", {"station": ["a", "b"], "stars": [1, 2]}, event_time=NOON)
+    with pytest.raises(covey.InvalidError, match="keeps the rows that it had"):
+        store.push("ratings", {"station": ["a", "b"], "stars": [3, -1]}, event_time=NOON, replace=True)
+    assert stars() == [1, 2]
+    store.push("ratings", {"station": ["b"], "stars": [4]}, event_time="2025-01-01T00:00:00Z", replace=True)
+    assert stars() == [None, 4]

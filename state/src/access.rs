@@ -98,7 +98,7 @@ named_enum! {
         Model = 10 "model",
         /// A deployment with its monitors, its drift, its labels and the record of its predictions.
         Deployment = 11 "deployment",
-        /// A training or a batch prediction.
+        /// A training, a batch prediction or a program; to `read` it is to read the program's log.
         Job = 12 "job",
         /// A pipeline; to `write` it is to start a run.
         Pipeline = 13 "pipeline",
@@ -122,6 +122,8 @@ named_enum! {
         Alter = 4 "alter",
         /// Takes part in the cluster as a node.
         Join = 5 "join",
+        /// Has nodes run a program of their own choice, as a job.
+        Run = 6 "run",
     }
 }
 

@@ -6,6 +6,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Timestamp, ViewId};
+use crate::load::Loads;
 use crate::slot::Span;
 use crate::transformation::Transformation;
 use crate::value::{DataType, Value};
@@ -188,6 +189,11 @@ pub struct InstalledView {
     #[n(7)]
     #[serde(skip)]
     pub kept_since: Option<Timestamp>,
+    /// What bulk loads have done to it.
+    #[n(8)]
+    #[cbor(skip_if = "Loads::is_empty")]
+    #[serde(skip)]
+    pub loads: Loads,
 }
 
 /// A feature given by the caller with the request, not read from the store.

@@ -393,4 +393,7 @@ pub enum Command {
     /// Control: changes how many voters a group has; the placements follow.
     #[n(43)]
     SetReplicationFactor(#[n(0)] u32),
+    /// Takes a step of a bulk load.
+    #[n(44)]
+    Load(#[n(0)] crate::load::LoadCommand),
 }

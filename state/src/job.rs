@@ -1,4 +1,4 @@
-//! Jobs: trainings and batch predictions. A job's progress is in the log: one entry per step, fenced by the epoch of its
+//! Jobs: trainings, batch predictions and programs. A job's progress is in the log: one entry per step, fenced by the epoch of its
 //! coordinator.
 //!
 //! Invariants: the epoch only grows; only the coordinator of the current epoch moves a job; a finished job never moves.
@@ -9,6 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, Timestamp};
+use crate::program::Program;
 use crate::registry::Artifact;
 
 /// As of when the features of a row are read.
@@ -133,6 +134,17 @@ pub struct JobSpec {
     #[n(10)]
     #[serde(skip)]
     pub search: Option<SearchSpec>,
+    /// The program to run. Such a job has none of the fields above.
+    #[n(11)]
+    #[serde(skip)]
+    pub run: Option<Box<Program>>,
+}
+
+impl JobSpec {
+    /// Whether Covey itself trains a model for it.
+    pub const fn is_training(&self) -> bool {
+        self.batch.is_none() && self.run.is_none()
+    }
 }
 
 /// How far a job has come.
@@ -147,7 +159,7 @@ pub enum JobState {
     /// Done: the model version that it made, or that has predicted.
     #[n(2)]
     Succeeded {
-        /// The version's number.
+        /// The version's number; 0 for a program.
         #[n(0)]
         version: u64,
     },

@@ -104,7 +104,7 @@ pub enum Key {
     DriftOpen(String, Timestamp, VersionId),
     /// Data: predictions by age, the order in which they are deleted: deployment, event time, id.
     PredictionAge(String, Timestamp, String),
-    /// Data: a job that has not ended. It holds nothing for a training, and the number of rows for a batch prediction.
+    /// Data: a job that has not ended. It holds nothing for a training, its rows for a batch prediction, when it came for a program.
     OpenJob(String),
     /// Data: a run of a pipeline that has not ended.
     OpenRun(String, u64),
@@ -164,6 +164,8 @@ pub enum Key {
     Source(String),
     /// Data: how far a source has read a file or a partition.
     SourceMark(String, String),
+    /// Data: what has become of the rows under an id that a load has retired.
+    Retired(ViewId),
 }
 
 impl Key {
@@ -186,6 +188,7 @@ impl Key {
             | Self::Namespace(_)
             | Self::Schema(..)
             | Self::SchemaHead(_)
+            | Self::Retired(_)
             | Self::DeadLetter(..)
             | Self::Model(_)
             | Self::ModelVersion(..)
@@ -239,6 +242,7 @@ impl Key {
     }
 
     /// The name that the key begins with, if any: that of a model, a deployment or a view, for instance.
+    #[rustfmt::skip]
     pub const fn name(&self) -> Option<&String> {
         match self {
             Self::ProducerFloor(name)
@@ -282,31 +286,13 @@ impl Key {
             | Self::Source(name)
             | Self::SourceMark(name, _)
             | Self::StoredRows(name, _) => Some(name),
-            Self::Clock
-            | Self::Request(_)
-            | Self::RequestAge(..)
-            | Self::Cluster
-            | Self::Node(_)
-            | Self::Placement(_)
-            | Self::Schema(..)
-            | Self::SchemaHead(_)
-            | Self::DeadLetter(..)
-            | Self::Latest(..)
-            | Self::History(..)
-            | Self::Tile(..)
-            | Self::Plain(_)
-            | Self::Answer(..)
-            | Self::Due(..)
-            | Self::Replaced(..)
-            | Self::Event(..)
-            | Self::Replacement(..)
-            | Self::AccessSettings
-            | Self::Audit(_)
-            | Self::AuditBook
-            | Self::AuditCount(..)
-            | Self::Experiment(_)
-            | Self::NextExperiment
-            | Self::RunIndex(..) => None,
+            Self::Clock | Self::Request(_) | Self::RequestAge(..) | Self::Cluster
+            | Self::Node(_) | Self::Placement(_) | Self::Schema(..) | Self::SchemaHead(_)
+            | Self::Retired(_) | Self::DeadLetter(..) | Self::Latest(..) | Self::History(..)
+            | Self::Tile(..) | Self::Plain(_) | Self::Answer(..) | Self::Due(..)
+            | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) | Self::AccessSettings
+            | Self::Audit(_) | Self::AuditBook | Self::AuditCount(..) | Self::Experiment(_)
+            | Self::NextExperiment | Self::RunIndex(..) => None,
         }
     }
 

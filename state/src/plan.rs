@@ -15,6 +15,7 @@ mod erase;
 mod field;
 mod forget;
 mod job;
+mod load;
 mod namespace;
 mod notes;
 mod pipeline;
@@ -131,6 +132,7 @@ fn decide(draft: &mut Draft<'_>, command: &Command) -> Decided {
         Command::Access(command) => access::decide(draft, command),
         Command::Alert(command) => alerting::decide(draft, command),
         Command::Source(command) => source::decide(draft, command),
+        Command::Load(command) => load::decide(draft, command),
         Command::Observe(_) => Ok(Answer::Done),
         Command::Erase(erasure) => erase::erase(draft, erasure),
         Command::Track(command) => tracking::decide(draft, command),

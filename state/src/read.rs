@@ -9,6 +9,7 @@ mod cover;
 mod history;
 mod known;
 mod moment;
+mod sweep;
 mod windows;
 
 use std::ops::ControlFlow;
@@ -29,6 +30,7 @@ use self::history::{History, typed};
 pub(crate) use self::known::Known;
 use self::known::Steady;
 pub use self::moment::{AsOf, Cutoff, Moment};
+pub use self::sweep::{Sweep, VisitSwept};
 pub use self::windows::{WindowPlan, Windows, aggregates};
 
 /// The entity and the view whose rows are read.

@@ -70,6 +70,7 @@ impl Command {
             }
             Self::Alert(_) | Self::Track(_) | Self::Note(_) | Self::Rollout(..) | Self::Scale(..) => true,
             Self::SetReplicationFactor(_) => true,
+            Self::Load(_) => true,
             Self::PutEntity(entity) => !entity.annotations.is_empty(),
             Self::PutView(view) => is_new_view(view),
             Self::InstallSchema(installed) => is_new_view(&installed.definition),
@@ -94,7 +95,7 @@ impl Command {
             }
             Self::CreateVersion { spec, .. } => !spec.classes.is_empty(),
             Self::SubmitJob { spec, .. } => {
-                spec.batch.is_some() || spec.search.is_some() || !spec.text_parameters.is_empty()
+                !spec.is_training() || spec.search.is_some() || !spec.text_parameters.is_empty()
             }
             Self::PutPipeline(pipeline) | Self::StartPipeline { pipeline, .. } => {
                 let is_early = ["auc", "log_loss"].contains(&pipeline.gate_metric.as_str());

@@ -227,5 +227,6 @@ fn installed(id: u32, columns: usize, aggregates: Vec<Aggregate>) -> InstalledVi
         },
         changed_at: Timestamp::from_micros(0),
         kept_since: None,
+        loads: Default::default(),
     }
 }

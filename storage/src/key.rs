@@ -90,6 +90,7 @@ mod tag {
     pub(super) const DERIVED: u8 = 63;
     pub(super) const SOURCE: u8 = 64;
     pub(super) const SOURCE_MARK: u8 = 65;
+    pub(super) const RETIRED: u8 = 66;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -186,6 +187,7 @@ mod tests {
             Key::Source(text("lake")),
             Key::SourceMark(text("lake"), text("a.csv")),
             Key::SourceMark(text("lake\0"), text("")),
+            Key::Retired(covey_state::ViewId::new(3)),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

@@ -41,5 +41,5 @@ pub use footprint::StoreMemory;
 pub use raftdb::{Backlog, Committer, Done, GroupLog, LogBounds, LogEntry, RaftDb, RaftDbConfig, Written};
 pub use statedb::{
     Export, GroupBatch, GroupState, GroupView, Position, RangeSum, Session, SnapshotFile, SnapshotManifest,
-    Split, StateDb, StateDbConfig, StateSnapshot, Sums,
+    Split, StateDb, StateDbConfig, StateSnapshot, Sums, Weights,
 };

@@ -21,6 +21,7 @@ mod starts;
 mod sums;
 mod turns;
 mod view;
+mod weights;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -52,6 +53,7 @@ pub use session::Session;
 pub use snapshot::StateSnapshot;
 pub use sums::{Position, RangeSum, Split, Sums};
 pub use view::GroupView;
+pub use weights::Weights;
 
 /// Bits of bloom filter per key: one percent of the reads of missing keys read a block in vain.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;

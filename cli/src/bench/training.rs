@@ -25,13 +25,16 @@ pub(super) const PROCESS: &str = "trainer";
 
 const OURS: &str = "covey";
 const LIGHTGBM: &str = "lightgbm";
-const TRAINERS: [&str; 3] = [OURS, LIGHTGBM, "xgboost"];
+const XGBOOST: &str = "xgboost";
+const TRAINERS: [&str; 3] = [OURS, LIGHTGBM, XGBOOST];
 const BOOSTING: &str = "gradient_boosting";
 const FOREST: &str = "random_forest";
 const CLUSTERING: &str = "k_means";
 /// On so many draws of the rows a single tree and a forest are compared.
-const TREE_DRAWS: u64 = 10;
-const FOREST_DRAWS: u64 = 3;
+const TREE_DRAWS: u64 = 6;
+const FOREST_DRAWS: u64 = 2;
+/// They learn from so many rows of a draw, because scikit-learn takes most of a minute for a forest of all.
+const DRAWN_ROWS: usize = 100_000;
 const THREADS: [usize; 2] = [1, 2];
 /// The last set is trained on with so many times its rows, too, which shows whether the cost of a row stays the same.
 const MORE: usize = 10;
@@ -78,7 +81,13 @@ fn compare() -> Result<Vec<(String, f64)>> {
             Some(recipe) => trainers.give(recipe.rows(ROWS))?,
         };
         for threads in THREADS {
-            for trainer in TRAINERS.into_iter().filter(|trainer| trainers.has(trainer)) {
+            // No aim is set against XGBoost, which is the slowest: on made rows it trains only with two threads.
+            let takes_part = |trainer: &&str| *trainer != XGBOOST || recipe.is_none() || threads > 1;
+            for trainer in TRAINERS
+                .into_iter()
+                .filter(takes_part)
+                .filter(|trainer| trainers.has(trainer))
+            {
                 let line = Line::measure(&trainers, (*set, trainer, threads), &labels, recipe.as_ref())?;
                 println!(
                     "{set}, {trainer}, {threads} threads: {:.2} s",
@@ -168,7 +177,8 @@ fn ratios(lines: &[Line]) -> Vec<(String, f64)> {
 fn averaged(trainers: &Trainers<'_>, set: &str, recipe: &Recipe) -> Result<Vec<(String, f64)>> {
     let mut measured: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for draw in 0..TREE_DRAWS {
-        let labels = trainers.give(recipe.draw(ROWS, draw))?;
+        let [learnt, judging] = recipe.draw(ROWS, draw);
+        let labels = trainers.give([learnt.first(DRAWN_ROWS), judging])?;
         let algorithms = [("decision_tree", TREE_DRAWS), (FOREST, FOREST_DRAWS)];
         for (algorithm, _) in algorithms.into_iter().filter(|(_, draws)| draw < *draws) {
             let mut note = |what: String, value| {
@@ -193,6 +203,7 @@ fn averaged(trainers: &Trainers<'_>, set: &str, recipe: &Recipe) -> Result<Vec<(
                 note(format!("{trainer}_auc"), auc);
                 note(format!("{trainer}_cpu_s"), cost.cpu_seconds);
             }
+            println!("{set}, {algorithm}, draw {draw}: AUC {aucs:.4?}");
             if let [ours, theirs] = aucs[..] {
                 note("lead".to_owned(), ours - theirs);
             }

@@ -141,6 +141,7 @@ impl From<TrainingDefinition> for v1::JobSpec {
             batch: None,
             text_parameters,
             search: training.search.map(v1::Search::from),
+            run: None,
         }
     }
 }

@@ -23,7 +23,7 @@ use prune::Prunable;
     covey apply -f definitions\n  \
     covey apply -f definitions --prune Deployment,Monitor --dry-run\n\n\
     Kinds, in the order in which they are applied: Namespace, Entity, FeatureView, FeatureService, Source, Model, Dataset, Training,\n\
-    Pipeline, Deployment, Monitor, AlertRule, Role, RoleBinding, BatchPrediction. Applying the same again changes nothing.\n\
+    Pipeline, Deployment, Monitor, AlertRule, Role, RoleBinding, BatchPrediction, Job. Applying the same again changes nothing.\n\
     A Training needs the rows of its Dataset, a Deployment the version it serves: apply them once those are there.\n\
     A Model is registered again only if its file, service or inputs have changed. Paths of files are relative to the YAML file.")]
 pub struct Apply {

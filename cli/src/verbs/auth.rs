@@ -20,7 +20,7 @@ pub enum Auth {
         covey auth can-i predict deployment/fraud\n  \
         covey auth can-i predict deployment/fraud --as alice --group risk\n  \
         covey auth can-i alter model/fraud --as token:ci\n\n\
-        Actions: describe, read, write, predict, alter, join.\n\
+        Actions: describe, read, write, predict, alter, join, run.\n\
         Objects: cluster, access, audit, and KIND/NAME or KIND/* of namespace, entity, view, column, service, dataset, artifact,\n\
         model, deployment, job, pipeline and experiment.")]
     CanI {

@@ -1,4 +1,8 @@
-//! `covey job`: trainings and batch predictions.
+//! `covey job`: trainings, batch predictions and programs.
+
+mod program;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
@@ -37,6 +41,12 @@ pub enum Job {
         /// The job's id
         id: String,
     },
+    /// Print the end of what the program of a job has written
+    #[command(after_help = "Examples:\n  covey job logs churn-7")]
+    Logs {
+        /// The job's id
+        id: String,
+    },
     /// Stop a job for good
     #[command(after_help = "Examples:\n  covey job cancel 0198c1d2")]
     Cancel {
@@ -66,6 +76,7 @@ impl Job {
                 card(&job, access.output).print(access.output);
             }
             Self::Watch { id } => return watch(&client, &id, access.output).await,
+            Self::Logs { id } => return program::logs(&client, id, access.output).await,
             Self::Cancel { id } => {
                 let job = client
                     .training()
@@ -88,10 +99,10 @@ pub(crate) async fn watch(client: &Client, id: &str, output: Output) -> Result<(
 
 /// An error if the job has failed or was cancelled.
 pub(crate) fn succeeded(job: &v1::Job) -> Result<(), CliError> {
-    let is_batch = job.spec.as_ref().is_some_and(|spec| spec.batch.is_some());
-    let (nothing, again) = match is_batch {
-        true => ("nothing was written", "predict"),
-        false => ("no version was made", "train"),
+    let (nothing, again) = match &job.spec {
+        Some(spec) if spec.run.is_some() => ("see `covey job logs`", "run it"),
+        Some(spec) if spec.batch.is_some() => ("nothing was written", "predict"),
+        Some(_) | None => ("no version was made", "train"),
     };
     match job.state() {
         v1::JobState::Failed => Err(CliError::refused(
@@ -239,6 +250,7 @@ fn listing(jobs: &[v1::Job]) -> Listing {
 fn what(spec: &v1::JobSpec) -> String {
     match &spec.batch {
         Some(batch) => format!("predict {}", batch.deployment),
+        None if spec.run.is_some() => "program".to_owned(),
         None => spec.algorithm.clone(),
     }
 }
@@ -248,6 +260,7 @@ fn source(spec: &v1::JobSpec) -> String {
     let file = spec.batch.as_ref().and_then(|batch| batch.file.first());
     match file {
         Some(file) if spec.dataset.is_empty() => file.name.clone(),
+        _ if spec.run.is_some() => String::new(),
         _ => format!("{}@{}", spec.dataset, spec.dataset_version),
     }
 }
@@ -282,6 +295,9 @@ fn batch_card(job: &v1::Job, spec: &v1::JobSpec, batch: &v1::BatchPrediction) ->
 /// The attributes of a job.
 pub(crate) fn card(job: &v1::Job, output: Output) -> Card {
     let spec = job.spec.clone().unwrap_or_default();
+    if let Some(run) = &spec.run {
+        return program::card(job, run);
+    }
     if let Some(batch) = &spec.batch {
         return batch_card(job, &spec, batch);
     }
@@ -353,48 +369,4 @@ fn apart(numbers: &Numbers, prefix: &str) -> (Numbers, Numbers) {
         .into_iter()
         .map(|(name, value)| (name[prefix.len()..].to_owned(), value));
     (marked.collect(), others)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn people_read_how_far_a_job_is_and_for_whom_it_waits() {
-        let progress = |stage: &str, (done, total), waits_for: &str| v1::JobProgress {
-            stage: stage.to_owned(),
-            done,
-            total,
-            rows: 4_000,
-            waits_for: waits_for.to_owned(),
-            node: "n2".to_owned(),
-        };
-        assert_eq!(
-            doing_text(&progress("trees", (12, 50), "")),
-            "trees: 12 of 50, 4000 rows"
-        );
-        assert_eq!(doing_text(&progress("reading", (0, 0), "")), "reading, 4000 rows");
-        assert_eq!(
-            doing_text(&progress("predicting", (1_024, 4_000), "")),
-            "predicting: 1024 of 4000 rows"
-        );
-        assert_eq!(
-            doing_text(&progress("waiting", (0, 0), "nightly")),
-            "waits for job nightly on n2"
-        );
-    }
-
-    #[test]
-    fn what_is_no_metric_stands_apart_from_the_metrics() {
-        let all = BTreeMap::from([
-            ("auc".to_owned(), 0.75),
-            ("values_kept:merchant".to_owned(), 283.0),
-            ("chosen:eta".to_owned(), 0.1),
-        ]);
-        let (cut, metrics) = apart(&all, VALUES_KEPT);
-        assert_eq!(cut, [("merchant".to_owned(), 283.0)].into());
-        let (chosen, metrics) = apart(&metrics, CHOSEN);
-        assert_eq!(chosen, [("eta".to_owned(), 0.1)].into());
-        assert_eq!(metrics.keys().collect::<Vec<_>>(), ["auc"]);
-    }
 }

@@ -129,6 +129,7 @@ impl Train {
             batch: None,
             text_parameters,
             search: self.search.wire(),
+            run: None,
         };
         let request = v1::SubmitJobRequest {
             id: self.id.unwrap_or_default(),

@@ -279,13 +279,13 @@ pub(super) fn hashes(column: &Column, rows: Range<usize>) -> Result<Vec<u32>, Er
     };
     match &column.values {
         ColumnValues::Text(texts) => {
-            let hash = |(row, text): (usize, &Option<String>)| {
+            let hash = |(row, text): (usize, Option<&str>)| {
                 let missing =
                     "CatBoost has no missing categories; give the text that stood for them in training";
-                let text = text.as_ref().ok_or_else(|| refused(row, f64::NAN, missing))?;
+                let text = text.ok_or_else(|| refused(row, f64::NAN, missing))?;
                 Ok(city_hash(text.as_bytes()) as u32)
             };
-            texts[rows].iter().enumerate().map(hash).collect()
+            rows.map(|row| texts.at(row)).enumerate().map(hash).collect()
         }
         ColumnValues::Float(numbers) => {
             let hash = |(row, number): (usize, &f64)| {

@@ -155,12 +155,11 @@ impl Feed {
         let columns = &frame.columns()[self.columns.clone()];
         let shape = self.shape(rows.len());
         if self.kind == Kind::Text {
-            let texts: Vec<&[Option<String>]> =
-                columns.iter().filter_map(|column| column.texts().ok()).collect();
+            let texts: Vec<_> = columns.iter().filter_map(|column| column.texts().ok()).collect();
             let row = |row: usize| {
                 texts
                     .iter()
-                    .map(move |texts| texts[row].as_deref().unwrap_or_default().into())
+                    .map(move |texts| texts.at(row).unwrap_or_default().into())
             };
             return Ok(Tensor::new(shape, Values::Text(rows.flat_map(row).collect())));
         }

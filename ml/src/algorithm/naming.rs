@@ -11,15 +11,15 @@ impl Algorithm {
     pub fn classes(&self) -> &[String] {
         match self {
             Algorithm::Named { classes, .. } => classes,
-            Algorithm::Tried { algorithm, .. } => algorithm.classes(),
+            Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => algorithm.classes(),
             _ => &[],
         }
     }
 
-    /// The same for all rows, if it is tried out: what a model says of itself.
+    /// The same for any rows, if it is tried out or dated: what a model says of itself.
     pub(crate) fn untried(&self) -> &Algorithm {
         match self {
-            Algorithm::Tried { algorithm, .. } => algorithm.untried(),
+            Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => algorithm.untried(),
             other => other,
         }
     }
@@ -33,6 +33,10 @@ impl Algorithm {
             Algorithm::Tried { algorithm, fold } => {
                 let algorithm = Box::new(algorithm.naming(classes)?);
                 return Ok(Algorithm::Tried { algorithm, fold });
+            }
+            Algorithm::Dated { algorithm, latest } => {
+                let algorithm = Box::new(algorithm.naming(classes)?);
+                return Ok(Algorithm::Dated { algorithm, latest });
             }
             other => other,
         };

@@ -141,7 +141,9 @@ impl Algorithm {
     pub fn check_wishes(&self, features: &[FeatureSpec]) -> Result<()> {
         match self {
             Algorithm::Wishing { wishes, .. } => wishes.directions(features).map(drop),
-            Algorithm::Tried { algorithm, .. } => algorithm.check_wishes(features),
+            Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => {
+                algorithm.check_wishes(features)
+            }
             _ => Ok(()),
         }
     }
@@ -155,6 +157,10 @@ impl Algorithm {
             Algorithm::Tried { algorithm, fold } => Ok(Algorithm::Tried {
                 algorithm: Box::new(algorithm.granted(features, classes)?),
                 fold,
+            }),
+            Algorithm::Dated { algorithm, latest } => Ok(Algorithm::Dated {
+                algorithm: Box::new(algorithm.granted(features, classes)?),
+                latest,
             }),
             Algorithm::Wishing {
                 mut algorithm,
@@ -194,6 +200,7 @@ impl Algorithm {
             Algorithm::GrownTrees { settings, .. } => Some(settings),
             Algorithm::Tried { algorithm, .. }
             | Algorithm::Named { algorithm, .. }
+            | Algorithm::Dated { algorithm, .. }
             | Algorithm::Wishing { algorithm, .. } => algorithm.trees_mut(),
             _ => None,
         }

@@ -12,6 +12,7 @@ use super::summary::{ColumnSummary, by_frequency};
 use crate::dictionary::places;
 use crate::error::{Error, Result};
 use crate::frame::ColumnValues;
+use crate::frame::texts::Texts;
 use crate::sketch::Point;
 
 /// Bin 0 is for missing values, and for texts without a bin of their own.
@@ -61,7 +62,7 @@ impl Serialize for ColumnBins {
 
 impl ColumnBins {
     /// Chooses the bins for a distribution.
-    pub(super) fn of(summary: &ColumnSummary) -> ColumnBins {
+    pub(crate) fn of(summary: &ColumnSummary) -> ColumnBins {
         match summary {
             ColumnSummary::Numbers(points) => ColumnBins::Numbers(cuts(points)),
             ColumnSummary::Texts(counts) => {
@@ -176,7 +177,7 @@ impl ColumnBins {
     }
 
     /// What a forest is given for texts: their bins less 1, NaN for those that have none.
-    pub fn codes<'a>(&'a self, values: &'a [Option<String>]) -> impl Iterator<Item = f64> + use<'a> {
+    pub fn codes<'a>(&'a self, values: &'a Texts) -> impl Iterator<Item = f64> + use<'a> {
         let code = |place| f64::from(self.text(place) - 1);
         places(self.names(), values).map(move |place| place.map_or(f64::NAN, code))
     }
@@ -309,7 +310,7 @@ mod tests {
     #[test]
     fn a_text_without_a_bin_is_missing() {
         let names = ["a".to_owned(), "c".to_owned()];
-        let texts = [None, Some("a"), Some("b"), Some("c")].map(|text| text.map(str::to_owned));
+        let texts = Texts::from_iter([None, Some("a"), Some("b"), Some("c")]);
         let rule = ColumnBins::Texts {
             names: names.to_vec(),
             others: true,
@@ -318,7 +319,7 @@ mod tests {
         let codes: Vec<f64> = rule.codes(&texts).collect();
         assert!(codes[0].is_nan() && codes[2].is_nan());
         assert_eq!((codes[1], codes[3]), (0.0, 1.0));
-        let (mut bins, column) = ([9; 4], ColumnValues::Text(texts.to_vec()));
+        let (mut bins, column) = ([9; 4], ColumnValues::Text(texts));
         rule.encode(&column, &[], &mut bins).unwrap();
         assert_eq!(bins, [0, 1, 0, 2]);
     }

@@ -279,7 +279,7 @@ impl Survey {
 }
 
 /// Refuses what has another size than expected.
-pub(super) fn same_size(what: &'static str, expected: usize, actual: usize) -> Result<()> {
+pub(crate) fn same_size(what: &'static str, expected: usize, actual: usize) -> Result<()> {
     if expected == actual {
         return Ok(());
     }

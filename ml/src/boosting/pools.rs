@@ -160,7 +160,9 @@ impl Tallies {
                 }
             }
             let taken = (0..).zip(slots).filter(|(_, (rows, _))| *rows > 0);
-            Ok(taken.map(|(slot, (rows, labels))| (slot, rows, labels)).collect())
+            let mut taken: Vec<_> = taken.map(|(slot, (rows, labels))| (slot, rows, labels)).collect();
+            taken.shrink_to_fit();
+            Ok(taken)
         };
         crowded.iter().map(tally).collect::<Result<_>>().map(Tallies)
     }

@@ -11,7 +11,7 @@ use crate::dictionary::counts;
 use crate::error::{Error, Result};
 use crate::feature::FeatureSpec;
 use crate::frame::{ColumnValues, Frame};
-use crate::sketch::{Point, distinct, join, shrink, sort};
+use crate::sketch::{Point, finite, join, sort, summarised};
 
 /// The points that a partition keeps of a column of numbers.
 pub const POINTS_MAX: usize = 512;
@@ -31,31 +31,31 @@ impl ColumnSummary {
     fn of(values: &ColumnValues) -> ColumnSummary {
         match values {
             ColumnValues::Float(values) => {
-                let mut finite: Vec<f64> = values.iter().copied().filter(|value| value.is_finite()).collect();
+                let mut finite = finite(values);
                 sort(&mut finite);
-                ColumnSummary::of_numbers(&finite)
+                ColumnSummary::Numbers(points(&finite))
             }
-            ColumnValues::Text(values) => ColumnSummary::of_texts(counts(values)),
+            ColumnValues::Text(values) => {
+                let frequent = ranked(counts(values), CATEGORIES_MAX).into_iter();
+                ColumnSummary::Texts(frequent.map(|(name, count)| (name.to_owned(), count)).collect())
+            }
         }
     }
+}
 
-    /// Of finite numbers in ascending order.
-    pub(crate) fn of_numbers(sorted: &[f64]) -> ColumnSummary {
-        // Both zeros are one value.
-        let points = distinct(sorted.iter().map(|value| Point {
-            value: value + 0.0,
-            weight: 1,
-        }));
-        ColumnSummary::Numbers(shrink(points, POINTS_MAX))
-    }
+/// What a partition keeps of finite numbers in ascending order.
+pub(crate) fn points(sorted: &[f64]) -> Vec<Point> {
+    let mut points = summarised(sorted, POINTS_MAX);
+    // Both zeros are one value.
+    points.iter_mut().for_each(|point| point.value += 0.0);
+    points
+}
 
-    /// Of different texts, each with its rows.
-    pub(crate) fn of_texts(mut counts: Vec<(&str, u64)>) -> ColumnSummary {
-        counts.sort_by(|one, other| other.1.cmp(&one.1).then(one.0.cmp(other.0)));
-        counts.truncate(CATEGORIES_MAX);
-        let owned = counts.into_iter().map(|(name, count)| (name.to_owned(), count));
-        ColumnSummary::Texts(owned.collect())
-    }
+/// Of different texts, each with its rows, at most so many: the most frequent first, and of equally frequent ones the first by its bytes.
+pub(crate) fn ranked(mut counts: Vec<(&str, u64)>, limit: usize) -> Vec<(&str, u64)> {
+    counts.sort_by(|one, other| other.1.cmp(&one.1).then(one.0.cmp(other.0)));
+    counts.truncate(limit);
+    counts
 }
 
 /// Texts by their rows, the most frequent first; of equally frequent ones the first by its bytes.

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Result;
 use crate::frame::Frame;
+use crate::frame::texts::Texts;
 
 use super::{FittedFeature, Preprocessor};
 
@@ -133,7 +134,7 @@ pub struct Encoder {
 /// The column a feature is read from, resolved once per frame.
 enum Source<'a> {
     Numeric(&'a NumericSlot, &'a [f64]),
-    Categorical(&'a CategoricalSlot, &'a [Option<String>]),
+    Categorical(&'a CategoricalSlot, &'a Texts),
 }
 
 impl Encoder {
@@ -216,9 +217,7 @@ impl Encoder {
                         });
                         design.set.extend(slot.missing.filter(|_| missing));
                     }
-                    Source::Categorical(slot, values) => {
-                        design.set.extend(slot.column(values[row].as_deref()))
-                    }
+                    Source::Categorical(slot, values) => design.set.extend(slot.column(values.at(row))),
                 }
             }
             design.starts.push(design.set.len());

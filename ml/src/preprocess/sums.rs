@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::boosting::summary::{ColumnSummary, Summary};
 use crate::dictionary::counts;
 use crate::error::{Error, Result};
 use crate::feature::{FeatureKind, FeatureSpec};
 use crate::frame::Frame;
-use crate::sketch::{QuantileSketch, sort};
+use crate::frame::texts::Texts;
+use crate::sketch::{QuantileSketch, finite, sort};
 
 /// Distinct categories of a feature that are counted. If there are more, the rarest of each partition, and then of the merged
 /// partitions, are dropped. Their rows are still accounted for, because the number of all rows is known.
@@ -45,8 +45,8 @@ impl NumericSums {
     }
 
     /// The same, with the finite numbers in ascending order.
-    fn ordered(values: &[f64]) -> (NumericSums, Vec<f64>) {
-        let mut finite: Vec<f64> = values.iter().copied().filter(|value| value.is_finite()).collect();
+    pub(super) fn ordered(values: &[f64]) -> (NumericSums, Vec<f64>) {
+        let mut finite = finite(values);
         let missing = (values.len() - finite.len()) as u64;
         if finite.is_empty() {
             let none = NumericSums {
@@ -111,28 +111,26 @@ pub struct CategoricalSums {
 
 impl CategoricalSums {
     /// Counts of a column of texts.
-    pub fn of(values: &[Option<String>]) -> CategoricalSums {
-        CategoricalSums::counted(&counts(values), values.len())
-    }
-
-    /// The same from the counts of all texts of so many rows.
-    fn counted(counts: &[(&str, u64)], rows: usize) -> CategoricalSums {
+    pub fn of(values: &Texts) -> CategoricalSums {
+        let counts = counts(values);
         let known = counts.iter().map(|(_, rows)| rows).sum::<u64>();
-        let counts = counts.iter().map(|(name, rows)| ((*name).to_owned(), *rows));
-        let mut sums = CategoricalSums {
-            counts: counts.collect(),
-            missing: rows as u64 - known,
-        };
-        sums.forget_rarest();
+        let mut sums = CategoricalSums::default();
+        sums.add(counts.into_iter(), values.len() as u64 - known);
         sums
     }
 
     /// Adds the counts of the next partition, in partition order.
     pub fn merge(&mut self, next: &CategoricalSums) {
-        for (category, count) in &next.counts {
-            *self.counts.entry(category.clone()).or_default() += count;
+        let counts = next.counts.iter().map(|(name, rows)| (name.as_str(), *rows));
+        self.add(counts, next.missing);
+    }
+
+    /// The same from its texts, each with its rows, and its rows without one.
+    pub(super) fn add<'a>(&mut self, counts: impl Iterator<Item = (&'a str, u64)>, missing: u64) {
+        for (category, count) in counts {
+            *self.counts.entry(category.to_owned()).or_default() += count;
         }
-        self.missing += next.missing;
+        self.missing += missing;
         self.forget_rarest();
     }
 
@@ -198,28 +196,6 @@ impl PreprocessSums {
         })
     }
 
-    /// The same with what the bins of trees are chosen from. The values are put in order once for both.
-    pub fn with_bins(features: &[FeatureSpec], frame: &Frame) -> Result<(PreprocessSums, Summary)> {
-        let column = |(position, spec): (usize, &FeatureSpec)| {
-            let column = frame.column_near(&spec.name, position)?;
-            Ok(match spec.kind {
-                FeatureKind::Numeric => {
-                    let (sums, sorted) = NumericSums::ordered(column.floats()?);
-                    (FeatureSums::Numeric(sums), ColumnSummary::of_numbers(&sorted))
-                }
-                FeatureKind::Categorical => {
-                    let counts = counts(column.texts()?);
-                    let sums = CategoricalSums::counted(&counts, frame.rows());
-                    (FeatureSums::Categorical(sums), ColumnSummary::of_texts(counts))
-                }
-            })
-        };
-        let columns = features.iter().enumerate().map(column);
-        let (features, columns) = columns.collect::<Result<Vec<_>>>()?.into_iter().unzip();
-        let rows = frame.rows() as u64;
-        Ok((PreprocessSums { rows, features }, Summary { columns }))
-    }
-
     /// Adds the sums of the next partition, in partition order.
     pub fn merge(&mut self, next: &PreprocessSums) -> Result<()> {
         let (expected, actual) = (self.features.len(), next.features.len());
@@ -270,7 +246,7 @@ mod tests {
 
     #[test]
     fn the_rarest_categories_become_other() {
-        let column: Vec<_> = ["b", "a", "b", "c", "a", "d"]
+        let column: Texts = ["b", "a", "b", "c", "a", "d"]
             .iter()
             .map(|c| Some((*c).to_owned()))
             .collect();
@@ -282,7 +258,7 @@ mod tests {
 
     #[test]
     fn more_ids_than_are_counted_are_no_reason_to_refuse() {
-        let ids = |from: usize| -> Vec<_> {
+        let ids = |from: usize| -> Texts {
             let id = |number: usize| if number.is_multiple_of(1_000) { 7 } else { number };
             (from..from + DISTINCT_MAX + 500)
                 .map(|number| Some(format!("{:07}", id(number))))

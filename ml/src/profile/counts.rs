@@ -86,7 +86,7 @@ impl CategoricalCounts {
     }
 
     /// Counts a value and its place among the categories, if it is one of them.
-    fn observe(&mut self, shape: &CategoricalShape, (value, place): (&Option<String>, Option<usize>)) {
+    fn observe(&mut self, shape: &CategoricalShape, (value, place): (Option<&str>, Option<usize>)) {
         let Some(value) = value else {
             self.missing += 1;
             return;
@@ -97,7 +97,7 @@ impl CategoricalCounts {
             None => {
                 self.new += 1;
                 if !self.new_examples.contains(value) {
-                    self.new_examples.insert(value.clone());
+                    self.new_examples.insert(value.to_owned());
                     self.trim_examples();
                 }
             }

@@ -264,10 +264,10 @@ fn slices(
             continue;
         };
         let mut of_feature = vec![SliceSums::default(); shape.categories.len() + 1];
-        for (row, value) in rows.iter().zip(frame.texts(&feature.name)?) {
+        for (row, value) in rows.iter().zip(frame.texts(&feature.name)?.iter()) {
             let place = match value {
                 None => Ok(shape.categories.len()),
-                Some(value) => shape.categories.binary_search(value),
+                Some(value) => shape.categories.binary_search_by(|name| name.as_str().cmp(value)),
             };
             if let Ok(place) = place {
                 of_feature[place].merge(row);

@@ -20,6 +20,7 @@ use crate::model::{Artifact, Model};
 use crate::preprocess::Preprocessor;
 use crate::preprocess::encode::{Design, Encoder};
 use crate::preprocess::sums::{NumericSums, PreprocessSums};
+use crate::preprocess::survey::Survey;
 use crate::profile::ReferenceProfile;
 use crate::profile::counts::ProfileCounts;
 use crate::report::sums::ReportSums;
@@ -156,12 +157,8 @@ fn preprocess(spec: &TrainingSpec, partition: &Frame) -> Result<Partial> {
     let rows = spec.rows(partition)?;
     let positives = rows.labels.iter().filter(|label| **label > 0.0).count() as u64;
     if matches!(spec.algorithm.plain(), Algorithm::GrownTrees { .. }) {
-        let (sums, bins) = PreprocessSums::with_bins(&spec.features, &rows.frame)?;
-        return Ok(Partial::Surveyed {
-            sums,
-            positives,
-            bins,
-        });
+        let survey = Survey::of(&spec.features, &rows.frame)?;
+        return Ok(Partial::Surveyed { survey, positives });
     }
     let sums = PreprocessSums::of(&spec.features, &rows.frame)?;
     Ok(Partial::Preprocess { sums, positives })

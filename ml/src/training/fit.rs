@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::algorithm::Algorithm;
 use crate::bayes::ClassMoments;
+use crate::boosting::bins::ColumnBins;
 use crate::boosting::coordinator::Coordinator;
 use crate::boosting::objective::Objective;
 use crate::boosting::plan::Plan;
@@ -101,7 +102,9 @@ impl Fit {
             | Algorithm::RandomForest { .. }
             | Algorithm::NaiveBayes { .. }
             | Algorithm::KMeans { .. } => Fit::Local,
-            Algorithm::Tried { algorithm, .. } | Algorithm::Wishing { algorithm, .. } => {
+            Algorithm::Tried { algorithm, .. }
+            | Algorithm::Dated { algorithm, .. }
+            | Algorithm::Wishing { algorithm, .. } => {
                 return Fit::new(algorithm, features, (rows, columns));
             }
             Algorithm::Named { algorithm, classes } => match &**algorithm {
@@ -130,9 +133,9 @@ impl Fit {
     }
 
     /// The same with the bins of trees, if these are known and needed.
-    pub(super) fn with_bins(self, summary: Option<&Summary>) -> Fit {
-        match (self, summary) {
-            (Fit::Bins(plan), Some(summary)) => binned(plan, summary),
+    pub(super) fn with_bins(self, bins: Option<(Vec<ColumnBins>, Summary)>) -> Fit {
+        match (self, bins) {
+            (Fit::Bins(plan), Some((columns, summary))) => binned(Plan { columns, ..plan }, &summary),
             (fit, _) => fit,
         }
     }
@@ -335,7 +338,14 @@ fn step_bins(plan: &Plan, partials: Vec<Partial>) -> Result<Fit> {
         other => Err(unexpected("bins", &other)),
     };
     let summary = merge_in_order(partials, take, |summary: &mut Summary, next| summary.add(&next))?;
-    Ok(binned(plan.clone(), &summary))
+    let columns = summary.bins();
+    Ok(binned(
+        Plan {
+            columns,
+            ..plan.clone()
+        },
+        &summary,
+    ))
 }
 
 fn step_pools(mut plan: Plan, crowded: &[Crowded], partials: Vec<Partial>) -> Result<Fit> {
@@ -347,9 +357,8 @@ fn step_pools(mut plan: Plan, crowded: &[Crowded], partials: Vec<Partial>) -> Re
     Ok(growing(plan))
 }
 
-/// What follows when the distributions of the features are known.
-fn binned(mut plan: Plan, summary: &Summary) -> Fit {
-    plan.columns = summary.bins();
+/// What follows when a plan has the bins for these distributions.
+fn binned(plan: Plan, summary: &Summary) -> Fit {
     match Crowded::all(summary, plan.settings.objective) {
         crowded if crowded.is_empty() => growing(plan),
         crowded => Fit::Pools(plan, crowded),

@@ -155,7 +155,7 @@ fn key(values: &ColumnValues, row: usize) -> u64 {
     match values {
         ColumnValues::Float(numbers) => (numbers[row] + 0.0).to_bits(),
         ColumnValues::Text(texts) => {
-            let bytes = texts[row].as_deref().unwrap_or_default().bytes();
+            let bytes = texts.at(row).unwrap_or_default().bytes();
             bytes.fold(0, |key, byte| hash(key, 0, byte.into()))
         }
     }

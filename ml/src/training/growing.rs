@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::fold::Side;
+use super::latest;
 use super::{TrainingRows, TrainingSpec};
 use crate::algorithm::Algorithm;
 use crate::boosting::binned::Keep;
@@ -118,8 +119,7 @@ pub(super) fn with_rows<T>(
     (partition, place): (&Frame, &Place),
     work: impl FnOnce(&Partition<'_>) -> Result<T>,
 ) -> Result<T> {
-    let learnt = learnt(spec, place.rows_of_all).saturating_sub(place.first);
-    let held_out = held_out(spec, partition, learnt)?;
+    let held_out = held_out(spec, partition, place)?;
     let rows = spec.rows_that(partition, |side| side != Side::Rests)?;
     work(&Partition {
         number: place.number as u32,
@@ -137,9 +137,9 @@ pub(super) fn judging<'a>(
     partition: &'a Frame,
     place: &Place,
 ) -> Result<(TrainingRows<'a>, bool)> {
-    let learnt = learnt(spec, place.rows_of_all);
-    let judges = |row: usize| learnt == place.rows_of_all || place.first + row >= learnt;
-    Ok((spec.rows_where(partition, judges)?, learnt < place.rows_of_all))
+    let latest = latest::rows(&spec.algorithm, partition, place)?;
+    let judges = |row: usize| latest.as_ref().is_none_or(|latest| latest[row]);
+    Ok((spec.rows_where(partition, judges)?, latest.is_some()))
 }
 
 /// What a row has in the column of queries.
@@ -165,7 +165,7 @@ fn queries(spec: &TrainingSpec, frame: &Frame) -> Result<Vec<u32>> {
     let name = |row: usize| match values {
         ColumnValues::Float(numbers) if numbers[row].is_nan() => Name::Missing(row),
         ColumnValues::Float(numbers) => Name::Number((numbers[row] + 0.0).to_bits()),
-        ColumnValues::Text(texts) => texts[row].as_deref().map_or(Name::Missing(row), Name::Text),
+        ColumnValues::Text(texts) => texts.at(row).map_or(Name::Missing(row), Name::Text),
     };
     let mut numbers = BTreeMap::new();
     let mut number = |row| {
@@ -175,26 +175,8 @@ fn queries(spec: &TrainingSpec, frame: &Frame) -> Result<Vec<u32>> {
     Ok((0..frame.rows()).map(&mut number).collect())
 }
 
-/// The number of rows to learn from, of all rows; those after them judge when to stop.
-fn learnt(spec: &TrainingSpec, rows: usize) -> usize {
-    let algorithm: &Algorithm = match &spec.algorithm {
-        Algorithm::Named { algorithm, .. } => algorithm,
-        other => other,
-    };
-    match algorithm {
-        Algorithm::GrownTrees {
-            settings,
-            validation_share,
-            ..
-        } if settings.patience > 0 || settings.calibration.is_some() => {
-            rows - (rows as f64 * validation_share) as usize
-        }
-        _ => rows,
-    }
-}
-
-/// For each row with a label whether it is held out: those from `learnt` on. Nothing if none is.
-fn held_out(spec: &TrainingSpec, partition: &Frame, learnt: usize) -> Result<Vec<bool>> {
+/// For each row with a label whether it is held out. Nothing if none is.
+fn held_out(spec: &TrainingSpec, partition: &Frame, place: &Place) -> Result<Vec<bool>> {
     let Some(label) = &spec.label else {
         return Ok(Vec::new());
     };
@@ -205,11 +187,11 @@ fn held_out(spec: &TrainingSpec, partition: &Frame, learnt: usize) -> Result<Vec
         let taken = sides.filter(|(side, label)| *side != Side::Rests && !label.is_nan());
         return Ok(taken.map(|(side, _)| side == Side::Judges).collect());
     }
-    if learnt >= partition.rows() {
+    let Some(latest) = latest::rows(&spec.algorithm, partition, place)? else {
         return Ok(Vec::new());
-    }
+    };
     let numbers = spec.numbers(partition, label)?;
-    let labels = numbers.iter().enumerate();
+    let labels = latest.into_iter().zip(numbers.iter());
     let labelled = labels.filter(|(_, label)| !label.is_nan());
-    Ok(labelled.map(|(row, _)| row >= learnt).collect())
+    Ok(labelled.map(|(is_latest, _)| is_latest).collect())
 }

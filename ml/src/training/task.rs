@@ -24,6 +24,7 @@ use crate::model::{Artifact, Model};
 use crate::preprocess::Preprocessor;
 use crate::preprocess::encode::Design;
 use crate::preprocess::sums::{NumericSums, PreprocessSums};
+use crate::preprocess::survey::Survey;
 use crate::profile::ReferenceProfile;
 use crate::profile::counts::ProfileCounts;
 use crate::report::sums::ReportSums;
@@ -178,12 +179,10 @@ pub enum Partial {
     Report(Box<ReportSums>),
     /// To `Task::Preprocess`, if trees are to grow.
     Surveyed {
-        /// Sums of the features.
-        sums: PreprocessSums,
+        /// Sums of the features, and what their bins are chosen from.
+        survey: Survey,
         /// Rows whose label is above 0.
         positives: u64,
-        /// What the bins are chosen from.
-        bins: Summary,
     },
     /// To `Task::Pool`.
     Pool(Tallies),

@@ -13,20 +13,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::algorithm::{Algorithm, Output};
 use crate::boosting::coordinator::{Coordinator, Round};
-use crate::boosting::summary::Summary;
 use crate::classes::ClassCounts;
 use crate::error::{Error, Result};
 use crate::logistic::classes::columns_max;
 use crate::model::{Artifact, FORMAT_VERSION};
 use crate::preprocess::Preprocessor;
-use crate::preprocess::sums::PreprocessSums;
-use crate::profile::{FeatureProfile, ReferenceProfile, shape_features};
+use crate::profile::{FeatureProfile, ReferenceProfile};
 
 use super::curve::Curve;
 use super::fit::{Fit, Found, Told};
 use super::growing::Growing;
 use super::measuring::{after_evaluate, after_profile};
 use super::reduce::{merge_in_order, unexpected};
+use super::seen::Seen;
 use super::task::{Partial, Task};
 use super::{Trained, TrainingSpec};
 
@@ -315,25 +314,12 @@ impl Trainer {
 
     /// The next stage, and the algorithm now that its rows are known.
     fn after_preprocess(&self, partials: Vec<Partial>) -> Result<(Stage, Algorithm)> {
-        let (sums, positives, bins) = merge_in_order(
-            partials,
-            |partial| match partial {
-                Partial::Preprocess { sums, positives } => Ok((sums, positives, None)),
-                Partial::Surveyed {
-                    sums,
-                    positives,
-                    bins,
-                } => Ok((sums, positives, Some(bins))),
-                other => Err(unexpected("preprocess", &other)),
-            },
-            |(sums, positives, bins): &mut (PreprocessSums, u64, Option<Summary>), next| {
-                *positives += next.1;
-                if let (Some(bins), Some(next)) = (bins, &next.2) {
-                    bins.add(next)?;
-                }
-                sums.merge(&next.0)
-            },
-        )?;
+        let Seen {
+            sums,
+            positives,
+            shapes,
+            bins,
+        } = Seen::of(&self.spec.features, partials)?;
         if sums.rows == 0 {
             return Err(Error::TooFew {
                 what: "rows with a label",
@@ -364,10 +350,10 @@ impl Trainer {
         let algorithm = self.spec.algorithm.clone();
         let algorithm = algorithm.granted(&self.spec.features, &classes)?;
         let size = (sums.rows, preprocessor.columns());
-        let fit = Fit::new(&algorithm, &self.spec.features, size)?.with_bins(bins.as_ref());
+        let fit = Fit::new(&algorithm, &self.spec.features, size)?.with_bins(bins);
         let stage = Stage::Fit {
             preprocessor,
-            shapes: shape_features(&self.spec.features, &sums),
+            shapes,
             fit,
         };
         Ok((stage, algorithm))

@@ -115,7 +115,7 @@ impl Door {
         let (copy, secret) = (self.0.context.control.current(), secret.digest());
         let token = self.token(&copy, &secret)?;
         Ok(Visitor {
-            principal: principal(&token.spec.name, Method::Token, Some(&token.spec.role)),
+            principal: principal(&token.spec.name, token.method(), Some(&token.spec.role)),
             source,
             secret: Some(secret),
             is_once: token.spec.once,

@@ -152,7 +152,7 @@ async fn check_admin_can_prove(
     );
     let gives = |record: &Record| match record {
         Record::Token(token) => {
-            let is_good = token.ended(now).is_none() && !token.spec.once;
+            let is_good = token.ended(now).is_none() && !token.spec.once && token.spec.job.is_none();
             is_good && token.spec.role == ADMIN && without != Some(token.spec.name.as_str())
         }
         _ => false,
@@ -212,7 +212,7 @@ fn asked_about(access: &AccessState, name: &str, groups: Vec<String>) -> Result<
     let known = known.ok_or_else(|| Failure::not_found("token", token))?;
     Ok(Principal {
         name: token.to_owned(),
-        method: Method::Token,
+        method: known.method(),
         groups: [].into(),
         role: Some(known.spec.role.clone()),
     })
@@ -254,6 +254,7 @@ mod tests {
             expires_at: Timestamp::from_micros(9),
             once: false,
             parcel: None,
+            job: None,
         };
         let known = ApiToken {
             spec,

@@ -1,4 +1,6 @@
 //! The requests of the last minute, from what the nodes have counted since they were started. Pure.
+//!
+//! Invariant: each node is compared with what it has told itself, so one that is away or starts anew changes nothing of the others' counts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,9 +15,16 @@ const REQUESTS_MIN: u64 = 20;
 /// The share of the requests that a latency covers.
 const COVERED: f64 = 0.99;
 
-/// What was counted at some moments, the oldest first.
+/// What came lately.
 #[derive(Debug, Default)]
-pub(super) struct Load(VecDeque<(Instant, Counted)>);
+pub(super) struct Load {
+    /// When the nodes were asked first.
+    begun: Option<Instant>,
+    /// What each node has told last, with the seconds for which it had run then.
+    told: BTreeMap<String, (f64, Counted)>,
+    /// What had come since the moment before, at some moments, the oldest first.
+    came: VecDeque<(Instant, Counted)>,
+}
 
 /// Requests by what they were for: in each range of durations, and those that failed.
 type Counted = BTreeMap<String, Requests>;
@@ -31,31 +40,30 @@ struct Requests {
 impl Load {
     /// Takes in what all nodes report, and forgets what is too old.
     pub(super) fn take(&mut self, nodes: &[NodeActivity], now: Instant) {
-        let mut counted = Counted::new();
+        self.begun.get_or_insert(now);
+        let mut came = Counted::new();
         for node in nodes {
-            for call in &node.calls {
-                let subject = format!("call/{}", call.call);
-                let requests = (call.requests, call.failed);
-                add(
-                    counted.entry(subject).or_default(),
-                    requests,
-                    call.durations.as_ref(),
-                );
+            let counted = counted(node);
+            if let Some((had_run, before)) = self.told.get(&node.node) {
+                // A node that was started again counts from zero.
+                let goes_on = node.running_seconds >= *had_run;
+                for (subject, all) in &counted {
+                    let before = before.get(subject).filter(|_| goes_on);
+                    let new = before.map_or_else(|| all.clone(), |before| all.since(before));
+                    came.entry(subject.clone()).or_default().join(&new);
+                }
             }
-            for each in &node.deployments {
-                let subject = format!("deployment/{}", each.deployment);
-                let requests = (each.requests + each.refused, each.refused);
-                add(
-                    counted.entry(subject).or_default(),
-                    requests,
-                    each.durations.as_ref(),
-                );
-            }
+            self.told
+                .insert(node.node.clone(), (node.running_seconds, counted));
         }
-        self.0.push_back((now, counted));
-        while self.0.get(1).is_some_and(|(at, _)| *at + SPAN <= now) {
-            self.0.pop_front();
-        }
+        self.came.push_back((now, came));
+        self.came.retain(|(at, _)| *at + SPAN > now);
+    }
+
+    /// Whether a whole minute has been seen.
+    pub(super) fn is_whole(&self) -> bool {
+        let ends = self.begun.zip(self.came.back());
+        ends.is_some_and(|(begun, (newest, _))| begun + SPAN <= *newest)
     }
 
     /// The share of the requests that failed, by subject.
@@ -83,20 +91,26 @@ impl Load {
             .collect()
     }
 
-    /// What came between the oldest and the newest moment, where it is enough.
+    /// What came in the last minute, where it is enough.
     fn recent(&self, enough: impl Fn(&Requests) -> u64) -> impl Iterator<Item = (String, Requests)> {
-        let ends = self.0.front().zip(self.0.back());
-        let newest = ends.map(|(_, (_, newest))| newest.iter());
-        newest.into_iter().flatten().filter_map(move |(subject, now)| {
-            let before = ends.and_then(|((_, oldest), _)| oldest.get(subject));
-            let since = before.map_or_else(|| now.clone(), |before| now.since(before));
-            (enough(&since) >= REQUESTS_MIN).then(|| (subject.clone(), since))
-        })
+        let mut all = Counted::new();
+        for (subject, requests) in self.came.iter().flat_map(|(_, came)| came) {
+            all.entry(subject.clone()).or_default().join(requests);
+        }
+        all.into_iter()
+            .filter(move |(_, requests)| enough(requests) >= REQUESTS_MIN)
     }
 }
 
 impl Requests {
-    /// A node that was started again counts from zero; then a part is missing.
+    fn join(&mut self, more: &Self) {
+        self.all += more.all;
+        self.failed += more.failed;
+        for (longest, count) in &more.ranges {
+            *self.ranges.entry(*longest).or_default() += count;
+        }
+    }
+
     fn since(&self, before: &Self) -> Self {
         let ranges = self.ranges.iter().map(|(longest, count)| {
             let known = before.ranges.get(longest).copied().unwrap_or(0);
@@ -108,6 +122,21 @@ impl Requests {
             ranges: ranges.collect(),
         }
     }
+}
+
+/// What a node has counted since it was started.
+fn counted(node: &NodeActivity) -> Counted {
+    let mut counted = Counted::new();
+    for call in &node.calls {
+        let to = counted.entry(format!("call/{}", call.call)).or_default();
+        add(to, (call.requests, call.failed), call.durations.as_ref());
+    }
+    for each in &node.deployments {
+        let subject = format!("deployment/{}", each.deployment);
+        let (to, all) = (counted.entry(subject).or_default(), each.requests + each.refused);
+        add(to, (all, each.refused), each.durations.as_ref());
+    }
+    counted
 }
 
 fn add(to: &mut Requests, (all, failed): (u64, u64), durations: Option<&Durations>) {

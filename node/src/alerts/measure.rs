@@ -50,13 +50,16 @@ impl Measures {
         if watches(|watch| matches!(watch, Watch::Latency | Watch::Errors)) {
             let nodes = activity::everywhere(context, &caller).await;
             self.load.take(&nodes, Instant::now());
+        } else {
+            self.load = Load::default();
         }
         let mut troubles = self.slow_troubles(context, &caller, books).await;
-        for AlertBook { rule, .. } in books {
+        for book in books {
+            let rule = &book.rule;
             let found = match rule.watch {
                 Watch::Quality | Watch::Freshness => continue,
-                Watch::Latency => Some(self.slow_deployments(rule)),
-                Watch::Errors => Some(self.failing(rule)),
+                Watch::Latency => Some(self.or_open(book, &self.load.latency(), self.slow_deployments(rule))),
+                Watch::Errors => Some(self.or_open(book, &self.load.failed(), self.failing(rule))),
                 Watch::Drift => said(drifted(context, &caller, rule).await),
                 _ => findings.as_ref().map(|findings| of_findings(rule, findings)),
             };
@@ -92,6 +95,19 @@ impl Measures {
         }
         self.slow = Some((Instant::now(), troubles.clone()));
         troubles
+    }
+
+    /// Adds the open alerts of which nothing is measured yet. A new leader has not seen the requests of the last minute, and must not take
+    /// that for their end.
+    fn or_open(&self, book: &AlertBook, measured: &[(String, f64)], mut found: Vec<Trouble>) -> Vec<Trouble> {
+        for (subject, raised) in &book.raised {
+            let is_known = self.load.is_whole() || measured.iter().any(|(known, _)| known == subject);
+            if raised.ended.is_none() && !is_known {
+                let (subject, what) = (subject.clone(), raised.what.clone());
+                found.push(Trouble { subject, what });
+            }
+        }
+        found
     }
 
     fn slow_deployments(&self, rule: &AlertRule) -> Vec<Trouble> {

@@ -13,7 +13,7 @@ use tracing::Instrument as _;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::membership::{Meeting, activity, groups, namespaces, operate, replication, report};
-use crate::{backup, doctor, upgrade, verify};
+use crate::{backup, cost, doctor, upgrade, verify};
 
 /// Limit of progress messages that the caller has not read yet.
 const PROGRESS_MAX: usize = 16;
@@ -210,6 +210,14 @@ impl Cluster for ClusterApi {
     ) -> Result<Response<v1::GetActivityReply>, Status> {
         let nodes = activity::everywhere(&self.context, &Caller::of(&request)).await;
         Ok(Response::new(v1::GetActivityReply { nodes }))
+    }
+
+    async fn get_costs(
+        &self,
+        request: Request<v1::GetCostsRequest>,
+    ) -> Result<Response<v1::GetCostsReply>, Status> {
+        let costs = cost::everywhere(&self.context, &Caller::of(&request)).await?;
+        Ok(Response::new(costs))
     }
 
     async fn examine(

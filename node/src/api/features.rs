@@ -9,7 +9,7 @@ use covey_proto::convert::{each, required, table};
 use covey_proto::v1;
 use covey_proto::v1::features_server::{Features, FeaturesServer};
 use covey_state::dataset::DatasetSpec;
-use covey_state::{Digest, Timestamp};
+use covey_state::{Digest, Timestamp, ViewId};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -30,7 +30,7 @@ use crate::features::consistency::Freshness;
 use crate::features::online::{self, OnlineRead};
 use crate::features::push;
 use crate::features::scan::{Extent, Scan};
-use crate::features::{dataset, dead_letters, nearest, profile};
+use crate::features::{dataset, dead_letters, load, nearest, profile};
 use crate::rows::TableRows;
 
 /// The largest message: a push with many rows.
@@ -122,6 +122,29 @@ impl Features for FeaturesApi {
         });
         let pushed = push::push_all(&self.ctx, &caller, batches.boxed()).await?;
         Ok(Response::new(push_reply(pushed)))
+    }
+
+    async fn begin_load(
+        &self,
+        request: Request<v1::BeginLoadRequest>,
+    ) -> Result<Response<v1::BeginLoadReply>, Status> {
+        let load = load::begin(&self.ctx, &Caller::of(&request), &request.get_ref().view).await?;
+        Ok(Response::new(v1::BeginLoadReply { load: load.get() }))
+    }
+
+    async fn end_load(
+        &self,
+        request: Request<v1::EndLoadRequest>,
+    ) -> Result<Response<v1::EndLoadReply>, Status> {
+        let caller = Caller::of(&request);
+        let v1::EndLoadRequest { view, load, abandon } = request.into_inner();
+        let schema_version = match abandon {
+            true => load::abandon(&self.ctx, &caller, &view, ViewId::new(load))
+                .await
+                .map(|()| 0)?,
+            false => load::switch(&self.ctx, &caller, &view, ViewId::new(load)).await?,
+        };
+        Ok(Response::new(v1::EndLoadReply { schema_version }))
     }
 
     async fn get_online_features(

@@ -1,5 +1,6 @@
 //! The gRPC service `covey.v1.Training`: converts requests and replies for jobs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_proto::v1;
@@ -15,7 +16,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 use crate::features::dataset;
-use crate::{batch, training};
+use crate::{batch, programs, training};
 
 /// How often the state of a watched job is read.
 const WATCH_EVERY: Duration = Duration::from_millis(200);
@@ -63,6 +64,7 @@ impl TrainingApi {
 impl Training for TrainingApi {
     async fn submit_job(&self, request: Request<v1::SubmitJobRequest>) -> Result<Response<v1::Job>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let guard = request.extensions().get::<Arc<Guard>>().cloned();
         let v1::SubmitJobRequest { id, spec } = request.into_inner();
         let id = if id.is_empty() {
             // The id is derived from the request id, so a retry of the request finds the same job.
@@ -78,9 +80,13 @@ impl Training for TrainingApi {
             );
             return Err(Failure::Denied { reason }.into());
         }
-        let job = match spec.batch {
-            Some(_) => batch::submit(&self.context, &caller, &id, spec).await?,
-            None => training::submit(&self.context, &caller, &id, spec).await?,
+        let job = if spec.run.is_some() {
+            let guard = guard.ok_or_else(|| Failure::invalid("spec.run", "nobody is known to send it"))?;
+            programs::submit(&self.context, (&caller, &guard.visitor().principal), &id, spec).await?
+        } else if spec.batch.is_some() {
+            batch::submit(&self.context, &caller, &id, spec).await?
+        } else {
+            training::submit(&self.context, &caller, &id, spec).await?
         };
         Ok(Response::new(job.into()))
     }
@@ -133,12 +139,29 @@ impl Training for TrainingApi {
     async fn cancel_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let job = training::cancel(&self.context, &caller, &request.into_inner().id).await?;
+        if job.spec.run.is_some() && job.epoch > 0 {
+            // Its node does that, too, unless it has died.
+            programs::revoke_tokens(&self.context, &job).await?;
+        }
         Ok(Response::new(self.shown(&caller, job, &sight).await?))
+    }
+
+    async fn get_job_log(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::JobLog>, Status> {
+        let job = training::job(&self.context, &Caller::of(&request), &request.get_ref().id).await?;
+        if job.spec.run.is_none() {
+            let reason = format!("job `{}` runs no program, and so has no log", job.id);
+            return Err(Failure::invalid("id", reason).into());
+        }
+        let text = String::from_utf8_lossy(&job.checkpoint).into_owned();
+        Ok(Response::new(v1::JobLog { text }))
     }
 }
 
-/// The job without the chunks of its files, of which a long file has thousands.
+/// The job without the chunks of its files, of which a long file has thousands, and without the texts of its program.
 fn without_chunks(mut job: v1::Job) -> v1::Job {
+    if let Some(program) = job.spec.as_mut().and_then(|spec| spec.run.as_mut()) {
+        program.files.values_mut().for_each(String::clear);
+    }
     let batch = job.spec.as_mut().and_then(|spec| spec.batch.as_mut());
     let files = batch.into_iter().flat_map(|batch| &mut batch.file);
     files.chain(&mut job.output).for_each(|file| file.chunks.clear());

@@ -10,6 +10,9 @@ pub(super) struct RunExternal {
     /// Bytes that the program may reserve
     #[arg(long)]
     memory: u64,
+    /// Processors that the program of a job may use
+    #[arg(long)]
+    processors: Option<usize>,
     /// The name of the container that the program runs
     #[arg(long)]
     container: Option<String>,
@@ -21,7 +24,13 @@ pub(super) struct RunExternal {
 impl RunExternal {
     /// Runs the program, and writes how it has ended by itself, or why it cannot be run, to standard error, which the node reads.
     pub(super) async fn run(self) -> Result<(), CliError> {
-        let ended = external::guard(self.memory, self.container.as_deref(), &self.command).await;
+        let ended = external::guard(
+            self.memory,
+            self.processors,
+            self.container.as_deref(),
+            &self.command,
+        )
+        .await;
         if let Some(how) = ended.unwrap_or_else(|error| Some(error.to_string())) {
             remark(&how);
         }

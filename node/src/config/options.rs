@@ -69,6 +69,12 @@ pub struct Options {
     /// node's user
     #[arg(long, env = "COVEY_ALLOW_EXTERNAL_MODELS", value_parser = BoolishValueParser::new())]
     pub allow_external_models: bool,
+    /// Run the commands of jobs as the node's user: whoever has the right to `run` jobs can then read the node's data and keys
+    #[arg(long, env = "COVEY_ALLOW_JOB_COMMANDS", value_parser = BoolishValueParser::new())]
+    pub allow_job_commands: bool,
+    /// Run the container images of jobs with Docker or Podman, for whoever has the right to `run` jobs
+    #[arg(long, env = "COVEY_ALLOW_JOB_IMAGES", value_parser = BoolishValueParser::new())]
+    pub allow_job_images: bool,
     /// A place in which this node reads sources, with the keys in its environment: a folder, s3://BUCKET/PATH or kafka://HOST:PORT; the
     /// same on every node, and as often as needed
     #[arg(long, env = "COVEY_ALLOW_SOURCE", value_name = "PLACE", value_delimiter = ' ')]
@@ -197,6 +203,8 @@ impl Options {
             lease_reads: self.lease_reads || file.lease_reads,
             finalize_upgrades: self.finalize_upgrades || file.finalize_upgrades,
             allow_external_models: self.allow_external_models || file.allow_external_models,
+            allow_job_commands: self.allow_job_commands || file.allow_job_commands,
+            allow_job_images: self.allow_job_images || file.allow_job_images,
             allow_source: Some(self.allow_source)
                 .filter(|given| !given.is_empty())
                 .unwrap_or(file.allow_source),

@@ -22,6 +22,7 @@ const LAST_WORK: Duration = Duration::from_secs(10);
 /// The pool. Clones share it.
 #[derive(Debug, Clone)]
 pub struct ComputePool {
+    slots: usize,
     jobs: Arc<Semaphore>,
     requests: Arc<Semaphore>,
     job_threads: Arc<JobThreads>,
@@ -58,10 +59,11 @@ impl Drop for JobThreads {
 impl ComputePool {
     /// A pool with so many slots for jobs and as many for requests, and at least one for each.
     pub fn new(slots: usize) -> Self {
-        let slots = || Arc::new(Semaphore::new(slots.max(1)));
+        let slots = slots.max(1);
         Self {
-            jobs: slots(),
-            requests: slots(),
+            slots,
+            jobs: Arc::new(Semaphore::new(slots)),
+            requests: Arc::new(Semaphore::new(slots)),
             job_threads: Arc::new(JobThreads::new()),
         }
     }
@@ -69,6 +71,11 @@ impl ComputePool {
     /// A pool with one slot for each CPU of the machine.
     pub fn of_this_machine() -> Self {
         Self::new(std::thread::available_parallelism().map_or(1, usize::from))
+    }
+
+    /// How many pieces of work of one kind run at a time.
+    pub const fn slots(&self) -> usize {
+        self.slots
     }
 
     /// Runs a job outside the async worker threads, in the span of the caller. A panic in `work` continues in the caller.

@@ -163,6 +163,7 @@ mod tests {
                 batch: Some(batch),
                 text_parameters: BTreeMap::new(),
                 search: None,
+                run: None,
             },
             state,
             epoch: 1,

@@ -48,6 +48,9 @@ pub(super) async fn search(
     let Some((sources, columns)) = sources(view, names) else {
         return Ok(Held::No);
     };
+    if manifest.view_versions.get(&view.definition.name) < Some(&view.loads.since_version) {
+        return Ok(Held::Unknown);
+    }
     let page = SpinePage {
         view: view.id,
         timestamp: timestamp

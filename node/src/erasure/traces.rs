@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
-use covey_state::GroupId;
 use covey_state::access::ObjectKind;
-use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{Erasure, ServedPlace, TRACES_MAX};
+use covey_state::{GroupId, Rejection, ViewId};
 use futures::future::try_join_all;
 
 use super::{Report, Target};
@@ -23,10 +22,14 @@ pub(super) async fn erase_rows(
     target: &Target,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    for (view, keys) in &target.views {
+    let with_ids = target
+        .views
+        .iter()
+        .flat_map(|(view, keys)| view.ids().map(move |id| (view, id, keys)));
+    for (view, id, keys) in with_ids.collect::<Vec<_>>() {
         let name = &view.definition.name;
         for entity in keys {
-            let (group, id) = (view.span.group_of_entity(entity), view.id);
+            let group = view.span.group_of_entity(entity);
             let search = Search::Rows {
                 view: id,
                 entity: entity.clone(),
@@ -36,28 +39,30 @@ pub(super) async fn erase_rows(
             };
             let entity = entity.clone();
             let erasure = Erasure::Rows { view: id, entity };
-            report
+            match report
                 .tell(ctx, caller, (group, (ObjectKind::View, name)), erasure)
-                .await?;
+                .await
+            {
+                // A load may have ended before the group heard of it.
+                Err(Failure::Rejected(Rejection::NotFound { .. })) if id != view.id => {}
+                told => drop(told?),
+            }
             report.note("rows", name, rows);
         }
         let letters = view
             .span
             .iter()
-            .map(|group| letters_in(ctx, caller, (group, view), keys));
+            .map(|group| letters_in(ctx, caller, (group, id), keys));
         for (group, mut letters) in try_join_all(letters).await? {
             while !letters.is_empty() {
-                let (is_all, view_id) = (letters.len() < TRACES_MAX, view.id);
-                let erasure = Erasure::DeadLetters {
-                    view: view_id,
-                    letters,
-                };
+                let is_all = letters.len() < TRACES_MAX;
+                let erasure = Erasure::DeadLetters { view: id, letters };
                 let object = (ObjectKind::View, name.as_str());
                 let count = report.tell(ctx, caller, (group, object), erasure).await?;
                 report.note("dead letters", name, count);
                 letters = match is_all {
                     true => BTreeSet::new(),
-                    false => letters_in(ctx, caller, (group, view), keys).await?.1,
+                    false => letters_in(ctx, caller, (group, id), keys).await?.1,
                 };
             }
         }
@@ -69,12 +74,12 @@ pub(super) async fn erase_rows(
 async fn letters_in(
     ctx: &Context,
     caller: &Caller,
-    (group, view): (GroupId, &InstalledView),
+    (group, view): (GroupId, ViewId),
     keys: &BTreeSet<EntityKey>,
 ) -> Result<(GroupId, BTreeSet<(u64, u32)>), Failure> {
     let texts = |key: &EntityKey| key.0.iter().map(ToString::to_string).collect();
     let search = Search::DeadLetters {
-        view: view.id,
+        view,
         keys: keys.iter().map(texts).collect(),
     };
     match find(ctx, caller, group, search).await? {

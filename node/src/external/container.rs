@@ -38,18 +38,23 @@ pub(super) struct Container {
 impl Container {
     /// The container of a plan that names this image. It listens on this port, or else on a Unix socket.
     pub(super) fn new(plan: &Plan, image: &str, port: Option<u16>) -> Result<Self, Failure> {
-        let program = program().ok_or_else(|| {
-            let reason = format!("this node has neither {}", PROGRAMS.join(" nor "));
-            Failure::internal(plan.name.clone(), reason)
-        })?;
-        let name = format!("covey-{}", Uuid::new_v4());
-        let home = plan.folder.home();
-        remove_left(home);
-        let noted = std::fs::write(home.join(NOTE), format!("{program}\n{name}"));
-        noted.map_err(|error| Failure::internal(plan.name.clone(), error))?;
+        let (program, name) = note(plan.folder.home(), &plan.name)?;
         let command = command((program, &name), plan, (image, port));
         Ok(Self { name, command })
     }
+}
+
+/// Chooses the program and the name for the next container of a folder, and notes them there. `what` stands in errors.
+pub(super) fn note(home: &Path, what: &str) -> Result<(&'static str, String), Failure> {
+    let program = program().ok_or_else(|| {
+        let reason = format!("this node has neither {}", PROGRAMS.join(" nor "));
+        Failure::internal(what, reason)
+    })?;
+    let name = format!("covey-{}", Uuid::new_v4());
+    remove_left(home);
+    let noted = std::fs::write(home.join(NOTE), format!("{program}\n{name}"));
+    noted.map_err(|error| Failure::internal(what, error))?;
+    Ok((program, name))
 }
 
 /// The program that runs containers here, if there is one.
@@ -77,8 +82,9 @@ pub(super) fn remove_left(home: &Path) -> Option<JoinHandle<()>> {
     Some(std::thread::spawn(move || drop(remove.status())))
 }
 
-fn command((program, name): (&str, &str), plan: &Plan, (image, port): (&str, Option<u16>)) -> Vec<String> {
-    let memory = plan.description.memory().0.to_string();
+/// The beginning of a command that runs a container without privileges, with so many bytes of memory, in this folder of its own.
+pub(super) fn confined((program, name): (&str, &str), memory: u64, folder: &str) -> Vec<String> {
+    let memory = memory.to_string();
     let (user, group) = (rustix::process::getuid(), rustix::process::getgid());
     // The socket must belong to the user of the node, whom Podman without privileges maps to another one in the container.
     let user = match program == "podman" && !user.is_root() {
@@ -88,11 +94,6 @@ fn command((program, name): (&str, &str), plan: &Plan, (image, port): (&str, Opt
             format!("{}:{}", user.as_raw(), group.as_raw()),
         ],
     };
-    let network = match port {
-        Some(port) => ["--publish".to_owned(), format!("127.0.0.1:{port}:{port}")],
-        None => ["--network".to_owned(), "none".to_owned()],
-    };
-    let mount = |from: &Path, to: &str, mode: &str| format!("{}:{to}:{mode}", from.display());
     let fixed = [
         "run",
         "--rm",
@@ -106,7 +107,7 @@ fn command((program, name): (&str, &str), plan: &Plan, (image, port): (&str, Opt
         "--pids-limit",
         PROCESSES,
         "--workdir",
-        FILES,
+        folder,
         "--name",
         name,
         "--memory",
@@ -119,8 +120,18 @@ fn command((program, name): (&str, &str), plan: &Plan, (image, port): (&str, Opt
     ];
     let mut command = vec![program.to_owned()];
     command.extend(fixed.map(str::to_owned));
-    command.extend(network);
     command.extend(user);
+    command
+}
+
+fn command(named: (&str, &str), plan: &Plan, (image, port): (&str, Option<u16>)) -> Vec<String> {
+    let mut command = confined(named, plan.description.memory().0, FILES);
+    let network = match port {
+        Some(port) => ["--publish".to_owned(), format!("127.0.0.1:{port}:{port}")],
+        None => ["--network".to_owned(), "none".to_owned()],
+    };
+    let mount = |from: &Path, to: &str, mode: &str| format!("{}:{to}:{mode}", from.display());
+    command.extend(network);
     for mounted in [
         mount(plan.folder.files(), FILES, "ro,z"),
         mount(plan.folder.of_socket(), RUN, "rw,z"),

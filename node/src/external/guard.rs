@@ -25,9 +25,11 @@ const NOT_RUN: i32 = 125;
 /// How long a program may take to end by itself.
 const END_WITHIN: Duration = Duration::from_secs(3);
 
-/// Runs a program until it ends, or the input is closed. Returns how it has ended by itself.
+/// Runs a program until it ends, or the input is closed. Returns how it has ended by itself. `processors` are those of a job,
+/// whose program writes everything to standard output, so that standard error has only what the guard says.
 pub(crate) async fn guard(
     memory: u64,
+    processors: Option<usize>,
     container: Option<&str>,
     command: &[String],
 ) -> io::Result<Option<String>> {
@@ -40,6 +42,13 @@ pub(crate) async fn guard(
     begin.process_group(0).kill_on_drop(true);
     // The program of a container only speaks to a service, which has the limit.
     hold(&mut begin, container.is_none().then_some(memory));
+    if let Some(processors) = processors {
+        begin.stderr(io::stdout());
+        if container.is_none() {
+            let held = step_back(processors);
+            held.map_err(|error| io::Error::other(format!("its processors cannot be limited: {error}")))?;
+        }
+    }
     let begun = begin.spawn();
     let mut child = begun.map_err(|error| io::Error::other(format!("`{program}` cannot be run: {error}")))?;
     let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
@@ -120,6 +129,27 @@ fn hold(command: &mut Command, memory: Option<u64>) {
 /// Other systems have no such settings.
 #[cfg(not(target_os = "linux"))]
 fn hold(_command: &mut Command, _memory: Option<u64>) {}
+
+/// Has this thread, and so what it starts, use only the last so many of its processors, and give way to the node there.
+#[cfg(target_os = "linux")]
+fn step_back(processors: usize) -> io::Result<()> {
+    use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+    const NICENESS: i32 = 10;
+    let (all, mut some) = (sched_getaffinity(None)?, CpuSet::new());
+    let last = (0..CpuSet::MAX_CPU)
+        .rev()
+        .filter(|processor| all.is_set(*processor));
+    last.take(processors).for_each(|processor| some.set(processor));
+    sched_setaffinity(None, &some)?;
+    rustix::process::nice(NICENESS)?;
+    Ok(())
+}
+
+/// A job does not run where it cannot be held to its resources.
+#[cfg(not(target_os = "linux"))]
+fn step_back(_processors: usize) -> io::Result<()> {
+    Err(io::Error::other("only Linux does that; name an `image`"))
+}
 
 /// The path of this binary, which works even if the file was replaced after the start.
 pub(crate) fn own_binary() -> io::Result<PathBuf> {

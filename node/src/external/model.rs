@@ -215,7 +215,7 @@ impl Process {
         let inputs = inputs.map(|(column, input)| {
             let given = match &column.values {
                 ColumnValues::Float(numbers) => Given::Numbers(numbers),
-                ColumnValues::Text(texts) => Given::Texts(texts),
+                ColumnValues::Text(texts) => Given::Texts(texts.iter().collect()),
             };
             (input.name.as_str(), given)
         });

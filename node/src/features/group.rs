@@ -3,6 +3,8 @@
 //! A query is answered from one consistent view of the group. Invariant: every replica gives the same answer, provided that it
 //! has applied the log up to the bound of the query.
 
+mod books;
+mod bounds;
 mod current;
 mod dead_letters;
 mod hosted;
@@ -14,9 +16,10 @@ mod spine;
 mod traces;
 mod vectors;
 
-use covey_cluster::{Consistency, ReadPoint};
+use covey_cluster::ReadPoint;
 use covey_proto::node::v1::{ReadFeaturesReply, ReadFeaturesRequest};
 use covey_proto::v1;
+use covey_state::load::Retired;
 use covey_state::{Fault, GroupId, Rejection, StateReader, ViewId};
 use futures::future::{join, try_join_all};
 use serde::{Deserialize, Serialize};
@@ -24,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+pub(crate) use bounds::Bounds;
 pub(crate) use current::CurrentRows;
 pub(crate) use dead_letters::FoundLetter;
 use hosted::Hosted;
@@ -93,33 +97,6 @@ pub(crate) enum Reply {
     Nearest(Neighbours),
 }
 
-/// The state of the group that the query may see.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Bounds {
-    /// The consistency that the replica must provide.
-    pub(crate) consistency: Consistency,
-    /// The last log index whose rows are visible; `None` for all rows.
-    pub(crate) through: Option<u64>,
-}
-
-impl Bounds {
-    /// All rows that a replica has, with this consistency.
-    pub(crate) const fn fresh(consistency: Consistency) -> Self {
-        Self {
-            consistency,
-            through: None,
-        }
-    }
-
-    /// The state of the group after it had applied `index`.
-    pub(crate) const fn through(index: u64) -> Self {
-        Self {
-            consistency: Consistency::AtLeast(index),
-            through: Some(index),
-        }
-    }
-}
-
 /// Queries a group. The replica on this node answers, whether it is a voter or a learner, if it can provide the consistency and
 /// its store works; otherwise the nearest other replica does.
 pub(crate) async fn ask(
@@ -142,17 +119,35 @@ pub(crate) async fn ask_each(
     caller: &Caller,
     asked: Vec<(GroupId, Bounds, Query)>,
 ) -> Result<Vec<(Reply, ReadPoint)>, Failure> {
+    books::Books::of(ctx).asked(asked.iter().map(|(.., query)| query));
+    let asked: Vec<(GroupId, Bounds, Arc<Query>)> = asked
+        .into_iter()
+        .map(|(group, bounds, query)| (group, bounds, Arc::new(query)))
+        .collect();
+    let mut answers = ask_replicas(ctx, caller, &asked).await?;
+    for ((group, bounds, query), answer) in asked.into_iter().zip(&mut answers) {
+        if let Some(bounds) = bounds.beyond(answer.1.index) {
+            *answer = ask_replicas(ctx, caller, &[(group, bounds, query)])
+                .await?
+                .remove(0);
+        }
+    }
+    Ok(answers)
+}
+
+/// Has one replica of each group answer.
+async fn ask_replicas(
+    ctx: &Context,
+    caller: &Caller,
+    asked: &[(GroupId, Bounds, Arc<Query>)],
+) -> Result<Vec<(Reply, ReadPoint)>, Failure> {
     let mut hosted = Vec::with_capacity(asked.len());
-    for (group, bounds, _) in &asked {
+    for (group, bounds, _) in asked {
         if ctx.groups.serves(*group, bounds.consistency).await {
             hosted.push((*group, bounds.consistency));
         }
     }
     let views = ctx.groups.views(hosted, caller.deadline).await?;
-    let asked: Vec<(GroupId, Bounds, Arc<Query>)> = asked
-        .into_iter()
-        .map(|(group, bounds, query)| (group, bounds, Arc::new(query)))
-        .collect();
     let here = asked.iter().filter_map(|(group, bounds, query)| {
         let (view, _) = views.get(group)?;
         Some(Hosted {
@@ -167,7 +162,7 @@ pub(crate) async fn ask_each(
     let (here, there) = join(here, try_join_all(there)).await;
     let (mut here, mut there) = (here.into_iter(), there?.into_iter());
     let mut answers = Vec::with_capacity(asked.len());
-    for (group, bounds, query) in &asked {
+    for (group, bounds, query) in asked {
         let Some((_, point)) = views.get(group) else {
             answers.extend(there.next());
             continue;
@@ -192,8 +187,8 @@ pub(crate) async fn serve(
 ) -> Result<ReadFeaturesReply, Failure> {
     let group = GroupId::new(request.group);
     let bounds = Bounds {
-        consistency: group_client::consistency_of(group, request.consistency.as_ref()),
         through: (request.through > 0).then_some(request.through),
+        ..Bounds::fresh(group_client::consistency_of(group, request.consistency.as_ref()))
     };
     let query: Query = group_client::decode(&request.reads)?;
     caller.take(&ctx.memory.requests, READING, query.weight())?;
@@ -307,6 +302,17 @@ impl Query {
         }
     }
 
+    /// The ids whose rows answer it. An erasure looks under any id, whatever is left there.
+    fn views(&self) -> Vec<ViewId> {
+        match self {
+            Self::Vectors(reads) => reads.iter().map(|read| read.view.id).collect(),
+            Self::Spine(page) | Self::Newest(page) => vec![page.view],
+            Self::Current(view) => vec![*view],
+            Self::Nearest(nearest) => vec![nearest.view],
+            Self::Point | Self::Letters { .. } | Self::Traces(_) => Vec::new(),
+        }
+    }
+
     /// How many rows are read, if that is known beforehand.
     fn rows(&self) -> Option<usize> {
         match self {
@@ -327,6 +333,11 @@ type Pay<'a> = &'a dyn Fn(u64) -> Result<(), Fault>;
 
 /// Answers a query from a view of the group.
 fn answer(view: &dyn StateReader, query: &Query, through: Option<u64>, pay: Pay<'_>) -> Result<Reply, Fault> {
+    for id in query.views() {
+        if Retired::of(view, id)? == Some(Retired::Cleared) {
+            return Err(Failure::unavailable("a view whose rows were replaced while they were read").into());
+        }
+    }
     Ok(match query {
         Query::Point => Reply::Point,
         Query::Vectors(reads) => {

@@ -1,5 +1,6 @@
 //! Finds the entities whose vectors are nearest to a given one, over all groups of a view.
 
+use covey_cluster::Consistency;
 use covey_proto::v1;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
@@ -124,7 +125,12 @@ async fn stored(
 ) -> Result<Vector, Failure> {
     let group = view.span.group_of_entity(entity);
     let key = Key::Latest(entity.clone(), view.id);
-    let found = ctx.groups.get(caller, group, key, freshness.of(group)).await?;
+    // Only the leader is sure to have all of a load.
+    let consistency = match view.loads.since_version {
+        0 => freshness.of(group),
+        _ => Consistency::Linearizable,
+    };
+    let found = ctx.groups.get(caller, group, key, consistency).await?;
     let value = match found {
         Some(Record::Row(row)) => row.values.into_iter().nth(column),
         _ => None,
@@ -142,7 +148,7 @@ async fn search(
     wanted: &Nearest,
 ) -> Result<(Neighbours, ReadPoints), Failure> {
     let ask = |group| {
-        let bounds = Bounds::fresh(freshness.of(group));
+        let bounds = Bounds::fresh(freshness.of(group)).with_load_of(view, group);
         (group, bounds, Query::Nearest(wanted.clone()))
     };
     let answers = group::ask_each(ctx, caller, view.span.iter().map(ask).collect()).await?;

@@ -83,7 +83,11 @@ pub(crate) async fn read_planned(
     let mut vectors = Vectors::new(&plan, rows, 0..rows.len())?;
     let reads = lookup::cut(&plan, rows, 0..rows.len(), &moments)?;
     let ask = |reads: lookup::GroupReads| {
-        let bounds = Bounds::fresh(consistency.of(reads.group));
+        let with_load = |bounds: Bounds, read: &group::ViewRead| bounds.with_load_of(&read.view, reads.group);
+        let bounds = reads
+            .reads
+            .iter()
+            .fold(Bounds::fresh(consistency.of(reads.group)), with_load);
         (reads.places, (reads.group, bounds, Query::Vectors(reads.reads)))
     };
     let (places, asked): (Vec<_>, Vec<_>) = reads.into_iter().map(ask).unzip();

@@ -33,7 +33,7 @@ pub(crate) async fn of(
     let installed = catalog.views.get(view);
     let installed = installed.ok_or_else(|| ctx.control.missing("view", view))?;
     let asked = installed.span.iter().map(async |group| {
-        let bounds = Bounds::fresh(Consistency::Local);
+        let bounds = Bounds::fresh(Consistency::Local).with_load_of(installed, group);
         let (reply, _) = group::ask(ctx, caller, group, bounds, Query::Current(installed.id)).await?;
         match reply {
             Reply::Current(rows) => Ok(rows),

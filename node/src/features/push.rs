@@ -16,7 +16,7 @@ use covey_state::access::{Object, ObjectKind};
 use covey_state::answer::Answer;
 use covey_state::catalog::InstalledView;
 use covey_state::slot::slot_of;
-use covey_state::{ClusterVersion, Command, DataType, GroupId, RequestId};
+use covey_state::{ClusterVersion, Command, DataType, GroupId, RequestId, ViewId};
 use futures::stream::{self, Stream, StreamExt};
 
 pub(crate) use mapping::EVENT_TIME;
@@ -25,7 +25,7 @@ pub(crate) use routing::entity_key;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
-use crate::features::schema;
+use crate::features::{load, schema};
 use crate::memory::{self, Holder, Purpose};
 use crate::rows::TableRows;
 use mapping::Mapped;
@@ -88,6 +88,8 @@ pub(crate) struct Push {
     /// For each row its number among all equal rows that the client sends; only missing rows are then written. Empty if all rows
     /// should be written.
     pub(crate) copies: Vec<u32>,
+    /// The open load that the rows belong to; `None` for rows of the view itself.
+    pub(crate) load: Option<ViewId>,
     /// The identity of the push.
     pub(crate) id: PushId,
 }
@@ -135,9 +137,15 @@ async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<Pushed, Fai
         return Err(Failure::invalid("copies", reason));
     }
     let caller = &caller.on(Object::named(ObjectKind::View, push.view.clone()));
-    let view = schema::usable(ctx, caller, &push.view).await?;
+    let view = match push.load {
+        Some(load) => load::schema(ctx, caller, &push.view, load).await?,
+        None => schema::usable(ctx, caller, &push.view).await?,
+    };
     let (parts, marks) = cut(ctx.control.current().version(), &view, &push)?;
     limit::admit(ctx, caller, &push.id, &parts).await?;
+    let account = ctx.metrics.spending.pushes.of(&push.view);
+    account.asked();
+    account.moved_values(push.rows.columns().iter().flatten());
     let (id, view, marks) = (&push.id, &*view, &marks);
     // Of two equal rows, the second counts as missing only if fewer than two exist, so the first must be written before it.
     let in_turn = marks.copies.iter().any(|copy| *copy > 1);

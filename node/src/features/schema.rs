@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use covey_cluster::Consistency;
 use covey_state::catalog::{InstalledView, Phase};
-use covey_state::{Key, Record};
+use covey_state::{Key, Record, Rejection};
 
 use crate::caller::Caller;
 use crate::context::Context;
@@ -29,7 +29,11 @@ pub(crate) async fn usable(
         (Phase::Installing, 0 | 1) => Err(Failure::unavailable(format!(
             "view `{name}`, whose schema is being installed,"
         ))),
-        (Phase::Installing, newest) => version(ctx, caller, view, newest - 1).await,
+        (Phase::Installing, newest) => {
+            let mut former = version(ctx, caller, view, newest - 1).await?;
+            Arc::make_mut(&mut former).loads = view.loads.clone();
+            Ok(former)
+        }
     }
 }
 
@@ -40,6 +44,17 @@ pub(crate) async fn version(
     view: &InstalledView,
     schema_version: u32,
 ) -> Result<Arc<InstalledView>, Failure> {
+    if schema_version < view.loads.since_version {
+        return Err(Failure::Rejected(Rejection::WrongState {
+            kind: "feature view".to_owned(),
+            name: format!("{} version {schema_version}", view.definition.name),
+            state: format!(
+                "gone: its rows were replaced by those of version {}",
+                view.loads.since_version
+            ),
+            hint: "build a new version of what was made of them".to_owned(),
+        }));
+    }
     let group = view.span.iter().find(|group| ctx.groups.hosts(*group));
     let group = group
         .or_else(|| view.span.iter().next())

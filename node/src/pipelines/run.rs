@@ -145,6 +145,7 @@ impl Running {
             batch: None,
             text_parameters: pipeline.text_parameters.clone(),
             search: None,
+            run: None,
         };
         training::submit(&self.context, &self.caller(run, "job"), &job, spec).await?;
         Ok(Step::Enter(Stage::Training {

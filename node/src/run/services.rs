@@ -65,6 +65,10 @@ pub(super) async fn spawn(
         features::installer::run(ctx.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
+    root.run("clearing of replaced rows", move || {
+        features::load::clearing::run(ctx.clone(), stop.clone())
+    });
+    let (ctx, stop) = (context.clone(), root.stopping());
     root.run("retention", move || {
         features::retention::run(ctx.clone(), stop.clone())
     });
@@ -99,6 +103,8 @@ pub(super) async fn spawn(
     batch::spawn(context).await?;
     let ctx = context.clone();
     root.run("batch predictions", move || batch::keep_coordinating(ctx.clone()));
+    let ctx = context.clone();
+    root.run("programs", move || crate::programs::keep_running(ctx.clone()));
     pipelines::spawn(context).await
 }
 

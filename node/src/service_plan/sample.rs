@@ -38,5 +38,6 @@ pub(crate) fn weather() -> InstalledView {
         definition,
         changed_at: Timestamp::from_micros(0),
         kept_since: None,
+        loads: Default::default(),
     }
 }

@@ -75,9 +75,9 @@ pub(super) fn vector(frame: &Frame, row: usize) -> Vector {
             ColumnValues::Float(values) => bits.extend_from_slice(&values[row].to_bits().to_be_bytes()),
             ColumnValues::Text(values) => {
                 // A missing text has a length that no text can have, so that different vectors never have the same bits.
-                let length = values[row].as_ref().map_or(u64::MAX, |text| text.len() as u64);
+                let length = values.at(row).map_or(u64::MAX, |text| text.len() as u64);
                 bits.extend_from_slice(&length.to_be_bytes());
-                bits.extend_from_slice(values[row].as_deref().unwrap_or_default().as_bytes());
+                bits.extend_from_slice(values.at(row).unwrap_or_default().as_bytes());
             }
         }
     }

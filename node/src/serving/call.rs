@@ -200,6 +200,7 @@ async fn compute(
     if let Some(answers) = asked {
         let (answers, took) = (answers?, begun.elapsed());
         loaded.pace().called(rows.rows(), took);
+        loaded.account.worked(took);
         return Ok((answers, took));
     }
     let work = move |loaded: &Loaded| {
@@ -207,7 +208,7 @@ async fn compute(
             "rows",
             "not as the test wants"
         )));
-        predict(loaded, &rows)
+        predict(loaded, &rows).inspect(|(_, took)| loaded.account.worked(*took))
     };
     match expected.is_some_and(|expected| expected <= INLINE_MAX) {
         true if begun >= patience.until => Err(late(loaded)),

@@ -57,7 +57,7 @@ fn of_inputs(inputs: &Frame) -> Ingredients {
         true => Value::Null,
         false => Value::Float64(*number),
     };
-    let text = |text: &Option<String>| text.clone().map_or(Value::Null, Value::String);
+    let text = |text: Option<&str>| text.map(str::to_owned).map_or(Value::Null, Value::String);
     let columns = inputs.columns().iter().map(|column| {
         let (data_type, values) = match &column.values {
             ColumnValues::Float(numbers) => (DataType::Float64, numbers.iter().map(number).collect()),

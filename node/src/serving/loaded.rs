@@ -15,7 +15,7 @@ use super::sample::Sample;
 use super::trial;
 use crate::context::{ComputePool, Context, Overdue};
 use crate::error::Failure;
-use crate::metrics::{InMemory, Metrics, ModelFault};
+use crate::metrics::{Account, InMemory, Metrics, ModelFault};
 use crate::registry;
 use crate::scorer::{READ_LIMIT, Scorer};
 
@@ -39,6 +39,8 @@ pub(super) struct Loaded {
     overdue: Mutex<Vec<Overdue>>,
     /// The pool in which long calls are made.
     pub(super) compute: ComputePool,
+    /// What its model has taken of this node.
+    pub(super) account: Arc<Account>,
     metrics: Arc<Metrics>,
     _in_memory: InMemory,
 }
@@ -55,6 +57,7 @@ impl Loaded {
             number: version.number,
         };
         Self {
+            account: metrics.spending.models.of(&id.model),
             id,
             version,
             model,

@@ -21,7 +21,7 @@ use super::unanswered;
 use crate::context::Context;
 use crate::drift::{self, Ingredients, Served};
 use crate::error::Failure;
-use crate::metrics::{Effort, Meter, ServingMetrics};
+use crate::metrics::{Account, Effort, Meter, ServingMetrics};
 use crate::scorer::Answers;
 
 /// Rows for a model.
@@ -126,6 +126,10 @@ impl Place<'_> {
     fn count(self, asked: &Asked, scored: &Scored, queued: Duration) {
         let Self { context, name, .. } = self;
         let predictions = &scored.answers.predictions;
+        let inputs = predictions.len() * asked.loaded.version.spec.signature.len();
+        let values = inputs + predictions.len().max(scored.answers.all.len());
+        asked.loaded.account.asked();
+        asked.loaded.account.moved(values as u64 * Account::NUMBER_BYTES);
         asked.meter.worked(&Effort {
             rows: predictions.len() as u64,
             cached: scored.cached.into(),

@@ -283,7 +283,7 @@ mod tests {
             gusts.iter().all(|gust| (500.0..600.0).contains(gust)),
             "{gusts:?}"
         );
-        let known = |origin: &Option<String>| matches!(origin.as_deref(), Some("EWR" | "JFK"));
+        let known = |origin: Option<&str>| matches!(origin, Some("EWR" | "JFK"));
         assert!(rows.texts("origin").unwrap().iter().all(known));
         assert!(
             rows.floats("wind").unwrap().contains(&INVENTED[0]),

@@ -54,7 +54,7 @@ pub(super) fn refusal(reasons: &[String]) -> Option<Failure> {
 fn reason(version: &str, inputs: &Frame, row: usize) -> String {
     let is_missing = |values: &ColumnValues| match values {
         ColumnValues::Float(numbers) => numbers[row].is_nan(),
-        ColumnValues::Text(texts) => texts[row].is_none(),
+        ColumnValues::Text(texts) => texts.at(row).is_none(),
     };
     let columns = inputs.columns().iter();
     let missing = columns.filter(|column| is_missing(&column.values));

@@ -116,6 +116,7 @@ impl<'a> Ledger<'a> {
             view: self.book.source.view.clone(),
             rows: TableRows::new("rows", batch.names, batch.columns)?,
             copies,
+            load: None,
             id,
         };
         let pushed = push::push(self.context, &Caller::internal(READER), push).await?;

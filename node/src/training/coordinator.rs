@@ -13,7 +13,7 @@ use super::checkpoint::Kept;
 use super::claim::Claim;
 use super::finish::Findings;
 use super::order::Order;
-use super::{checkpoint, columns, fan_out, finish, growth, progress, reporting, searching, settings};
+use super::{checkpoint, columns, dating, fan_out, finish, growth, progress, reporting, searching, settings};
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
@@ -123,7 +123,7 @@ impl Claimed {
         } = checkpoint::read(&job.checkpoint)?;
         let trainer = match trainer {
             Some(trainer) => trainer,
-            None => Self::trainer(context, job, &dataset)?,
+            None => dating::trainer(context, &dataset, Self::trainer(context, job, &dataset)?).await?,
         };
         Ok((dataset, search, searched, trainer))
     }
@@ -183,7 +183,8 @@ impl Claimed {
             return Ok(true);
         }
         let spec = &self.claim.job.spec;
-        self.trainer = searching::best(spec, search, &self.trainer)?;
+        let best = searching::best(spec, search, &self.trainer)?;
+        self.trainer = dating::trainer(&self.claim.context, &self.dataset, best).await?;
         let version = self.claim.context.control.current().version();
         let over = checkpoint::search_over()?;
         self.searched = self.claim.job.checkpoint.len() + over.len();

@@ -121,7 +121,7 @@ fn labels(part: &Frame, label: &str, scorer: &Scorer) -> Result<Vec<f64>, Failur
             Err(Failure::invalid("dataset.label", reason))
         }
         Some(ColumnValues::Text(texts)) => {
-            let number = |text: &Option<String>| text.as_deref().map_or(f64::NAN, place);
+            let number = |text: Option<&str>| text.map_or(f64::NAN, place);
             Ok(texts.iter().map(number).collect())
         }
         // Classes that are called by numbers can have any.

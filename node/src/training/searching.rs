@@ -198,6 +198,7 @@ mod tests {
             alias: None,
             batch: None,
             text_parameters: BTreeMap::new(),
+            run: None,
             search: None,
         }
     }

@@ -18,6 +18,7 @@ mod nodes;
 mod operator;
 mod people;
 mod personal;
+mod programs;
 mod registration;
 mod statements;
 mod world;

@@ -25,7 +25,7 @@ fn files_with(bytes: &[u8], directory: &Path) -> Vec<PathBuf> {
     found
 }
 
-fn erase(origin: v1::Value) -> v1::EraseEntitiesRequest {
+pub(crate) fn erase(origin: v1::Value) -> v1::EraseEntitiesRequest {
     v1::EraseEntitiesRequest {
         entities: Some(table([("origin", vec![origin])])),
     }

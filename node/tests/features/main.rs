@@ -4,6 +4,7 @@
 
 mod definitions;
 mod erasure;
+mod loads;
 #[path = "../support/nodes.rs"]
 mod nodes;
 mod retention;

@@ -11,6 +11,7 @@ mod batch;
 mod cases;
 mod forms;
 mod items;
+mod loads;
 mod models;
 mod programs;
 mod spines;

@@ -5,8 +5,10 @@
     reason = "a test that finds something else than it expects fails"
 )]
 
+mod alerts;
 mod batch;
 mod cluster;
+mod cost;
 mod declared;
 mod drift;
 mod ensembles;
@@ -17,11 +19,15 @@ mod http;
 mod models;
 mod plain;
 mod predictions;
+#[path = "../durability/receiver.rs"]
+mod receiver;
 mod repository;
 mod rollouts;
 mod scaling;
 mod world;
 
+// The receiver of alerts waits by the `until` of this name.
+use cluster as nodes;
 use cluster::Cluster;
 use covey_proto::v1;
 use world::trips;

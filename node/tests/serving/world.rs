@@ -122,16 +122,21 @@ pub(crate) async fn declare(cluster: &Cluster) {
     cluster.features(0).apply_catalog(request).await.unwrap();
 }
 
-/// Pushes trips as rows of the view.
-pub(crate) async fn push(cluster: &Cluster, trips: &[Trip]) {
-    let mut rows = keys(trips);
-    rows.columns.extend([
+/// The columns of the view besides the keys.
+pub(crate) fn values(trips: &[Trip]) -> [v1::TableColumn; 5] {
+    [
         column("wind", trips, |trip| Kind::Float64Value(trip.wind)),
         column("origin", trips, |trip| Kind::StringValue(trip.origin.to_owned())),
         column("late", trips, |trip| Kind::Int64Value(i64::from(trip.late))),
         column("event_time", trips, |trip| Kind::TimestampMicros(trip.at)),
         column("asked", trips, |trip| Kind::TimestampMicros(trip.at + 1)),
-    ]);
+    ]
+}
+
+/// Pushes trips as rows of the view.
+pub(crate) async fn push(cluster: &Cluster, trips: &[Trip]) {
+    let mut rows = keys(trips);
+    rows.columns.extend(values(trips));
     let request = v1::PushRequest {
         view: "trips".to_owned(),
         rows: Some(rows),

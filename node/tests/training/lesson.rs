@@ -10,8 +10,8 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::nodes::{Nodes, until};
 
-const DAY: i64 = 86_400_000_000;
-const BEGIN: i64 = 20_000 * DAY;
+pub(crate) const DAY: i64 = 86_400_000_000;
+pub(crate) const BEGIN: i64 = 20_000 * DAY;
 /// The number of trips in the training set; enough for several partitions, and for training steps that take some time.
 const TRIPS: i64 = 40_000;
 const PUSH_ROWS: i64 = 5_000;
@@ -87,7 +87,7 @@ impl Lesson {
         }
     }
 
-    fn features(&self) -> FeaturesClient<Channel> {
+    pub(crate) fn features(&self) -> FeaturesClient<Channel> {
         FeaturesClient::new(self.channel.clone())
     }
 

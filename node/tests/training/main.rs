@@ -9,6 +9,7 @@
 mod boosted;
 mod classes;
 mod commands;
+mod dated;
 mod lesson;
 #[path = "../support/nodes.rs"]
 mod nodes;

@@ -5,7 +5,7 @@ mod mlflow;
 mod tracking;
 
 use covey_state::access::Action;
-use covey_state::access::Action::{Alter, Describe, Join, Predict, Read, Write};
+use covey_state::access::Action::{Alter, Describe, Join, Predict, Read, Run, Write};
 use covey_state::access::ObjectKind::{
     self, Access, Artifact, Audit, Cluster, Dataset, Deployment, Entity, Job, Model, Namespace, Pipeline,
     Service, View,
@@ -97,6 +97,15 @@ const ROWS: &[Row] = &[
     row("covey.v1.Cluster/GetUpgrade", &[all(Describe, Cluster)]),
     row("covey.v1.Cluster/FinalizeUpgrade", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/GetActivity", &[all(Describe, Cluster)]),
+    // It names all of these, and the owners of views and services.
+    row("covey.v1.Cluster/GetCosts", &[
+        all(Describe, Cluster),
+        all(Describe, View),
+        all(Describe, Service),
+        all(Describe, Dataset),
+        all(Describe, Model),
+        all(Describe, Deployment),
+    ]),
     row("covey.v1.Cluster/Examine", &[all(Describe, Cluster)]),
     row("covey.v1.Cluster/GetEvidence", &[all(Alter, Cluster)]),
     // It holds all data, and what tokens are checked with.
@@ -141,6 +150,9 @@ const ROWS: &[Row] = &[
     row("covey.v1.Features/RemoveService", &[to(Alter, Service, "name")]),
     row("covey.v1.Features/Push", &[to(Write, View, "view")]),
     row("covey.v1.Features/PushStream", &[to(Write, View, "view")]),
+    // A load takes rows away, which pushes cannot.
+    row("covey.v1.Features/BeginLoad", &[to(Alter, View, "view")]),
+    row("covey.v1.Features/EndLoad", &[to(Alter, View, "view")]),
     row("covey.v1.Features/GetOnlineFeatures", &[to(Read, Service, "service")]),
     row("covey.v1.Features/ListDeadLetters", &[to(Read, View, "view")]),
     row("covey.v1.Features/ProfileView", &[to(Read, View, "view")]),
@@ -193,9 +205,11 @@ const ROWS: &[Row] = &[
         to(Alter, Model, "spec.model").when("spec.alias"),
         each(Predict, Deployment, "spec.batch.deployment"),
         all(Read, Artifact).when("spec.batch.file"),
+        to(Run, Job, "id").when("spec.run"),
     ]),
     row("covey.v1.Training/GetJob", &[to(Describe, Job, "id")]),
     row("covey.v1.Training/WatchJob", &[to(Describe, Job, "id")]),
+    row("covey.v1.Training/GetJobLog", &[to(Read, Job, "id")]),
     row("covey.v1.Training/ListJobs", &[all(Describe, Job)]),
     row("covey.v1.Training/CancelJob", &[to(Alter, Job, "id")]),
 

@@ -159,6 +159,7 @@ impl TryFrom<v1::CreateTokenRequest> for TokenSpec {
             expires_at: Timestamp::from_micros(request.expires_at_micros),
             once: request.once,
             parcel: (!request.parcel.is_empty()).then(|| request.parcel.to_vec()),
+            job: None,
         })
     }
 }

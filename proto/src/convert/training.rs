@@ -2,6 +2,7 @@
 
 use covey_state::Timestamp;
 use covey_state::job::{BatchPrediction, Job, JobSpec, JobState, RowTime, SearchMethod, SearchSpec};
+use covey_state::program::Program;
 use covey_state::registry::Artifact;
 
 use super::{InvalidField, non_empty};
@@ -106,6 +107,7 @@ impl TryFrom<v1::JobSpec> for JobSpec {
             batch: spec.batch.map(BatchPrediction::try_from).transpose()?,
             text_parameters: spec.text_parameters,
             search: spec.search.map(SearchSpec::try_from).transpose()?,
+            run: spec.run.map(Program::try_from).transpose()?.map(Box::new),
         })
     }
 }
@@ -124,6 +126,7 @@ impl From<JobSpec> for v1::JobSpec {
             batch: spec.batch.map(v1::BatchPrediction::from),
             text_parameters: spec.text_parameters,
             search: spec.search.map(v1::Search::from),
+            run: spec.run.map(|program| v1::Program::from(*program)),
         }
     }
 }
@@ -177,6 +180,7 @@ mod tests {
                 model: "delay".to_owned(),
                 alias,
                 batch: None,
+                run: None,
                 text_parameters: [("objective".to_owned(), "regression".to_owned())].into(),
                 search: Some(SearchSpec {
                     method: SearchMethod::Halving,

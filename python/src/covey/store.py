@@ -63,7 +63,12 @@ class Features(Frame):
 
 
 def push(
-    view: str, rows: Rows, *, event_time: str | Moment | None = None, count_again: bool = False
+    view: str,
+    rows: Rows,
+    *,
+    event_time: str | Moment | None = None,
+    count_again: bool = False,
+    replace: bool = False,
 ) -> Plan[Pushed]:
     """Writes rows into a view: its join keys, its columns and `event_time`, when each row was true.
 
@@ -76,6 +81,8 @@ def push(
         event_time: The column that is the event time, or one moment for all rows, where there is no
             `event_time`.
         count_again: Whether rows that are there already count once more.
+        replace: Whether the rows take the place of all that the view has, with their history, at once.
+            If one is refused, the view stays as it is.
     """
     table = table_of(rows)
     if event_time is not None:
@@ -92,12 +99,30 @@ def push(
     if CREATED_TIME in table.column_names:
         made = pc.coalesce(table.column(CREATED_TIME).cast(TIMESTAMP), table.column(EVENT_TIME))
         table = table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, made)
+    if replace:
+        return (yield from _replace(view, table))
     copies = None if count_again else _copies(table)
     tally = _Tally()
     requests = _push_requests(view, table, copies, tally)
     # A node can tell the second of two equal rows from the first one sent again only if it has the first.
     in_flight = effects.IN_FLIGHT if copies is None or copies.is_all_first else 1
     yield from effects.ask_each(api.PUSH, requests, tally.take, in_flight=in_flight)
+    yield from has_written(tally.positions)
+    return tally.result(view)
+
+
+def _replace(view: str, table: pa.Table) -> Plan[Pushed]:
+    """Loads the rows, and switches the view over if all of them are in. A load that breaks off ends by itself."""
+    stays = f"view `{view}` keeps the rows that it had"
+    if table.num_rows == 0:
+        raise InvalidError(f"there are no rows; {stays}", "give at least one")
+    load = (yield from effects.ask(api.BEGIN_LOAD, features.BeginLoadRequest(view=view))).load
+    tally = _Tally()
+    yield from effects.ask_each(api.PUSH, _push_requests(view, table, None, tally, load), tally.take)
+    refusal = tally.refusal()
+    yield from effects.ask(api.END_LOAD, features.EndLoadRequest(view=view, load=load, abandon=bool(refusal)))
+    if refusal:
+        raise InvalidError(f"{refusal}; {stays}", "correct them and push again")
     yield from has_written(tally.positions)
     return tally.result(view)
 
@@ -158,7 +183,7 @@ def _differ(table: pa.Table, names: list[str]) -> bool:
 
 
 def _push_requests(
-    view: str, table: pa.Table, copies: _Copies | None, tally: _Tally
+    view: str, table: pa.Table, copies: _Copies | None, tally: _Tally, load: int = 0
 ) -> Iterator[features.PushRequest]:
     start = 0
     for page in pages(table, _ROWS_MAX):
@@ -166,7 +191,8 @@ def _push_requests(
         tally.starts.append(start)
         start += page.num_rows
         rows = columns.message(page)
-        yield features.PushRequest(view=view, rows=rows, request_id=uuid.uuid4().bytes, copies=numbers)
+        request_id = uuid.uuid4().bytes
+        yield features.PushRequest(view=view, rows=rows, request_id=request_id, copies=numbers, load=load)
 
 
 class _Tally:
@@ -187,11 +213,15 @@ class _Tally:
         self._refused |= {start + refused.row: refused.reason for refused in reply.refused}
         self.positions = by_group([*reply.positions, *_positions(self.positions)])
 
+    def refusal(self) -> str | None:
+        """What was refused, in words."""
+        for row, reason in self._refused.items():
+            return f"{len(self._refused)} rows were refused, the first is row {row}: {reason}"
+        return None
+
     def result(self, view: str) -> Pushed:
         """The sum. Refused rows are told of, and if there are no others, that is an error."""
-        if self._refused:
-            row, reason = next(iter(self._refused.items()))
-            told = f"{len(self._refused)} rows were refused, the first is row {row}: {reason}"
+        if told := self.refusal():
             next_step = f"correct them and push again; `covey feature dead-letters {view}` lists them"
             if self._accepted + self._present == 0:
                 raise InvalidError(told, next_step)

@@ -236,5 +236,6 @@ fn view() -> InstalledView {
         },
         changed_at: Timestamp::from_micros(1),
         kept_since: None,
+        loads: Default::default(),
     }
 }

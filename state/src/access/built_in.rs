@@ -2,18 +2,27 @@
 
 use std::sync::LazyLock;
 
-use super::{Action, Grant, Limits, ObjectKind, Role};
+use super::{Action, Grant, Limits, Object, ObjectKind, Role};
 
 /// The role that may do everything.
 pub const ADMIN: &str = "admin";
 /// The role of nodes, and of tokens with which a node joins. It is bound to nobody.
 pub const NODE: &str = "node";
+/// The role of those who train.
+const SCIENTIST: &str = "scientist";
 
 static BUILT_IN: LazyLock<Vec<Role>> = LazyLock::new(roles);
 
 /// The roles that every cluster has.
 pub fn built_in() -> &'static [Role] {
     &BUILT_IN
+}
+
+/// Whether the token of a job can have a right: those of a scientist, but for jobs. So it cannot make anything that has rights after it.
+pub(super) fn is_for_jobs(action: Action, object: &Object) -> bool {
+    let scientist = built_in().iter().filter(|role| role.name == SCIENTIST);
+    let mut grants = scientist.flat_map(|role| &role.grants);
+    object.kind != ObjectKind::Job && grants.any(|grant| grant.gives(action, object))
 }
 
 fn roles() -> Vec<Role> {
@@ -55,7 +64,7 @@ fn roles() -> Vec<Role> {
             ],
         ),
         role(
-            "scientist",
+            SCIENTIST,
             "reads features, builds training sets, trains and registers models, predicts",
             [
                 grant(&[Describe], &[Cluster, Namespace, Entity, Pipeline]),

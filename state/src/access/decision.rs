@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use super::built_in::is_for_jobs;
 use super::{Action, Limits, Object, Role, RoleBinding, Subject, built_in};
 use crate::key::Key;
 use crate::record::Record;
@@ -33,13 +34,16 @@ pub enum Method {
     /// By the certificate of a node, which acts for itself.
     #[n(4)]
     Node,
+    /// By the token that a node has made for the program of a job.
+    #[n(5)]
+    Job,
 }
 
 impl Method {
     /// The name under which the rows of a sender are counted, `token:NAME` or `user:NAME`; `None` for one who is neither.
     pub fn account(self, name: &str) -> Option<String> {
         match self {
-            Self::Token => Some(format!("token:{name}")),
+            Self::Token | Self::Job => Some(format!("token:{name}")),
             Self::Certificate | Self::Jwt => Some(format!("user:{name}")),
             Self::Claimed | Self::Node => None,
         }
@@ -54,6 +58,7 @@ impl fmt::Display for Method {
             Self::Token => "token",
             Self::Jwt => "jwt",
             Self::Node => "node",
+            Self::Job => "job",
         })
     }
 }
@@ -98,6 +103,8 @@ pub enum Verdict {
         /// The roles that would allow it.
         needs: BTreeSet<String>,
     },
+    /// The token of a job cannot have this right, whatever its role.
+    NotForJobs,
 }
 
 impl Verdict {
@@ -121,6 +128,7 @@ impl fmt::Display for Verdict {
             } => {
                 write!(f, "role `{role}` allows it, which binding `{binding}` gives")
             }
+            Self::NotForJobs => f.write_str("the token of a job never allows it"),
             Self::Denied { has, needs } => {
                 match has.is_empty() {
                     true => f.write_str("no role is bound to it")?,
@@ -177,6 +185,9 @@ impl Rules {
 
     /// Whether somebody may do something. What no role allows is denied.
     pub fn decide(&self, who: &Principal, action: Action, object: &Object) -> Verdict {
+        if who.method == Method::Job && !is_for_jobs(action, object) {
+            return Verdict::NotForJobs;
+        }
         let allows = |role: &Role| role.grants.iter().any(|grant| grant.gives(action, object));
         let has = self.roles_of(who);
         let given = has
@@ -213,7 +224,7 @@ impl Rules {
                 let groups = who.groups.iter().cloned().map(Subject::Group);
                 groups.chain([Subject::User(who.name.clone())]).collect()
             }
-            Method::Claimed | Method::Token | Method::Node => Vec::new(),
+            Method::Claimed | Method::Token | Method::Node | Method::Job => Vec::new(),
         };
         let bound = subjects
             .iter()

@@ -6,6 +6,7 @@
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use super::Method;
 use crate::id::{Digest, Timestamp};
 
 /// A token that is to be made.
@@ -31,6 +32,10 @@ pub struct TokenSpec {
     #[cbor(with = "minicbor::bytes")]
     #[serde(skip)]
     pub parcel: Option<Vec<u8>>,
+    /// The job whose program has it. Such a token has only those rights of its role that a training needs.
+    #[n(6)]
+    #[serde(skip)]
+    pub job: Option<String>,
 }
 
 /// A token as the cluster holds it.
@@ -76,6 +81,14 @@ impl TokenEnd {
 }
 
 impl ApiToken {
+    /// How whoever shows it has proved who it is.
+    pub const fn method(&self) -> Method {
+        match self.spec.job {
+            Some(_) => Method::Job,
+            None => Method::Token,
+        }
+    }
+
     /// Since when and why it is worth nothing; `None` while it is good.
     pub fn ended(&self, now: Timestamp) -> Option<(Timestamp, TokenEnd)> {
         let revoked = self.revoked_at.map(|at| (at, TokenEnd::Revoked));

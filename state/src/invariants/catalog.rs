@@ -14,12 +14,12 @@ pub(super) fn view_ids_below_next(view: &MemoryState) -> Result<(), String> {
     let next = cluster(view).map_or(0, |cluster| cluster.next_view);
     let mut ids = BTreeSet::new();
     for (name, installed) in views(view) {
-        hold(installed.id.get() < next, || {
-            format!("`{name}` is {}, the next is {next}", installed.id)
-        })?;
-        hold(ids.insert(installed.id), || {
-            format!("`{name}` shares {}", installed.id)
-        })?;
+        for id in installed.ids() {
+            hold(id.get() < next, || {
+                format!("`{name}` is {id}, the next is {next}")
+            })?;
+            hold(ids.insert(id), || format!("`{name}` shares {id}"))?;
+        }
     }
     Ok(())
 }

@@ -23,7 +23,7 @@ pub(super) fn job_epochs(view: &MemoryState) -> Result<(), String> {
             JobState::Cancelled => true,
         };
         hold(fits, || format!("{id}: {:?} in epoch {}", job.state, job.epoch))?;
-        let losses = if job.spec.batch.is_some() { 0 } else { job.step };
+        let losses = if job.spec.is_training() { job.step } else { 0 };
         hold(job.losses.len() as u64 == losses, || {
             format!("{id}: {} losses after {} steps", job.losses.len(), job.step)
         })?;

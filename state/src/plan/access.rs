@@ -19,7 +19,7 @@ use crate::plan::topology;
 use crate::record::{Record, WrongKind};
 use crate::rejection::Rejection;
 use crate::state_reader::Fault;
-use crate::window::{DAY, window_text};
+use crate::window::{DAY, HOUR, window_text};
 
 /// The most roles that are declared, and the most bindings.
 pub const ROLES_MAX: usize = 1_000;
@@ -33,6 +33,8 @@ pub const SUBJECTS_MAX: usize = 1_000;
 pub const TOKENS_MAX: usize = 10_000;
 /// The longest life of a token, in microseconds.
 pub const TOKEN_LIFE_MICROS_MAX: i64 = 3_650 * DAY;
+/// How long the revoked token of a job is listed, in microseconds. Jobs must not use up the room for tokens.
+const JOB_TOKENS_KEPT_MICROS: i64 = HOUR;
 /// The most bytes of a token's parcel.
 const PARCEL_BYTES_MAX: usize = 4_096;
 /// The longest and the shortest time for which audit records are kept, in microseconds.
@@ -239,7 +241,12 @@ fn end(draft: &mut Draft<'_>, token: ApiToken) {
     let name = token.spec.name.clone();
     let planned = token.spec.expires_at.plus_micros(ENDED_TOKENS_KEPT_MICROS);
     draft.delete(Key::Due(planned, Due::Token(name.clone())));
-    draft.let_go_after(ENDED_TOKENS_KEPT_MICROS, Due::Token(name.clone()));
+    let kept = token
+        .spec
+        .job
+        .as_ref()
+        .map_or(ENDED_TOKENS_KEPT_MICROS, |_| JOB_TOKENS_KEPT_MICROS);
+    draft.let_go_after(kept, Due::Token(name.clone()));
     draft.put(Key::Token(name), token);
 }
 
@@ -256,6 +263,7 @@ fn note_uses(draft: &mut Draft<'_>, uses: &[(String, Timestamp)]) -> Decided {
         if let Some(token) = draft.get::<ApiToken>(&place)?
             && token.used_at < used_at
             && !token.spec.once
+            && token.spec.job.is_none()
             && is_listed(&token, draft.now)
         {
             draft.put(place, ApiToken { used_at, ..token });
@@ -297,7 +305,8 @@ fn check_admin_stays(draft: &Draft<'_>, bindings: &[RoleBinding], tokens: &[ApiT
 
 fn has_admin(now: Timestamp, bindings: &[RoleBinding], tokens: &[ApiToken]) -> bool {
     let is_bound = bindings.iter().any(|binding| binding.role == ADMIN);
-    let is_good = |token: &ApiToken| token.spec.role == ADMIN && token.ended(now).is_none();
+    let is_good =
+        |token: &ApiToken| token.spec.role == ADMIN && token.spec.job.is_none() && token.ended(now).is_none();
     is_bound || tokens.iter().any(is_good)
 }
 

@@ -309,6 +309,7 @@ fn place(command: &Command, answer: &Answer) -> Option<Key> {
         Command::Access(command) => return place_of_access(command),
         Command::Alert(command) => Key::AlertRule(command.rule().clone()),
         Command::Source(command) => Key::Source(command.name().clone()),
+        Command::Load(command) => Key::View(command.view()?.clone()),
         Command::Track(TrackingCommand::CreateExperiment { .. }) => return numbered(&Key::Experiment),
         Command::Track(TrackingCommand::ChangeExperiment(id, _)) => Key::Experiment(*id),
         Command::Track(

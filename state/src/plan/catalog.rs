@@ -107,6 +107,12 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> Decid
     let place = Key::View(definition.name.clone());
     let known = draft.get::<InstalledView>(&place)?;
     let kept_since = known.as_ref().and_then(|known| known.kept_since(draft.now));
+    let mut loads = known
+        .as_ref()
+        .map(|known| known.loads.clone())
+        .unwrap_or_default();
+    // Its rows follow the former declaration.
+    loads.abandon(draft.now);
     let (id, schema_version) = match known {
         Some(known) if known.definition == *definition => {
             return Ok(Answer::View(known.id, known.schema_version));
@@ -133,6 +139,7 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> Decid
         definition: definition.clone(),
         changed_at: draft.now,
         kept_since,
+        loads,
     };
     draft.put(place, view);
     Ok(Answer::View(id, schema_version))

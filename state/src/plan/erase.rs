@@ -42,6 +42,14 @@ fn rows(draft: &mut Draft<'_>, view: ViewId, entity: &EntityKey) -> Result<usize
     let was_there = draft.view().get(&current)?.is_some();
     draft.delete(current);
     draft.delete(Key::Replacement(entity.clone(), view));
+    for (from, until) in ranges(view, entity) {
+        draft.delete_range(from, until);
+    }
+    Ok(usize::from(was_there))
+}
+
+/// The keys of an entity's history, replaced rows, events and tiles in a view, each from one until before another.
+pub(super) fn ranges(view: ViewId, entity: &EntityKey) -> [(Key, Key); 4] {
     // Rows are stored newest first.
     let newest = Reverse(RowVersion {
         event_time: Timestamp::MAX,
@@ -56,10 +64,7 @@ fn rows(draft: &mut Draft<'_>, view: ViewId, entity: &EntityKey) -> Result<usize
         &|view| Key::Tile(entity.clone(), view, Hop::FiveMinutes, Timestamp::MIN),
     ];
     let next = ViewId::new(view.get().saturating_add(1));
-    for first in firsts {
-        draft.delete_range(first(view), first(next));
-    }
-    Ok(usize::from(was_there))
+    firsts.map(|first| (first(view), first(next)))
 }
 
 fn dead_letters(draft: &mut Draft<'_>, view: ViewId, letters: &BTreeSet<(u64, u32)>) -> Result<usize, Stop> {

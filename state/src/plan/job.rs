@@ -4,6 +4,7 @@
 //! finished job never moves; the jobs that can still move are in the index of open jobs.
 
 mod batch;
+mod program;
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,7 @@ use crate::plan::field::{
     check_finite, check_name, check_text, check_token, conflict, ensure, within, wrong_state,
 };
 use crate::plan::registry::{check_artifact, check_numbers, check_texts};
+use crate::program::{LOG_BYTES_MAX, is_free};
 use crate::record::Record;
 use crate::registry::Artifact;
 use crate::rejection::Rejection;
@@ -60,18 +62,25 @@ pub(super) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> Decided
         erased_at: None,
     };
     // Whoever looks for work finds the kind of a job without reading the job itself.
-    let open = spec
-        .batch
-        .as_ref()
-        .map_or(Record::Marker, |batch| Record::Number(batch.rows));
+    let open = match (&spec.run, &spec.batch) {
+        (Some(_), _) => Record::Time(draft.now),
+        (None, Some(batch)) => Record::Number(batch.rows),
+        (None, None) => Record::Marker,
+    };
     draft.put(place, job);
     draft.put(Key::OpenJob(id.to_owned()), open);
     Ok(Answer::Done)
 }
 
-/// Hands the job to a coordinator, which gets the next epoch.
+/// Hands the job to a coordinator, which gets the next epoch. A program is not taken from a node that still moves it.
 pub(super) fn claim(draft: &mut Draft<'_>, id: &str, node: NodeId) -> Decided {
     let mut job = unfinished(draft, id)?;
+    if let Some(holder) = job
+        .coordinator
+        .filter(|_| job.spec.run.is_some() && !is_free(&job, draft.now))
+    {
+        return Err(wrong_state("job", id, format!("at work on {holder}"), "leave it there").into());
+    }
     job.epoch += 1;
     job.coordinator = Some(node);
     job.state = JobState::Running;
@@ -96,7 +105,8 @@ pub(super) fn advance(
         );
         return Err(conflict("job", id, expected, found).into());
     }
-    if step > STEPS_MAX {
+    // The steps of a program only renew its lease, and leave nothing behind.
+    if step > STEPS_MAX && job.spec.run.is_none() {
         return Err(Rejection::Limit {
             what: "steps of a job".to_owned(),
             limit: STEPS_MAX,
@@ -112,11 +122,14 @@ pub(super) fn advance(
         CHECKPOINT_BYTES_MAX,
         "bytes of a checkpoint",
     )?;
+    if job.spec.run.is_some() {
+        within(kept + checkpoint.len(), LOG_BYTES_MAX, "bytes of a log")?;
+    }
     check_finite("loss", loss)?;
     job.step = step;
     job.checkpoint.truncate(kept);
     job.checkpoint.extend_from_slice(checkpoint);
-    if job.spec.batch.is_none() {
+    if job.spec.is_training() {
         job.losses.push(loss);
     }
     put(draft, job);
@@ -131,7 +144,9 @@ pub(super) fn finish(
     (metrics, output): (&BTreeMap<String, f64>, &[Artifact]),
 ) -> Decided {
     let mut job = coordinated(draft, id, epoch)?;
-    ensure(version > 0, "version", || "versions count from 1".to_owned())?;
+    ensure(version > 0 || job.spec.run.is_some(), "version", || {
+        "versions count from 1".to_owned()
+    })?;
     check_numbers("metrics", metrics)?;
     within(output.len(), batch::RESULT_PARTS_MAX, "parts of a result")?;
     for (position, part) in output.iter().enumerate() {
@@ -168,9 +183,9 @@ fn put(draft: &mut Draft<'_>, mut job: Job) {
     if job.state.is_final() {
         draft.delete(Key::OpenJob(job.id.clone()));
         draft.let_go_after(FINISHED_WORK_KEPT_MICROS, Due::Job(job.id.clone()));
-        if draft.version >= ClusterVersion::V2 && job.spec.batch.is_none() {
+        if draft.version >= ClusterVersion::V2 && job.spec.is_training() {
             // No coordinator resumes a finished job, and its checkpoint may be many times as large as the rest of the record. That of a
-            // batch prediction names its pieces, which have to go.
+            // batch prediction names its pieces, which have to go, and that of a program is its log.
             job.checkpoint = Vec::new();
         }
     }
@@ -182,6 +197,7 @@ fn unfinished(draft: &Draft<'_>, id: &str) -> Result<Job, Stop> {
     let job: Job = draft.need(&Key::Job(id.to_owned()), "job", id)?;
     let state = match &job.state {
         JobState::Pending | JobState::Running => return Ok(job),
+        JobState::Succeeded { version: 0 } => "finished".to_owned(),
         JobState::Succeeded { version } => format!("finished with version {version}"),
         JobState::Failed { .. } => "failed".to_owned(),
         JobState::Cancelled => "cancelled".to_owned(),
@@ -205,6 +221,9 @@ fn coordinated(draft: &Draft<'_>, id: &str, epoch: u64) -> Result<Job, Stop> {
 }
 
 fn check_spec(spec: &JobSpec) -> Result<(), Rejection> {
+    if let Some(run) = &spec.run {
+        return program::check(spec, run);
+    }
     if let Some(of_rows) = &spec.batch {
         return batch::check(spec, of_rows);
     }

@@ -22,6 +22,7 @@ use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 use crate::plan::draft::{Decided, Draft, Stop};
 use crate::plan::field::within;
+use crate::plan::load;
 use crate::record::DeadLetter;
 use crate::rejection::Rejection;
 use crate::row::{IncomingRow, Row, RowVersion};
@@ -67,6 +68,7 @@ pub(super) fn push(
 ) -> Decided {
     within(incoming.rows.len(), ROWS_MAX, "rows of one command")?;
     let schema = installed(draft, view, schema_version)?;
+    load::check_open(draft, &schema)?;
     let head = newest(draft, view, schema_version)?;
     let (mut batch, refused) = sort_out(draft, &schema, head.as_ref().unwrap_or(&schema), incoming);
     let keys = batch

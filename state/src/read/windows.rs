@@ -41,14 +41,14 @@ pub fn aggregates(
 
 /// The windows of a view that a read wants, and what it takes to compute them.
 pub struct WindowPlan<'a> {
-    installed: &'a InstalledView,
+    pub(super) installed: &'a InstalledView,
     /// What the tiles hold.
-    layout: Layout<'a>,
+    pub(super) layout: Layout<'a>,
     /// The widths of tiles that the view keeps, the narrowest first.
     hops: Vec<Hop>,
-    wanted: Vec<Option<&'a Aggregate>>,
+    pub(super) wanted: Vec<Option<&'a Aggregate>>,
     /// The positions of the columns that are read.
-    columns: Vec<usize>,
+    pub(super) columns: Vec<usize>,
 }
 
 impl<'a> WindowPlan<'a> {

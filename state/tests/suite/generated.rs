@@ -92,6 +92,7 @@ fn known_at(version: ClusterVersion, mut command: Command) -> Command {
             Command::Access(_)
             | Command::Alert(_)
             | Command::Source(_)
+            | Command::Load(_)
             | Command::SetReplicationFactor(_)
             | Command::Observe(_)
             | Command::Erase(_)
@@ -129,6 +130,7 @@ fn command() -> impl Strategy<Value = Command> {
         2 => pipeline(),
         3 => access::access(),
         1 => crate::alerts::changes(),
+        1 => crate::loads::steps(),
         1 => crate::sources::changes(),
         1 => access::observations(),
         2 => erasure::erasure(),

@@ -118,6 +118,7 @@ pub(crate) fn installed(definition: FeatureView, schema_version: u32) -> Install
         definition,
         changed_at: START,
         kept_since: None,
+        loads: Default::default(),
     }
 }
 

@@ -87,6 +87,7 @@ fn read(from: &mut Reader<'_>) -> Result<Key, Malformed> {
         tag::STORED_ROWS => Key::StoredRows(from.text()?, timestamp(from)?),
         tag::DERIVED => Key::Derived(from.text()?, from.text()?),
         tag::SOURCE => Key::Source(from.text()?),
+        tag::RETIRED => Key::Retired(view(from)?),
         tag::SOURCE_MARK => Key::SourceMark(from.text()?, from.text()?),
         unknown => return Err(Malformed::Tag(unknown)),
     })

@@ -18,13 +18,15 @@ pub fn encode(prefix: Vec<u8>, key: &Key) -> Vec<u8> {
     out.finish()
 }
 
+#[rustfmt::skip]
 fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
     match key {
-        Key::Clock => out.u8(tag::CLOCK),
+        Key::Clock => out.u8(tag::CLOCK),          Key::AccessSettings => out.u8(tag::ACCESS_SETTINGS),
+        Key::Cluster => out.u8(tag::CLUSTER),      Key::NextExperiment => out.u8(tag::NEXT_EXPERIMENT),
+        Key::AuditBook => out.u8(tag::AUDIT_BOOK),
         Key::Request(id) => request(out.u8(tag::REQUEST), id),
         Key::RequestAge(at, id) => request(out.u8(tag::REQUEST_AGE).i64(at.micros()), id),
         Key::ProducerFloor(producer) => out.u8(tag::PRODUCER_FLOOR).text(producer),
-        Key::Cluster => out.u8(tag::CLUSTER),
         Key::Node(node) => out.u8(tag::NODE).u64(node.get()),
         Key::Placement(group) => out.u8(tag::PLACEMENT).u64(group.get()),
         Key::Entity(name) => out.u8(tag::ENTITY).text(name),
@@ -69,13 +71,10 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Role(name) => out.u8(tag::ROLE).text(name),
         Key::RoleBinding(name) => out.u8(tag::ROLE_BINDING).text(name),
         Key::Token(name) => out.u8(tag::TOKEN).text(name),
-        Key::AccessSettings => out.u8(tag::ACCESS_SETTINGS),
         Key::Audit(number) => out.u8(tag::AUDIT).u64(*number),
-        Key::AuditBook => out.u8(tag::AUDIT_BOOK),
         Key::AuditCount(span, common) => counted(out.u8(tag::AUDIT_COUNT), *span, common),
         Key::Experiment(id) => out.u8(tag::EXPERIMENT).u64(*id),
         Key::ExperimentName(name) => out.u8(tag::EXPERIMENT_NAME).text(name),
-        Key::NextExperiment => out.u8(tag::NEXT_EXPERIMENT),
         Key::Run(run, of_run) => part(out.u8(tag::RUN).text(run), of_run),
         Key::RunFile(run, path) => out.u8(tag::RUN_FILE).text(run).text(path),
         Key::RunPoint(run, metric, place) => point(out.u8(tag::RUN_POINT).text(run).text(metric), place),
@@ -86,6 +85,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::Derived(name, input) => out.u8(tag::DERIVED).text(name).text(input),
         Key::Source(name) => out.u8(tag::SOURCE).text(name),
         Key::SourceMark(name, of) => out.u8(tag::SOURCE_MARK).text(name).text(of),
+        Key::Retired(view) => out.u8(tag::RETIRED).u32(view.get()),
     }
 }
 

@@ -156,6 +156,7 @@ mod tests {
             definition,
             changed_at: Timestamp::default(),
             kept_since: None,
+            loads: Default::default(),
         }
     }
 

@@ -21,3 +21,4 @@ mod scour;
 mod statedb;
 mod sums;
 mod torn_tail;
+mod weights;

@@ -53,19 +53,20 @@ pub(super) fn measure(request: &Request) -> Result<Cost> {
 
 /// The rows of a file, a frame for each partition.
 fn partitions(path: &Path, categories: usize) -> Result<Vec<Frame>> {
-    let mut partitions: Vec<Vec<Column>> = Vec::new();
-    for (place, column) in rows::columns(path)?.enumerate() {
-        let column = column?;
-        let count = (column.len() / PARTITION_ROWS).clamp(1, PARTITIONS_MAX);
-        partitions.resize_with(count, Vec::new);
+    let (rows, mut next) = rows::read(path)?;
+    let count = (rows / PARTITION_ROWS).clamp(1, PARTITIONS_MAX);
+    let mut partitions: Vec<Vec<Column>> = vec![Vec::new(); count];
+    for place in 0..=INPUTS {
         for (number, columns) in partitions.iter_mut().enumerate() {
-            let (first, end) = (column.len() * number / count, column.len() * (number + 1) / count);
-            let values = &column[first..end];
+            let mut values = vec![0.0; rows * (number + 1) / count - rows * number / count];
+            for value in &mut values {
+                *value = next()?;
+            }
             columns.push(if place < categories {
                 let texts = values.iter().map(|value| Some(value.to_string()));
                 Column::text(name(place), texts.collect())
             } else {
-                Column::float(name(place), values.to_vec())
+                Column::float(name(place), values)
             });
         }
     }

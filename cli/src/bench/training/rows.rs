@@ -2,7 +2,7 @@
 //! number as a little-endian `f64`.
 
 use std::fs::File;
-use std::io::{BufWriter, Read as _, Write as _};
+use std::io::{BufReader, BufWriter, Read as _, Write as _};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -26,6 +26,12 @@ impl Rows {
         })
     }
 
+    /// No more than the first so many rows.
+    pub(super) fn first(mut self, rows: usize) -> Rows {
+        self.0.iter_mut().for_each(|column| column.truncate(rows));
+        self
+    }
+
     pub(super) fn into_labels(mut self) -> Result<Vec<f64>> {
         self.0.pop().context("the rows have no labels")
     }
@@ -40,27 +46,24 @@ impl Rows {
     }
 }
 
-/// Reads the columns of a file one by one, so that nothing is in memory twice.
-pub(super) fn columns(path: &Path) -> Result<impl Iterator<Item = Result<Vec<f64>>>> {
-    let mut file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let bytes = usize::try_from(file.metadata()?.len())? / (INPUTS + 1);
-    ensure!(bytes > 0, "{} has no rows", path.display());
-    Ok((0..=INPUTS).map(move |_| {
-        let mut column = vec![0; bytes];
-        file.read_exact(&mut column)?;
-        Ok(floats(&column))
+/// The number of rows in a file, and its numbers one by one, so that nothing is in memory twice.
+pub(super) fn read(path: &Path) -> Result<(usize, impl FnMut() -> Result<f64>)> {
+    let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let rows = usize::try_from(file.metadata()?.len())? / (INPUTS + 1) / size_of::<f64>();
+    ensure!(rows > 0, "{} has no rows", path.display());
+    let mut file = BufReader::new(file);
+    Ok((rows, move || {
+        let mut bytes = [0; size_of::<f64>()];
+        file.read_exact(&mut bytes)?;
+        Ok(f64::from_le_bytes(bytes))
     }))
 }
 
 /// All numbers of a file.
 pub(super) fn numbers(path: &Path) -> Result<Vec<f64>> {
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    Ok(floats(&bytes))
-}
-
-fn floats(bytes: &[u8]) -> Vec<f64> {
     let numbers = bytes.as_chunks().0.iter();
-    numbers.map(|bytes| f64::from_le_bytes(*bytes)).collect()
+    Ok(numbers.map(|bytes| f64::from_le_bytes(*bytes)).collect())
 }
 
 #[cfg(test)]
@@ -75,8 +78,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("rows");
         learnt.write(&path).unwrap();
-        let read: Vec<Vec<f64>> = columns(&path).unwrap().map(Result::unwrap).collect();
-        assert_eq!(read, learnt.0);
+        let (rows, mut next) = read(&path).unwrap();
+        let found: Vec<f64> = std::iter::from_fn(|| next().ok()).collect();
+        assert_eq!((rows, found), (2, learnt.0.concat()));
         assert_eq!(numbers(&path).unwrap()[..3], [0.0, -1.0, 1.0]);
     }
 }

@@ -216,7 +216,11 @@ async fn apply_training(client: &Client, id: &str, spec: &v1::JobSpec) -> Result
         v1::JobState::Succeeded => Ok(ended.version),
         _ => Err(CliError::refused(
             format!("the job did not succeed: {}", ended.reason),
-            "see `covey job show`",
+            if spec.run.is_some() {
+                "see `covey job logs`"
+            } else {
+                "see `covey job show`"
+            },
         )),
     }
 }

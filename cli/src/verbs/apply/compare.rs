@@ -104,6 +104,7 @@ pub(super) async fn changes(client: &Client, objects: &[Object]) -> Result<Vec<C
         changes.push(match object {
             Object::Model(import) => Change::of_model(import, import.standing(client).await?),
             Object::BatchPrediction(batch) => of_batch(client, batch).await?,
+            Object::Training(id, v1::JobSpec { run: Some(run), .. }) => of_program(client, id, run).await?,
             object => Change::of(object, known(object)),
         });
     }
@@ -121,6 +122,28 @@ async fn of_batch(client: &Client, batch: &BatchPrediction) -> Result<Change, Cl
     Ok(match batch.is_same(client, &job).await? {
         true => Change::Keep,
         false => Change::Update,
+    })
+}
+
+/// The change for a job with a program. A definition without a role matches any role.
+async fn of_program(client: &Client, id: &str, wanted: &v1::Program) -> Result<Change, CliError> {
+    let id = id.to_owned();
+    let mut there = match client.training().get_job(v1::GetJobRequest { id }).await {
+        Ok(job) => job
+            .into_inner()
+            .spec
+            .and_then(|spec| spec.run)
+            .unwrap_or_default(),
+        Err(status) if status.code() == tonic::Code::NotFound => return Ok(Change::Create),
+        Err(status) => return Err(status.into()),
+    };
+    if wanted.role.is_empty() {
+        there.role.clear();
+    }
+    Ok(if there == *wanted {
+        Change::Keep
+    } else {
+        Change::Update
     })
 }
 

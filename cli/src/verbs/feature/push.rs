@@ -2,6 +2,7 @@
 //! once.
 
 mod files;
+mod load;
 mod reading;
 mod tally;
 
@@ -14,6 +15,7 @@ use covey_proto::v1;
 use covey_state::Timestamp;
 use covey_state::catalog::{FeatureView, JoinKey};
 use futures::stream::{FuturesUnordered, StreamExt};
+use indicatif::ProgressBar;
 use tokio::time::{Duration, Instant, sleep};
 
 use crate::cell;
@@ -23,6 +25,7 @@ use crate::progress;
 use covey_client::Client;
 use covey_files::{Copies, Numbered, Sifted, Wanted};
 use files::Files;
+use load::Load;
 use reading::{Read, Reader};
 use tally::{Sent, Tally};
 
@@ -56,6 +59,9 @@ pub struct Push {
     /// Count rows again that are in already
     #[arg(long)]
     count_again: bool,
+    /// Replace all rows of the view, with their history, at once. Nothing changes if a row is refused or the push breaks off
+    #[arg(long, conflicts_with_all = ["producer", "count_again"])]
+    replace: bool,
     /// Read the whole file first, and push nothing if a value in it cannot be read
     #[arg(long)]
     check_first: bool,
@@ -83,9 +89,28 @@ impl Push {
             Some(rows) => progress::bar(rows, "rows"),
             None => progress::counter("rows"),
         };
+        let reader = self.reader(files, wanted, keys);
+        if !self.replace {
+            return self
+                .send_all(client, (reader, bar), 0)
+                .await?
+                .print(&self.view, output);
+        }
+        let load = Load::begin(client, &self.view).await?;
+        let sent = self.send_all(client, (reader, bar), load.id()).await;
+        load.end(sent, output).await
+    }
+
+    /// Sends all rows to the view, or to one of its loads.
+    async fn send_all(
+        &self,
+        client: &Client,
+        (reader, bar): (Reader, ProgressBar),
+        load: u32,
+    ) -> Result<Tally, CliError> {
         let (mut tally, mut copies) = (Tally::default(), Copies::default());
         let (mut on_their_way, mut remarks) = (FuturesUnordered::new(), BTreeSet::new());
-        let mut reading = self.reader(files, wanted, keys).start();
+        let mut reading = reader.start();
         while let Some(read) = reading.recv().await {
             let Read {
                 file,
@@ -98,7 +123,7 @@ impl Push {
             refused
                 .into_iter()
                 .for_each(|(place, reason)| tally.refuse(place, file.tell(reason)));
-            let Numbered { copies, follows } = match self.count_again {
+            let Numbered { copies, follows } = match self.count_again || self.replace {
                 true => Numbered::default(),
                 false => copies.number(&batch),
             };
@@ -111,7 +136,7 @@ impl Push {
             let sent = Sent::of(&batch, Arc::clone(&file));
             let rows = table::to_wire(batch.names, batch.columns);
             let mut request = self.request(rows, file.producer.clone(), sequence);
-            request.copies = copies;
+            (request.copies, request.load) = (copies, load);
             if sent.rows() > 0 {
                 on_their_way.push(send(client, request, sent));
             }
@@ -121,7 +146,7 @@ impl Push {
         }
         bar.finish_and_clear();
         remarks.iter().for_each(|text| remark(text));
-        tally.print(&self.view, output)
+        Ok(tally)
     }
 
     /// What reads the files.

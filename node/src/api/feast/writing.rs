@@ -73,6 +73,7 @@ pub(super) async fn write(
         view,
         copies: copies(&rows),
         rows,
+        load: None,
         id: PushId::Unique(caller.request_id),
     };
     let pushed = push::push(ctx, caller, push).await?;

@@ -1,6 +1,7 @@
 //! Pushes as they come over the wire, and their answers.
 
 use covey_proto::v1;
+use covey_state::ViewId;
 use tonic::{Code, Status};
 
 use crate::error::{Failure, readable};
@@ -31,11 +32,18 @@ pub(in crate::api) fn push_of(request: v1::PushRequest, fallback: u128) -> Resul
         sequence,
         request_id,
         copies,
+        load,
     } = request;
     let rows = TableRows::as_given("rows", rows.unwrap_or_default())?;
     let id = match (producer.is_empty(), request_id.is_empty()) {
         (false, _) if producer.starts_with(OWN_PRODUCERS) => {
             let reason = format!("names that begin with `{OWN_PRODUCERS}` are the cluster's own");
+            return Err(Failure::invalid("producer", reason));
+        }
+        (false, _) if load > 0 => {
+            let reason = format!(
+                "`{producer}` is given with a load, whose rows might count as repeats of an earlier one's"
+            );
             return Err(Failure::invalid("producer", reason));
         }
         (false, _) => PushId::Producer(producer, sequence),
@@ -54,6 +62,7 @@ pub(in crate::api) fn push_of(request: v1::PushRequest, fallback: u128) -> Resul
         view,
         rows,
         copies,
+        load: (load > 0).then(|| ViewId::new(load)),
         id,
     })
 }

@@ -1,15 +1,16 @@
-//! Assembles a training set. Slice by slice, the examples are read and joined with their features; partition by partition, the
-//! file is written and passed on.
+//! Assembles a training set. Slice by slice, the examples are read and joined with their features; meanwhile the partitions that are
+//! complete are written and passed on.
 //!
 //! Invariant: the slices only limit the memory. A partition is always written in one call, whatever slices it consists of,
 //! because the bytes of a Parquet file depend on how its rows are passed to the writer.
 
-use std::ops::Range;
+use std::collections::VecDeque;
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use covey_state::dataset::{DatasetSpec, Spine};
-use futures::future::try_join_all;
+use futures::future::{try_join, try_join_all};
 
 use super::destination::Destination;
 use super::examples::{ExampleSource, Examples};
@@ -37,8 +38,12 @@ pub(super) const BUILDING: Purpose = Purpose {
 const SLICE_BYTES: u64 = 128 << 20;
 /// The smallest slice. The examples of an entity within a slice are read together, so smaller slices would be slower.
 const SLICE_ROWS_MIN: u64 = 1_024;
-/// The memory for a value in a partition that waits to be written, both before and after its slices are concatenated.
-const WRITTEN_BYTES: u64 = 2 * 8;
+/// The largest slice, so that there is something to write while the next one is joined.
+const SLICE_ROWS_MAX: u64 = 65_536;
+/// The copies of joined rows that may exist: before and after slices are concatenated, and while they are written.
+const WRITTEN_COPIES: u64 = 3;
+/// The memory for a value that is no text in each of them.
+const WRITTEN_BYTES: u64 = 8;
 /// The approximate number of columns besides the features: keys, time and label.
 const OTHER_COLUMNS: usize = 4;
 
@@ -73,23 +78,16 @@ pub(super) async fn assemble(
         ));
     }
     let partitions = partition_sizes(total);
-    table.reserve(partitions.iter().max().copied().unwrap_or(0))?;
-    let mut writer: Option<DatasetWriter> = None;
-    let mut done = 0;
-    for size in &partitions {
-        let batch = table.partition(&mut examples, *size).await?;
-        let mut open = match writer.take() {
-            Some(writer) => writer,
-            None => DatasetWriter::new(batch.schema())?,
-        };
-        let write = move || open.write(&batch).map(|bytes| (open, bytes));
-        let (open, bytes) = ctx.compute.run(write).await?;
-        writer = Some(open);
-        destination.push(bytes).await?;
-        done += size;
-        progress(done, total);
+    table.reserve(total, partitions.iter().max().copied().unwrap_or(0))?;
+    let mut file = File::default();
+    let mut sizes: VecDeque<u64> = partitions.iter().copied().collect();
+    let mut complete = Vec::new();
+    while file.rows < total {
+        let next = table.partitions(&mut examples, &mut sizes);
+        let written = file.write(ctx, complete, destination, |rows| progress(rows, total));
+        (complete, ()) = try_join(next, written).await?;
     }
-    if let Some(writer) = writer {
+    if let Some(writer) = file.writer {
         destination.push(writer.finish()?).await?;
     }
     Ok(Built {
@@ -99,16 +97,54 @@ pub(super) async fn assemble(
     })
 }
 
-/// The table that is being built, of which one partition is in memory at a time.
+/// The file that is being written.
+#[derive(Default)]
+struct File {
+    /// `None` before the first partition, and while one is encoded.
+    writer: Option<DatasetWriter>,
+    rows: u64,
+}
+
+impl File {
+    /// Writes partitions, and tells after each how many rows there are.
+    async fn write(
+        &mut self,
+        ctx: &Context,
+        partitions: Vec<RecordBatch>,
+        destination: &mut impl Destination,
+        progress: impl Fn(u64),
+    ) -> Result<(), Failure> {
+        for batch in partitions {
+            let mut open = match self.writer.take() {
+                Some(writer) => writer,
+                None => DatasetWriter::new(batch.schema())?,
+            };
+            self.rows += batch.num_rows() as u64;
+            let write = move || open.write(&batch).map(|bytes| (open, bytes));
+            let (open, bytes) = ctx.compute.run(write).await?;
+            self.writer = Some(open);
+            destination.push(bytes).await?;
+            progress(self.rows);
+        }
+        Ok(())
+    }
+}
+
+/// The table that is being built, of which a slice or a partition is in memory at a time.
 struct Table<'a> {
     ctx: &'a Context,
     caller: &'a Caller,
     fixed: &'a Fixed,
     /// The columns of the file; known after the first examples.
     layout: Option<Layout>,
+    /// Rows that are joined and in no partition yet.
+    joined: VecDeque<RecordBatch>,
+    /// The most rows of a slice without texts.
     slice_rows: u64,
+    /// The most memory that a joined row has taken, on average over a slice; `None` before the first one.
+    row_bytes: Option<u64>,
     memory: Lease,
-    /// The reserved memory for a slice and for a partition, both without texts.
+    /// The reserved memory for a slice and for what is joined, both without texts.
     reserved: (u64, u64),
 }
 
@@ -119,7 +155,7 @@ impl<'a> Table<'a> {
         let budget = &ctx.memory.requests;
         let reserved = SLICE_BYTES
             .min(budget.share() / 4)
-            .max(SLICE_ROWS_MIN * row_bytes);
+            .clamp(SLICE_ROWS_MIN * row_bytes, SLICE_ROWS_MAX * row_bytes);
         let memory = budget
             .take_in_turn(caller.holder(), BUILDING, reserved, caller.deadline)
             .await?;
@@ -128,43 +164,86 @@ impl<'a> Table<'a> {
             caller,
             fixed,
             layout: None,
+            joined: VecDeque::new(),
             slice_rows: reserved / row_bytes,
+            row_bytes: None,
             memory,
             reserved: (reserved, 0),
         })
     }
 
-    /// Adjusts the reserved memory to what a partition with this number of rows needs.
-    fn reserve(&mut self, rows: u64) -> Result<(), Failure> {
+    /// Adjusts the reserved memory to the number of all rows, and of those in the largest partition.
+    fn reserve(&mut self, total: u64, partition: u64) -> Result<(), Failure> {
         let columns = self.fixed.plan.names.len() + OTHER_COLUMNS;
-        let vectors = self.slice_rows.min(rows) * memory::of_table(1, columns);
-        let written = rows * columns as u64 * WRITTEN_BYTES;
+        let slice = self.slice_rows.min(total);
+        let vectors = slice * memory::of_table(1, columns);
+        let written = partition.max(slice) * columns as u64 * WRITTEN_BYTES * WRITTEN_COPIES;
         self.reserved = (vectors, written);
         self.memory.settle(BUILDING, vectors + written)
     }
 
-    /// The next `size` rows as one batch.
-    async fn partition(&mut self, examples: &mut ExampleSource, size: u64) -> Result<RecordBatch, Failure> {
-        let mut batches: Vec<RecordBatch> = Vec::new();
-        let mut missing = size;
-        while missing > 0 {
-            let rows = usize::try_from(missing.min(self.slice_rows)).unwrap_or(usize::MAX);
-            let slice = examples.next(self.ctx, rows).await?;
+    /// The next partitions, whose sizes it takes from the front: at least one, unless there is none left.
+    async fn partitions(
+        &mut self,
+        examples: &mut ExampleSource,
+        sizes: &mut VecDeque<u64>,
+    ) -> Result<Vec<RecordBatch>, Failure> {
+        while let Some(missing) = sizes.front().map(|size| size.saturating_sub(self.waiting()))
+            && missing > 0
+        {
+            let slice = examples.next(self.ctx, self.next_slice(missing)).await?;
             if slice.len() == 0 {
                 return Err(Failure::invalid("spine", "it ends before its last example"));
             }
-            missing -= slice.len() as u64;
-            batches.push(self.join(slice).await?);
-            // Texts may need more than was reserved, and while the slices are concatenated, all data is in memory twice.
+            let batch = self.join(slice).await?;
+            let row_bytes = batch.get_array_memory_size().div_ceil(batch.num_rows());
+            self.row_bytes = self.row_bytes.max(Some(row_bytes as u64));
+            self.joined.push_back(batch);
+            // Texts may need more than was reserved.
             let (vectors, written) = self.reserved;
-            let waiting: usize = batches.iter().map(RecordBatch::get_array_memory_size).sum();
+            let joined: usize = self.joined.iter().map(RecordBatch::get_array_memory_size).sum();
             self.memory
-                .settle(BUILDING, vectors + written.max(2 * waiting as u64))?;
+                .settle(BUILDING, vectors + written.max(WRITTEN_COPIES * joined as u64))?;
+        }
+        let mut partitions = Vec::new();
+        while let Some(size) = sizes.pop_front_if(|size| *size <= self.waiting()) {
+            partitions.push(self.partition(size)?);
+        }
+        Ok(partitions)
+    }
+
+    fn waiting(&self) -> u64 {
+        self.joined.iter().map(|batch| batch.num_rows() as u64).sum()
+    }
+
+    /// The rows of the next slice, if a partition lacks so many. It reaches into later partitions as far as the rows so far were short
+    /// enough: the more examples of an entity are read together, the less each of them costs.
+    fn next_slice(&self, missing: u64) -> usize {
+        let (vectors, _) = self.reserved;
+        let fitting = self
+            .row_bytes
+            .map_or(0, |bytes| vectors / (WRITTEN_COPIES * bytes).max(1));
+        usize::try_from(missing.max(fitting).min(self.slice_rows)).unwrap_or(usize::MAX)
+    }
+
+    /// Takes so many of the joined rows, as one batch.
+    fn partition(&mut self, size: u64) -> Result<RecordBatch, Failure> {
+        let (mut parts, mut missing) = (Vec::new(), usize::try_from(size).unwrap_or(usize::MAX));
+        while missing > 0
+            && let Some(batch) = self.joined.pop_front()
+        {
+            let taken = missing.min(batch.num_rows());
+            if taken < batch.num_rows() {
+                self.joined
+                    .push_front(batch.slice(taken, batch.num_rows() - taken));
+            }
+            parts.push(batch.slice(0, taken));
+            missing -= taken;
         }
         let failed = |error| Failure::internal("laying out a dataset", error);
-        match batches.as_slice() {
+        match parts.as_slice() {
             [one] => Ok(one.clone()),
-            [first, ..] => concat_batches(&first.schema(), &batches).map_err(failed),
+            [first, ..] => concat_batches(&first.schema(), &parts).map_err(failed),
             [] => Err(Failure::internal(
                 "laying out a dataset",
                 "a partition has no rows",
@@ -174,59 +253,69 @@ impl<'a> Table<'a> {
 
     /// Joins examples with their features.
     async fn join(&mut self, examples: Examples) -> Result<RecordBatch, Failure> {
-        if self.layout.is_none() {
-            let layout = Layout::new(&self.fixed.plan, &examples)?;
-            self.layout = Some(layout.masked(&self.fixed.masked));
-        }
+        let layout = match &self.layout {
+            Some(layout) => layout.clone(),
+            None => Layout::new(&self.fixed.plan, &examples)?.masked(&self.fixed.masked),
+        };
+        self.layout = Some(layout.clone());
         let rows = 0..examples.len();
         let moments = Moments {
             times: Times::Each(examples.at),
             cutoff: self.fixed.cutoff,
         };
-        let (examples, features) = (examples.table, examples.features);
-        let vectors = match features {
+        let slice = Arc::new((examples.table, moments));
+        let vectors = match examples.features {
             Some(columns) => Vectors {
                 columns,
                 statuses: Vec::new(),
             },
             None => {
-                retention::check(&self.fixed.plan, &moments, rows.clone(), self.ctx.clock.now())?;
-                self.vectors(&examples, &moments, rows.clone()).await?
+                retention::check(&self.fixed.plan, &slice.1, rows.clone(), self.ctx.clock.now())?;
+                self.vectors(&slice, rows.len()).await?
             }
         };
-        let layout = self.layout.as_ref().expect("it was made above");
-        layout.batch(&examples, &moments, rows, vectors)
+        let lay_out = move || layout.batch(&slice.0, &slice.1, rows, vectors);
+        self.ctx.compute.run(lay_out).await
     }
 
-    /// The feature vectors of some examples, read like online features, but only up to the fixed log indexes.
-    async fn vectors(
-        &self,
-        examples: &TableRows,
-        moments: &Moments,
-        range: Range<usize>,
-    ) -> Result<Vectors, Failure> {
+    /// The feature vectors of so many examples, read like online features, but only up to the fixed log indexes.
+    async fn vectors(&self, slice: &Arc<(TableRows, Moments)>, rows: usize) -> Result<Vectors, Failure> {
         let (ctx, fixed) = (self.ctx, self.fixed);
         // The memory that this step reserves for texts is released after it.
         let caller = &unhurried(self.caller);
-        let mut vectors = Vectors::new(&fixed.plan, examples, range.clone())?;
-        let reads = lookup::cut(&fixed.plan, examples, range.clone(), moments)?;
+        let (plan, asked) = (Arc::clone(&fixed.plan), Arc::clone(slice));
+        let cut = move || {
+            let (examples, moments) = &*asked;
+            let vectors = Vectors::new(&plan, examples, 0..rows)?;
+            Ok::<_, Failure>((vectors, lookup::cut(&plan, examples, 0..rows, moments)?))
+        };
+        let (mut vectors, reads) = ctx.compute.run(cut).await?;
         let answers = try_join_all(reads.into_iter().map(async |reads| {
             let through = fixed.log_indexes.get(&reads.group).copied().unwrap_or(0);
-            let bounds = Bounds::through(through);
-            let (reply, _) =
-                group::ask(ctx, caller, reads.group, bounds, Query::Vectors(reads.reads)).await?;
-            Ok::<_, Failure>((reads.places, reply))
-        }))
-        .await?;
-        for (places, reply) in answers {
-            let Reply::Vectors(values) = reply else {
-                return Err(Failure::internal(
+            match group::ask(
+                ctx,
+                caller,
+                reads.group,
+                Bounds::through(through),
+                Query::Vectors(reads.reads),
+            )
+            .await?
+            {
+                (Reply::Vectors(values), _) => Ok((reads.places, values)),
+                _ => Err(Failure::internal(
                     "building a dataset",
                     "a group answered another question",
-                ));
-            };
-            vectors.place(places, values);
-        }
-        transform::complete(ctx, caller, (&fixed.plan, moments, range.len()), vectors).await
+                )),
+            }
+        }))
+        .await?;
+        let place = move || {
+            answers
+                .into_iter()
+                .for_each(|(places, values)| vectors.place(places, values));
+            vectors
+        };
+        let vectors = ctx.compute.run(place).await;
+        transform::complete(ctx, caller, (&fixed.plan, &slice.1, rows), vectors).await
     }
 }

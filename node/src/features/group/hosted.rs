@@ -2,11 +2,13 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::Instant;
 
 use covey_state::Fault;
 use covey_storage::GroupView;
 use futures::future::join_all;
 
+use super::books::Books;
 use super::{Query, READING, Reply, answer};
 use crate::caller::Caller;
 use crate::context::Context;
@@ -30,15 +32,15 @@ pub(super) struct Hosted {
 pub(super) async fn read(ctx: &Context, caller: &Caller, asked: Vec<Hosted>) -> Vec<Result<Reply, Failure>> {
     let rows: Vec<Option<usize>> = asked.iter().map(|hosted| hosted.query.rows()).collect();
     let all: Option<usize> = rows.iter().copied().sum();
+    let books = Books::of(ctx);
     if all.is_some_and(|rows| rows <= ROWS_AT_ONCE) {
         let (caller, budget) = (caller.clone(), ctx.memory.requests.clone());
         let pay = |bytes| caller.take(&budget, READING, bytes).map_err(Fault::from);
-        return asked.iter().map(|hosted| hosted.answer(&pay)).collect();
+        return asked.iter().map(|hosted| hosted.answer(&pay, &books)).collect();
     }
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let mut asked: Vec<Option<Hosted>> = asked.into_iter().map(Some).collect();
     let mut answers: Vec<Option<Result<Reply, Failure>>> = asked.iter().map(|_| None).collect();
-    let shares = deal(&rows, processors).into_iter().map(|places| {
+    let shares = deal(&rows, ctx.compute.slots()).into_iter().map(|places| {
         let share: Vec<(usize, Hosted)> = places
             .into_iter()
             .filter_map(|place| Some((place, asked[place].take()?)))
@@ -46,11 +48,12 @@ pub(super) async fn read(ctx: &Context, caller: &Caller, asked: Vec<Hosted>) -> 
         let (caller, budget) = (caller.clone(), ctx.memory.requests.clone());
         // What a request waits for must not wait for jobs, and training sets are jobs.
         let is_job = share.iter().any(|(_, hosted)| hosted.through.is_some());
+        let books = books.clone();
         let work = move || {
             let pay = |bytes| caller.take(&budget, READING, bytes).map_err(Fault::from);
             let answers = share
                 .into_iter()
-                .map(|(place, hosted)| (place, hosted.answer(&pay)));
+                .map(|(place, hosted)| (place, hosted.answer(&pay, &books)));
             answers.collect::<Vec<_>>()
         };
         async move {
@@ -68,11 +71,14 @@ pub(super) async fn read(ctx: &Context, caller: &Caller, asked: Vec<Hosted>) -> 
 }
 
 impl Hosted {
-    fn answer(&self, pay: super::Pay<'_>) -> Result<Reply, Failure> {
+    fn answer(&self, pay: super::Pay<'_>, books: &Books) -> Result<Reply, Failure> {
         fail::fail_point!("features::read", |_| Err(Failure::Storage(
             covey_storage::Error::Injected("features::read")
         )));
-        Ok(answer(&self.view.session(), &self.query, self.through, pay)?)
+        let begun = Instant::now();
+        let reply = answer(&self.view.session(), &self.query, self.through, pay)?;
+        books.answered(&self.query, &reply, begun.elapsed());
+        Ok(reply)
     }
 }
 

@@ -4,11 +4,12 @@
 
 mod answer;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::read::{self, AsOf, Moment, WindowPlan, Windows};
+use covey_state::read::{self, AsOf, Cover, Moment, Sweep, WindowPlan, Windows};
 use covey_state::row::Columns;
 use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
@@ -74,6 +75,10 @@ impl ViewValues {
 
 /// If an entity is read at this many times or more, the records are cached between the reads.
 const KEEP_MOMENTS_MIN: usize = 8;
+/// If an entity is read at this many times or more, one pass over its rows is tried before its tiles.
+const SWEPT_MOMENTS_MIN: usize = 4;
+/// The most times of one such pass.
+const SWEPT_MOMENTS_MAX: usize = 16_384;
 
 /// Reads the values. Rows after the log index `through` are not visible. Memory for texts is reserved as they are read.
 pub(super) fn read_values(
@@ -83,15 +88,15 @@ pub(super) fn read_values(
     pay: Pay<'_>,
 ) -> Result<ViewValues, Fault> {
     let rows = &wanted.rows;
-    // Reads entity by entity, and each entity from the newest time to the oldest, so that neighbouring records are read together.
-    let mut order: Vec<usize> = (0..rows.len()).collect();
-    order.sort_by(|a, b| {
-        rows[*a]
-            .0
-            .cmp(&rows[*b].0)
-            .then_with(|| rows[*b].1.cmp(&rows[*a].1))
-    });
-    let entities: Vec<&[usize]> = order.chunk_by(|a, b| rows[*a].0 == rows[*b].0).collect();
+    // Entity by entity, and each entity from the oldest time to the newest, so that neighbouring records are read together.
+    let mut by_entity: BTreeMap<&EntityKey, Vec<usize>> = BTreeMap::new();
+    for (place, (entity, _)) in rows.iter().enumerate() {
+        by_entity.entry(entity).or_default().push(place);
+    }
+    by_entity
+        .values_mut()
+        .for_each(|places| places.sort_by_key(|place| rows[*place].1));
+    let entities: Vec<&[usize]> = by_entity.values().map(Vec::as_slice).collect();
     let mut answer = Answer::new(wanted, pay);
     let reader = Reader::new(wanted, through);
     match reader.reads_current() {
@@ -159,50 +164,84 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Reads each entity as of one moment after the other.
+    /// Reads each entity as of all its moments.
     fn read_moments(
         &self,
         group: &dyn StateReader,
         entities: &[&[usize]],
         answer: &mut Answer<'_>,
     ) -> Result<(), Fault> {
-        let (rows, view) = (&self.wanted.rows, &*self.wanted.view);
-        let plan = WindowPlan::new(group, view, &self.aggregates, &self.columns)?;
+        let plan = WindowPlan::new(group, &self.wanted.view, &self.aggregates, &self.columns)?;
         let mut cover = plan.cover(Moment::Before(Timestamp::MIN));
-        for places in entities {
-            let nearby = Nearby::new(group);
-            let group: &dyn StateReader = match places.len() < KEEP_MOMENTS_MIN {
-                true => group,
-                false => &nearby,
-            };
-            let entity = &rows[places[0]].0;
-            let windows = Windows::new(group, entity, &plan, self.through);
-            let mut windows = match places.len() {
-                1 => windows,
-                _ => windows.keeping(),
-            };
-            let mut previous: Option<usize> = None;
-            for place in places.iter().copied() {
-                let moment = rows[place].1;
-                if let Some(same) = previous
-                    .replace(place)
-                    .filter(|previous| rows[*previous].1 == moment)
-                {
-                    answer.copy(same, place)?;
-                    continue;
-                }
-                if cover.moment() != moment {
-                    cover = plan.cover(moment);
-                }
-                let aggregates = windows.at(&cover)?;
-                if let Moment::Now(_) = moment {
-                    // The current row may have an event time in the future, where no window reaches.
-                    let found = read::latest_row(group, entity, view, self.as_of(place))?;
-                    answer.fill(place, found.as_ref(), aggregates)?;
-                } else {
-                    answer.fill(place, windows.newest(), aggregates)?;
-                }
+        for places in entities
+            .iter()
+            .flat_map(|places| places.chunks(SWEPT_MOMENTS_MAX))
+        {
+            if places.len() < SWEPT_MOMENTS_MIN || !self.sweep(group, &plan, places, answer)? {
+                self.read_tiles(group, (&plan, &mut cover), places, answer)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Reads an entity by one pass over its rows. Returns `false`, and has answered nothing, if that does not pay.
+    fn sweep(
+        &self,
+        group: &dyn StateReader,
+        plan: &WindowPlan<'_>,
+        places: &[usize],
+        answer: &mut Answer<'_>,
+    ) -> Result<bool, Fault> {
+        let rows = &self.wanted.rows;
+        let moments: Vec<Moment> = places.iter().map(|place| rows[*place].1).collect();
+        if moments.first() == moments.last() {
+            return Ok(false);
+        }
+        let Some(sweep) = Sweep::read(group, (&rows[places[0]].0, plan), &moments, self.through)? else {
+            return Ok(false);
+        };
+        sweep.visit(&mut |moment, newest, aggregates| {
+            answer.fill(places[moment], newest, aggregates.drain(..))
+        })?;
+        Ok(true)
+    }
+
+    /// Reads an entity from its tiles, from the newest moment to the oldest. `cover` is that of the moment that was read last.
+    fn read_tiles(
+        &self,
+        group: &dyn StateReader,
+        (plan, cover): (&WindowPlan<'_>, &mut Cover),
+        places: &[usize],
+        answer: &mut Answer<'_>,
+    ) -> Result<(), Fault> {
+        let (rows, view) = (&self.wanted.rows, &*self.wanted.view);
+        let nearby = Nearby::new(group);
+        let group: &dyn StateReader = match places.len() < KEEP_MOMENTS_MIN {
+            true => group,
+            false => &nearby,
+        };
+        let entity = &rows[places[0]].0;
+        let windows = Windows::new(group, entity, plan, self.through);
+        let mut windows = match places.len() {
+            1 => windows,
+            _ => windows.keeping(),
+        };
+        for same in places.chunk_by(|one, other| rows[*one].1 == rows[*other].1).rev() {
+            let (place, moment) = (same[0], rows[same[0]].1);
+            if cover.moment() != moment {
+                *cover = plan.cover(moment);
+            }
+            let aggregates = windows.at(cover)?;
+            if let Moment::Now(_) = moment {
+                // The current row may have an event time in the future, where no window reaches.
+                let found = read::latest_row(group, entity, view, self.as_of(place))?;
+                answer.fill(place, found.as_ref(), aggregates)?;
+            } else {
+                answer.fill(place, windows.newest(), aggregates)?;
+            }
+            same[1..]
+                .iter()
+                .try_for_each(|other| answer.copy(place, *other))?;
         }
         Ok(())
     }

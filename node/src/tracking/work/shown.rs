@@ -48,7 +48,8 @@ impl Shown {
     /// A record of a job or a pipeline run; `None` for others.
     pub(super) fn of(record: &Record) -> Option<Self> {
         match record {
-            Record::Job(job) => Some(Self::job(job)),
+            // A program logs its runs itself.
+            Record::Job(job) if job.spec.run.is_none() => Some(Self::job(job)),
             Record::PipelineRun(run) => Some(Self::pipeline_run(run)),
             _ => None,
         }
@@ -321,6 +322,7 @@ mod tests {
                 batch: None,
                 text_parameters: BTreeMap::new(),
                 search: None,
+                run: None,
             },
             state,
             epoch: 1,

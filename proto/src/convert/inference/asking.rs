@@ -13,12 +13,12 @@ use crate::inference::model_infer_request::{InferInputTensor, InferRequestedOutp
 use crate::inference::{ModelInferRequest, ModelInferResponse};
 
 /// The values of an input for some rows.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub enum Given<'a> {
     /// Numbers, NaN where missing.
     Numbers(&'a [f64]),
     /// Texts. A missing one is sent as an empty text, because the protocol has no other way.
-    Texts(&'a [Option<String>]),
+    Texts(Vec<Option<&'a str>>),
 }
 
 /// A question to another server.
@@ -101,10 +101,10 @@ fn numbers_as_bytes(numbers: &[f64]) -> Bytes {
     bytes.freeze()
 }
 
-fn texts_as_bytes(texts: &[Option<String>]) -> Bytes {
+fn texts_as_bytes(texts: &[Option<&str>]) -> Bytes {
     let mut bytes = BytesMut::new();
     for text in texts {
-        let text = text.as_deref().unwrap_or_default();
+        let text = text.unwrap_or_default();
         bytes.put_u32_le(u32::try_from(text.len()).unwrap_or(u32::MAX));
         bytes.put_slice(text.as_bytes());
     }
@@ -196,13 +196,12 @@ mod tests {
 
     #[test]
     fn a_question_is_read_by_the_server_side_as_it_was_asked() {
-        let origin = [Some("JFK".to_owned()), None];
         let question = Question {
             model: "delays",
             rows: 2,
             inputs: vec![
                 ("wind", Given::Numbers(&[1.5, f64::NAN])),
-                ("origin", Given::Texts(&origin)),
+                ("origin", Given::Texts(vec![Some("JFK"), None])),
             ],
             together: None,
             output: None,

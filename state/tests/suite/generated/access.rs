@@ -56,6 +56,7 @@ pub(crate) fn token(name: &str, role: &str, hours: i64) -> TokenSpec {
         expires_at: START.plus_micros(hours * HOUR),
         once: name.starts_with("join"),
         parcel: None,
+        job: None,
     }
 }
 

@@ -20,6 +20,7 @@ pub(crate) fn job() -> JobSpec {
         batch: None,
         text_parameters: BTreeMap::new(),
         search: None,
+        run: None,
     }
 }
 

@@ -53,7 +53,7 @@ const WINDOWS: [(i64, Option<i64>); 8] = [
 ];
 
 /// A view of the same columns with the later windows.
-fn later_windows() -> FeatureView {
+pub(super) fn later_windows() -> FeatureView {
     let mut aggregates = Vec::new();
     for (number, (window, step_micros)) in WINDOWS.into_iter().enumerate() {
         for (rule, (text, _)) in RULES.into_iter().enumerate() {

@@ -71,6 +71,11 @@ impl Tally {
         self.refused == 0
     }
 
+    /// Whether there were rows, and all of them are in.
+    pub(super) const fn is_whole(&self) -> bool {
+        self.refused == 0 && self.accepted > 0
+    }
+
     /// Counts a row that was refused.
     pub(super) fn refuse(&mut self, place: Place, reason: String) {
         self.refused += 1;
@@ -122,8 +127,8 @@ impl Tally {
         sent.rows()
     }
 
-    /// Prints the result. Fails if rows were refused and none was accepted.
-    pub(super) fn print(&self, view: &str, output: Output) -> Result<(), CliError> {
+    /// Prints the numbers, and the reasons for refused rows.
+    pub(super) fn show(&self, output: Output) {
         let mut reasons = Listing::new(&["rows", "first row", "first line", "reason"]);
         for (reason, (count, first)) in self.reasons.iter().take(REASONS_LISTED) {
             reasons.row([
@@ -148,6 +153,11 @@ impl Tally {
                 }
             }
         }
+    }
+
+    /// Prints the result. Fails if rows were refused and none was accepted.
+    pub(super) fn print(&self, view: &str, output: Output) -> Result<(), CliError> {
+        self.show(output);
         if self.letters > 0 {
             remark(&format!(
                 "see the refused rows with `covey feature dead-letters {view}`"

@@ -36,7 +36,7 @@ impl<'a> Answer<'a> {
         &mut self,
         place: usize,
         found: Option<&Row>,
-        aggregates: Vec<Value>,
+        aggregates: impl IntoIterator<Item = Value>,
     ) -> Result<(), Fault> {
         let view = &*self.wanted.view;
         let status = found.map(|row| {

@@ -1,0 +1,101 @@
+//! Jobs that run a command or a container image, as they are written in YAML. Paths are relative to the YAML file.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use covey_proto::v1;
+use covey_state::Length;
+use covey_state::program::{PROGRAM_BYTES_MAX, Program};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use super::Object;
+use super::source::empty_is_default;
+
+/// The units of memory, with their bytes.
+const UNITS: [(&str, u64); 2] = [("MiB", 1 << 20), ("GiB", 1 << 30)];
+
+/// `kind: Job`. The id makes applying the definition again harmless.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct JobDefinition {
+    #[serde(rename = "kind")]
+    _kind: IgnoredAny,
+    id: String,
+    run: RunDefinition,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RunDefinition {
+    #[serde(default, deserialize_with = "empty_is_default")]
+    command: Vec<String>,
+    image: Option<String>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    environment: BTreeMap<String, String>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    files: Vec<PathBuf>,
+    #[serde(default, deserialize_with = "empty_is_default")]
+    resources: ResourcesDefinition,
+    network: Option<String>,
+    role: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ResourcesDefinition {
+    memory: Option<String>,
+    processors: Option<u32>,
+    time: Option<Length>,
+}
+
+impl JobDefinition {
+    /// The definition in a YAML file of this folder, with everything that it leaves out but the role.
+    pub(super) fn of_folder(self, folder: &Path) -> Result<Object, String> {
+        let run = self.run;
+        let mut files = BTreeMap::new();
+        for path in &run.files {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            if files
+                .insert(name.to_string(), text(&folder.join(path))?)
+                .is_some()
+            {
+                return Err(format!("two of the `files` are called `{name}`"));
+            }
+        }
+        let written = v1::Program {
+            command: run.command,
+            image: run.image.unwrap_or_default(),
+            environment: run.environment,
+            files,
+            memory_bytes: run.resources.memory.as_deref().map(bytes).transpose()?,
+            processors: run.resources.processors,
+            time_micros: run.resources.time.map(Length::micros),
+            network: run.network.unwrap_or_default(),
+            role: run.role.unwrap_or_default(),
+        };
+        let program = Program::try_from(written).map_err(|error| error.to_string())?;
+        let spec = v1::JobSpec {
+            run: Some(program.into()),
+            ..v1::JobSpec::default()
+        };
+        Ok(Object::Training(self.id, spec))
+    }
+}
+
+fn text(path: &Path) -> Result<String, String> {
+    let shown = path.display();
+    let failed = |error: std::io::Error| format!("`{shown}` cannot be read as text: {error}");
+    if path.metadata().map_err(failed)?.len() > PROGRAM_BYTES_MAX as u64 {
+        return Err(format!(
+            "`{shown}` has more than the {PROGRAM_BYTES_MAX} bytes that a job can bring"
+        ));
+    }
+    std::fs::read_to_string(path).map_err(failed)
+}
+
+fn bytes(text: &str) -> Result<u64, String> {
+    let read = |(unit, size): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(size);
+    let found = UNITS.into_iter().find_map(read);
+    found.ok_or_else(|| format!("`memory` is `{text}`, and not a size such as 512MiB or 4GiB"))
+}

@@ -1,0 +1,121 @@
+//! `covey cost`: what models, views, training sets and teams take of the cluster, and what is idle.
+
+mod prices;
+
+use std::path::PathBuf;
+
+use covey_proto::v1;
+use covey_proto::v1::get_costs_reply::Node;
+use indicatif::HumanBytes;
+use serde_json::{Value as Json, json};
+
+use self::prices::Prices;
+use crate::access::Access;
+use crate::error::CliError;
+use crate::output::{Listing, Output, measure, number, remark, say, say_json};
+
+/// Options of `covey cost`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    covey cost\n  \
+    covey cost --prices prices.yaml\n\n\
+    Each node counts from its last start on; what is stored is as of now.")]
+pub struct Cost {
+    /// YAML with the prices `processor_hour`, `stored_gib_month`, `moved_gib` and `million_requests`, for an estimate per month
+    #[arg(long, value_name = "FILE")]
+    prices: Option<PathBuf>,
+}
+
+impl Cost {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        let prices = self.prices.as_deref().map(Prices::read).transpose()?;
+        let client = access.connect().await?;
+        let reply = client.cluster().get_costs(v1::GetCostsRequest {}).await?;
+        let (reply, output) = (reply.into_inner(), access.output);
+        let with_rest = |listed: &[v1::Cost]| [listed, reply.rest.as_slice()].concat();
+        let (objects, teams) = (with_rest(&reply.objects), with_rest(&reply.teams));
+        let total: Option<f64> = prices.map(|prices| teams.iter().map(|team| prices.per_month(team)).sum());
+        let objects = listing(&objects, &["kind", "name", "team"], prices, output);
+        let teams = listing(&teams, &["kind", "name"], prices, output);
+        let mut idle = Listing::new(&["idle", "why"]);
+        for each in &reply.idle {
+            idle.row([each.object.as_str().into(), each.why.as_str().into()]);
+        }
+        let nodes = nodes(&reply.nodes);
+        if output == Output::Json {
+            say_json(&json!({
+                "objects": objects.json(),
+                "teams": teams.json(),
+                "per_month": total,
+                "idle": idle.json(),
+                "nodes": nodes.json(),
+            }));
+        } else {
+            let filled = [objects, teams, idle, nodes].into_iter();
+            let tables: Vec<String> = filled
+                .filter(|each| each.len() > 0)
+                .map(|each| each.table())
+                .collect();
+            say(&tables.join("\n\n"));
+            if let Some(total) = total {
+                say(&format!("\nestimate per month: {total:.2}"));
+            }
+        }
+        reply.nodes.iter().filter_map(gap).for_each(|gap| remark(&gap));
+        Ok(())
+    }
+}
+
+/// The costs under the first of the titles kind, name and team.
+fn listing(costs: &[v1::Cost], named: &[&str], prices: Option<Prices>, output: Output) -> Listing {
+    let mut titles = [
+        named,
+        &["processor seconds", "requests", "bytes moved", "bytes stored"],
+    ]
+    .concat();
+    titles.extend(prices.map(|_| "per month"));
+    let bytes = |bytes: u64| match output {
+        Output::Table => Json::from(HumanBytes(bytes).to_string()),
+        Output::Json => Json::from(bytes),
+    };
+    let mut listing = Listing::new(&titles);
+    for cost in costs {
+        let counted = cost.counted.unwrap_or_default();
+        let names = [&cost.kind, &cost.name, &cost.team].map(|name| Json::from(name.as_str()));
+        let figures = [
+            measure(counted.processor_seconds, output),
+            counted.requests.into(),
+            bytes(counted.moved_bytes),
+            bytes(cost.stored_bytes),
+        ];
+        let price = prices.map(|prices| measure(prices.per_month(cost), output));
+        listing.row(names.into_iter().take(named.len()).chain(figures).chain(price));
+    }
+    listing
+}
+
+fn nodes(nodes: &[Node]) -> Listing {
+    let mut listing = Listing::new(&["node", "answered", "counted seconds", "state read"]);
+    for node in nodes {
+        let read = match node.weighing() {
+            v1::Weighing::Unspecified => Json::Null,
+            v1::Weighing::Whole => "whole".into(),
+            v1::Weighing::Sampled => "samples".into(),
+        };
+        let seconds = number(node.counted_seconds.round());
+        listing.row([node.node.as_str().into(), node.answered.into(), seconds, read]);
+    }
+    listing
+}
+
+/// What of a node is missing in the figures.
+fn gap(node: &Node) -> Option<String> {
+    let name = &node.node;
+    if !node.answered {
+        return Some(format!(
+            "node {name} is away or runs an earlier release: its part is missing, and nothing is called idle"
+        ));
+    }
+    (node.weighing() == v1::Weighing::Unspecified)
+        .then(|| format!("node {name} could not read its state in time: the rows that it stores are missing"))
+}

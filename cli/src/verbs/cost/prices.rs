@@ -1,0 +1,53 @@
+//! The file with prices, and what a month costs by them.
+
+use std::path::Path;
+
+use covey_proto::v1;
+use serde::Deserialize;
+
+use crate::error::CliError;
+
+const GIB: f64 = 1_073_741_824.0;
+
+/// Prices in any one currency; what is left out costs nothing.
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Prices {
+    processor_hour: f64,
+    stored_gib_month: f64,
+    moved_gib: f64,
+    million_requests: f64,
+}
+
+impl Prices {
+    pub(super) fn read(path: &Path) -> Result<Self, CliError> {
+        let text = std::fs::read_to_string(path).map_err(|error| CliError::file(path, &error))?;
+        let wrong = |what: String| {
+            let next =
+                "give `processor_hour`, `stored_gib_month`, `moved_gib` and `million_requests` as numbers";
+            CliError::usage(format!("file `{}`: {what}", path.display()), next)
+        };
+        let prices: Self = serde_saphyr::from_str(&text).map_err(|error| wrong(error.to_string()))?;
+        for (field, price) in [
+            ("processor_hour", prices.processor_hour),
+            ("stored_gib_month", prices.stored_gib_month),
+            ("moved_gib", prices.moved_gib),
+            ("million_requests", prices.million_requests),
+        ] {
+            if !price.is_finite() || price < 0.0 {
+                return Err(wrong(format!(
+                    "`{field}` is {price}, which is no number from zero on"
+                )));
+            }
+        }
+        Ok(prices)
+    }
+
+    pub(super) fn per_month(&self, cost: &v1::Cost) -> f64 {
+        let monthly = cost.monthly.unwrap_or_default();
+        monthly.processor_seconds / 3_600.0 * self.processor_hour
+            + cost.stored_bytes as f64 / GIB * self.stored_gib_month
+            + monthly.moved_bytes as f64 / GIB * self.moved_gib
+            + monthly.requests as f64 / 1e6 * self.million_requests
+    }
+}

@@ -1,0 +1,44 @@
+//! What `covey job` shows of a job that runs a program.
+
+use covey_client::Client;
+use covey_proto::v1;
+use covey_state::window::window_text;
+
+use super::state_text;
+use crate::error::CliError;
+use crate::output::{Card, Output, moment, say, say_json};
+
+/// Prints the end of what the program has written.
+pub(super) async fn logs(client: &Client, id: String, output: Output) -> Result<(), CliError> {
+    let log = client.training().get_job_log(v1::GetJobRequest { id }).await?;
+    let text = log.into_inner().text;
+    match output {
+        Output::Json => say_json(&serde_json::json!({ "text": text })),
+        // Somebody else's program must not steer the terminal.
+        Output::Table => text
+            .lines()
+            .for_each(|line| say(&line.replace(|c: char| c.is_control() && c != '\t', " "))),
+    }
+    Ok(())
+}
+
+/// The attributes of such a job.
+pub(super) fn card(job: &v1::Job, program: &v1::Program) -> Card {
+    Card::default()
+        .with("job", job.id.clone())
+        .with("state", state_text(job))
+        .with("reason", job.reason.clone())
+        .with("image", program.image.clone())
+        .with("command", program.command.clone())
+        .with("files", program.files.keys().cloned().collect::<Vec<_>>())
+        .with("memory", program.memory_bytes())
+        .with("processors", program.processors())
+        .with("time", window_text(program.time_micros()))
+        .with("network", program.network.clone())
+        .with("role", program.role.clone())
+        .with("node", job.coordinator.clone())
+        .with("attempt", job.epoch)
+        .with("submitted", moment(job.submitted_at_micros))
+        .with("updated", moment(job.updated_at_micros))
+        .with("submitted by", job.submitted_by.clone())
+}

@@ -1,0 +1,220 @@
+//! What a partition tells of its features before trees grow: their sums, and what their bins are chosen from.
+//!
+//! The coordinator holds the surveys of all partitions at once. So they are small, and merged one feature at a time, of which only its shape
+//! and its bins are kept.
+//!
+//! Invariant: shapes and bins are those of the merged [`PreprocessSums`] and [`Summary`] of the same partitions.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::sums::{CategoricalSums, DISTINCT_MAX, FeatureSums, NumericSums, PreprocessSums};
+use crate::boosting::bins::ColumnBins;
+use crate::boosting::message::same_size;
+use crate::boosting::summary::{CATEGORIES_MAX, ColumnSummary, Summary, points, ranked};
+use crate::dictionary::counts;
+use crate::error::{Error, Result};
+use crate::feature::{FeatureKind, FeatureSpec};
+use crate::frame::Frame;
+use crate::frame::texts::Texts;
+use crate::profile::FeatureProfile;
+use crate::sketch::{Point, QuantileSketch, join};
+
+/// The features of one partition.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Survey {
+    rows: u64,
+    columns: Vec<ColumnSurvey>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+enum ColumnSurvey {
+    Numbers(NumericSums, Vec<Point>),
+    /// The different texts, the most frequent first, and the rows of each.
+    Texts {
+        names: Texts,
+        counts: Vec<u64>,
+        missing: u64,
+    },
+}
+
+/// What is kept of the surveys of all partitions.
+pub(crate) struct Surveyed {
+    /// Without quantiles and the counts of categories.
+    pub(crate) sums: PreprocessSums,
+    pub(crate) shapes: Vec<FeatureProfile>,
+    pub(crate) bins: Vec<ColumnBins>,
+    /// Without the points of numbers: it tells which categories are to be pooled.
+    pub(crate) summary: Summary,
+}
+
+impl Survey {
+    /// Surveys the features of one partition.
+    ///
+    /// # Errors
+    /// If a feature's column is missing or holds other values.
+    pub fn of(features: &[FeatureSpec], frame: &Frame) -> Result<Survey> {
+        let rows = frame.rows() as u64;
+        let column = |(position, spec): (usize, &FeatureSpec)| {
+            let column = frame.column_near(&spec.name, position)?;
+            Ok(match spec.kind {
+                FeatureKind::Numeric => {
+                    let (sums, sorted) = NumericSums::ordered(column.floats()?);
+                    ColumnSurvey::Numbers(sums, points(&sorted))
+                }
+                FeatureKind::Categorical => {
+                    let counts = counts(column.texts()?);
+                    let missing = rows - counts.iter().map(|(_, rows)| rows).sum::<u64>();
+                    let counts = ranked(counts, DISTINCT_MAX);
+                    ColumnSurvey::Texts {
+                        names: counts.iter().map(|(name, _)| Some(name)).collect(),
+                        counts: counts.iter().map(|(_, rows)| *rows).collect(),
+                        missing,
+                    }
+                }
+            })
+        };
+        let columns = features.iter().enumerate().map(column).collect::<Result<_>>()?;
+        Ok(Survey { rows, columns })
+    }
+}
+
+impl Surveyed {
+    /// Merges the surveys of all partitions, which are in their order.
+    pub(crate) fn of(features: &[FeatureSpec], surveys: Vec<Survey>) -> Result<Surveyed> {
+        let rows = surveys.iter().map(|survey| survey.rows).sum();
+        let mut partitions = Vec::with_capacity(surveys.len());
+        for survey in surveys {
+            same_size("survey", features.len(), survey.columns.len())?;
+            partitions.push(survey.columns.into_iter());
+        }
+        let (mut all, mut shapes, mut bins, mut columns) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        for feature in features {
+            let (mut sums, mut summary) = merged(feature, partitions.iter_mut().filter_map(Iterator::next))?;
+            shapes.push(FeatureProfile::of(feature, &sums, rows));
+            bins.push(ColumnBins::of(&summary));
+            match &mut sums {
+                FeatureSums::Numeric(sums) => sums.sketch = QuantileSketch::default(),
+                FeatureSums::Categorical(sums) => sums.counts.clear(),
+            }
+            if let ColumnSummary::Numbers(points) = &mut summary {
+                *points = Vec::new();
+            }
+            all.push(sums);
+            columns.push(summary);
+        }
+        Ok(Surveyed {
+            sums: PreprocessSums { rows, features: all },
+            shapes,
+            bins,
+            summary: Summary { columns },
+        })
+    }
+}
+
+/// One feature in all partitions.
+fn merged(
+    feature: &FeatureSpec,
+    partitions: impl Iterator<Item = ColumnSurvey>,
+) -> Result<(FeatureSums, ColumnSummary)> {
+    let (mut numbers, mut points) = (NumericSums::default(), Vec::new());
+    let (mut texts, mut frequent) = (CategoricalSums::default(), BTreeMap::new());
+    for partition in partitions {
+        match (feature.kind, partition) {
+            (FeatureKind::Numeric, ColumnSurvey::Numbers(sums, more)) => {
+                numbers.merge(&sums);
+                join(&mut points, &more);
+            }
+            (
+                FeatureKind::Categorical,
+                ColumnSurvey::Texts {
+                    names,
+                    counts,
+                    missing,
+                },
+            ) => {
+                let counted = names.iter().flatten().zip(counts.iter().copied());
+                for (name, rows) in counted.clone().take(CATEGORIES_MAX) {
+                    *frequent.entry(name.to_owned()).or_default() += rows;
+                }
+                texts.add(counted, missing);
+            }
+            (FeatureKind::Numeric, ColumnSurvey::Texts { .. })
+            | (FeatureKind::Categorical, ColumnSurvey::Numbers(..)) => {
+                return Err(Error::Artifact {
+                    what: "survey",
+                    reason: format!("`{}` is of another kind in a partition", feature.name),
+                });
+            }
+        }
+    }
+    Ok(match feature.kind {
+        FeatureKind::Numeric => (FeatureSums::Numeric(numbers), ColumnSummary::Numbers(points)),
+        FeatureKind::Categorical => (FeatureSums::Categorical(texts), ColumnSummary::Texts(frequent)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame::Column;
+    use crate::profile::shape_features;
+
+    /// Columns of numbers and one of texts, which differ from partition to partition.
+    fn partitions(count: usize, rows: usize, numbers: usize) -> (Vec<FeatureSpec>, Vec<Frame>) {
+        let names: Vec<String> = (0..numbers).map(|column| format!("x{column}")).collect();
+        let partition = |partition: usize| {
+            let rows = partition * rows..(partition + 1) * rows;
+            let number = |row: usize| {
+                if row % 9 == 4 {
+                    f64::NAN
+                } else {
+                    (row * 7_919 % 1_000_003) as f64
+                }
+            };
+            let text = |row: usize| (row % 7 != 3).then(|| (row * row % 40_009).to_string());
+            let numbers = |name| Column::float(name, rows.clone().map(number).collect());
+            let texts = Column::text("town", rows.clone().map(text).collect());
+            Frame::new(names.iter().map(numbers).chain([texts]).collect()).unwrap()
+        };
+        let features = names.iter().map(FeatureSpec::numeric);
+        let features = features.chain([FeatureSpec::categorical("town")]).collect();
+        (features, (0..count).map(partition).collect())
+    }
+
+    fn surveys(features: &[FeatureSpec], frames: &[Frame]) -> Vec<Survey> {
+        frames
+            .iter()
+            .map(|frame| Survey::of(features, frame).unwrap())
+            .collect()
+    }
+
+    #[test]
+    fn shapes_and_bins_are_those_of_the_sums_and_summaries() {
+        let (features, frames) = partitions(3, 2 * CATEGORIES_MAX, 1);
+        let mut sums = PreprocessSums::of(&features, &frames[0]).unwrap();
+        let mut summary = Summary::of(&features, &frames[0]).unwrap();
+        for frame in &frames[1..] {
+            sums.merge(&PreprocessSums::of(&features, frame).unwrap())
+                .unwrap();
+            summary.add(&Summary::of(&features, frame).unwrap()).unwrap();
+        }
+        let surveyed = Surveyed::of(&features, surveys(&features, &frames)).unwrap();
+        assert_eq!(surveyed.shapes, shape_features(&features, &sums));
+        assert_eq!(surveyed.bins, summary.bins());
+        assert_eq!(surveyed.summary.columns[1], summary.columns[1]);
+    }
+
+    #[test]
+    fn the_points_of_all_features_are_not_held_twice_while_they_are_merged() {
+        let (features, frames) = partitions(16, 600, 40);
+        let mut all = Vec::new();
+        let held = allocation_counter::measure(|| all = surveys(&features, &frames)).bytes_current;
+        let merging = allocation_counter::measure(|| {
+            let copy = all.clone();
+            Surveyed::of(&features, copy).unwrap();
+        });
+        assert!(merging.bytes_max < held as u64 * 5 / 4, "{held}, {merging:?}");
+    }
+}

@@ -1,0 +1,123 @@
+//! What models, views and training sets cost: asks every node what it has counted and what it stores, and the groups for the files.
+//!
+//! Nothing of it is in a log: a node counts from its start on.
+
+mod bill;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use covey_proto::node::v1 as node_v1;
+use covey_proto::v1;
+use covey_state::registry::Artifact;
+use covey_state::topology::NodeState;
+use covey_state::{Digest, NodeId};
+use covey_storage::Weights;
+use futures::future::{join, join_all};
+use tokio::time::{Instant, timeout_at};
+
+use self::bill::{Bill, Files};
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::error::{Failure, chain};
+use crate::features::dataset;
+use crate::membership::activity;
+use crate::registry;
+
+/// How long a node may take to answer, and how much of that to weigh its state.
+const TELL_LIMIT: Duration = Duration::from_secs(20);
+const WEIGH_LIMIT: Duration = Duration::from_secs(15);
+/// About so many keys of each table are read to weigh it.
+const WEIGHED_KEYS: usize = 500_000;
+
+/// The costs in the whole cluster.
+pub async fn everywhere(context: &Context, caller: &Caller) -> Result<v1::GetCostsReply, Failure> {
+    let catalog = context.control.current();
+    let nodes = catalog.nodes.values();
+    let nodes = nodes.filter(|node| node.state != NodeState::Removed);
+    let asked = nodes.map(|node| ask(context, caller, node.id));
+    let (told, files) = join(join_all(asked), files(context, caller)).await;
+    Ok(Bill::new(&catalog, &told).reply(&files?))
+}
+
+/// What this node has counted, and what it stores.
+pub async fn here(context: &Context) -> node_v1::NodeCosts {
+    let weights = weigh(context).await;
+    let weighing = match &weights {
+        None => v1::Weighing::Unspecified,
+        Some(weights) if weights.is_sampled => v1::Weighing::Sampled,
+        Some(_) => v1::Weighing::Whole,
+    };
+    let weights = weights.unwrap_or_default();
+    let (done, spending) = (activity::here(context), &context.metrics.spending);
+    let asked = done.deployments.into_iter().filter(|each| each.requests > 0);
+    let views = weights.views.iter();
+    node_v1::NodeCosts {
+        counted_seconds: spending.since.elapsed().as_secs_f64(),
+        processor_seconds: done.processor_seconds,
+        models: spending.models.spent(),
+        reads: spending.reads.spent(),
+        pushes: spending.pushes.spent(),
+        asked_deployments: asked.map(|each| each.deployment).collect(),
+        weighing: weighing.into(),
+        view_bytes: views.map(|(view, bytes)| (view.get(), *bytes)).collect(),
+        deployment_bytes: weights.deployments,
+        other_bytes: weights.other,
+    }
+}
+
+async fn ask(context: &Context, caller: &Caller, node: NodeId) -> (NodeId, Option<node_v1::NodeCosts>) {
+    if node == context.groups.node() {
+        return (node, Some(here(context).await));
+    }
+    let caller = caller.clone().by_deadline(Instant::now() + TELL_LIMIT);
+    let asked = async {
+        let mut peer = context.peers.node_peer(node).ok()?;
+        let told = peer.tell_costs(caller.request(node_v1::TellCostsRequest {}));
+        Some(told.await.ok()?.into_inner())
+    };
+    (node, timeout_at(caller.deadline, asked).await.ok().flatten())
+}
+
+/// Weighs the state as a job, which gives way to requests.
+async fn weigh(context: &Context) -> Option<Weights> {
+    let (state, until) = (context.groups.statedb().clone(), Instant::now() + WEIGH_LIMIT);
+    let work = move || state.weigh(WEIGHED_KEYS, &|| Instant::now() < until);
+    let weighed = timeout_at(until, context.compute.run(work)).await.ok()?;
+    weighed
+        .inspect_err(|error| tracing::warn!(reason = chain(error), "the state cannot be weighed"))
+        .ok()?
+}
+
+/// The files of every model and training set.
+async fn files(context: &Context, caller: &Caller) -> Result<Vec<Files>, Failure> {
+    let stored = |name: &str, files: Vec<&Artifact>| {
+        let distinct: BTreeMap<Digest, u64> = files.iter().map(|file| (file.digest, file.bytes)).collect();
+        let copies = context.groups.members(context.groups.group_of_name(name)).len();
+        distinct.values().sum::<u64>() * copies as u64
+    };
+    let mut found = Vec::new();
+    for (model, _) in registry::models(context, caller).await? {
+        let versions = registry::versions(context, caller, &model.name).await?;
+        let files = versions.iter().flat_map(|version| &version.spec.artifacts);
+        found.push(Files {
+            kind: bill::MODEL,
+            bytes: stored(&model.name, files.collect()),
+            service: versions.last().and_then(|newest| newest.spec.service.clone()),
+            name: model.name,
+        });
+    }
+    let mut sets = dataset::list(context, caller, "").await?;
+    sets.sort_by_key(|set| (set.spec.name.clone(), set.version));
+    for versions in sets.chunk_by(|one, other| one.spec.name == other.spec.name) {
+        let newest = &versions.last().expect("a chunk is not empty").spec;
+        let kept = versions.iter().filter(|version| version.erased_at.is_none());
+        found.push(Files {
+            kind: bill::DATASET,
+            name: newest.name.clone(),
+            service: Some(newest.service.clone()),
+            bytes: stored(&newest.name, kept.map(|version| &version.artifact).collect()),
+        });
+    }
+    Ok(found)
+}

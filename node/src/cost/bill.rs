@@ -1,0 +1,194 @@
+//! Adds up what the nodes have told, by object and by team. Pure.
+//!
+//! Invariant: every byte that a node has weighed is in one object or in the rest.
+
+use std::collections::BTreeMap;
+
+use covey_proto::node::v1::NodeCosts;
+use covey_proto::v1;
+use covey_proto::v1::get_costs_reply::{Idle, Node};
+use covey_state::NodeId;
+use covey_state::catalog::InstalledView;
+
+use crate::control::ControlState;
+
+/// The kinds of what has files.
+pub(super) const MODEL: &str = "model";
+pub(super) const DATASET: &str = "dataset";
+/// A twelfth of a year, as those who rent out machines count it.
+const MONTH_SECONDS: f64 = 730.0 * 3_600.0;
+
+/// A model or a training set with the files of all its versions.
+pub(super) struct Files {
+    pub(super) kind: &'static str,
+    pub(super) name: String,
+    /// The feature service of its newest version.
+    pub(super) service: Option<String>,
+    /// On all replicas together.
+    pub(super) bytes: u64,
+}
+
+/// What is declared, and what each node has told; `None` for one that has not.
+pub(super) struct Bill<'a> {
+    catalog: &'a ControlState,
+    nodes: &'a [(NodeId, Option<NodeCosts>)],
+}
+
+impl<'a> Bill<'a> {
+    pub(super) const fn new(catalog: &'a ControlState, nodes: &'a [(NodeId, Option<NodeCosts>)]) -> Self {
+        Self { catalog, nodes }
+    }
+
+    /// All costs, with these models and training sets.
+    pub(super) fn reply(&self, files: &[Files]) -> v1::GetCostsReply {
+        let mut objects: Vec<v1::Cost> = files.iter().map(|files| self.of_files(files)).collect();
+        objects.extend(self.catalog.views.values().map(|view| self.of_view(view)));
+        let mut teams = BTreeMap::new();
+        for object in &objects {
+            let team = &object.team;
+            let sum = teams
+                .entry(team.clone())
+                .or_insert_with(|| nothing("team", team, team));
+            add(&mut sum.counted, object.counted.unwrap_or_default(), 1.0);
+            add(&mut sum.monthly, object.monthly.unwrap_or_default(), 1.0);
+            sum.stored_bytes += object.stored_bytes;
+        }
+        let is_complete = self.nodes.iter().all(|(_, told)| told.is_some());
+        let node = |(node, told): &(NodeId, Option<NodeCosts>)| Node {
+            node: node.to_string(),
+            answered: told.is_some(),
+            counted_seconds: told.as_ref().map_or(0.0, |told| told.counted_seconds),
+            weighing: told.as_ref().map_or(0, |told| told.weighing),
+        };
+        v1::GetCostsReply {
+            teams: teams.into_values().collect(),
+            rest: Some(self.rest()),
+            idle: if is_complete {
+                self.idle(&objects)
+            } else {
+                Vec::new()
+            },
+            nodes: self.nodes.iter().map(node).collect(),
+            objects,
+        }
+    }
+
+    fn told(&self) -> impl Iterator<Item = &NodeCosts> {
+        self.nodes.iter().filter_map(|(_, told)| told.as_ref())
+    }
+
+    /// What is recorded of a deployment counts for its model.
+    fn of_files(&self, files: &Files) -> v1::Cost {
+        let service = files.service.as_ref();
+        let service = service.and_then(|name| self.catalog.services.get(name));
+        let team = service.map_or("", |service| service.annotations.owner.as_str());
+        let mut cost = nothing(files.kind, &files.name, team);
+        cost.stored_bytes = files.bytes;
+        for node in self.told().filter(|_| files.kind == MODEL) {
+            count(&mut cost, node, node.models.get(&files.name));
+            for (deployment, bytes) in &node.deployment_bytes {
+                let record = self.catalog.deployments.get(deployment);
+                if record.is_some_and(|record| record.spec.model == files.name) {
+                    cost.stored_bytes += bytes;
+                }
+            }
+        }
+        cost
+    }
+
+    fn of_view(&self, view: &InstalledView) -> v1::Cost {
+        let name = &view.definition.name;
+        let mut cost = nothing("view", name, &view.definition.annotations.owner);
+        for node in self.told() {
+            count(&mut cost, node, node.reads.get(name));
+            count(&mut cost, node, node.pushes.get(name));
+            cost.stored_bytes += node.view_bytes.get(&view.id.get()).unwrap_or(&0);
+        }
+        cost
+    }
+
+    fn rest(&self) -> v1::Cost {
+        let (views, deployments) = (&self.catalog.views, &self.catalog.deployments);
+        let mut rest = nothing("rest", "", "");
+        for node in self.told() {
+            let counted = node.models.values().chain(node.reads.values());
+            let counted: f64 = counted.map(|spent| spent.processor_seconds).sum();
+            let left = v1::Spent {
+                processor_seconds: (node.processor_seconds - counted).max(0.0),
+                ..v1::Spent::default()
+            };
+            count(&mut rest, node, Some(&left));
+            rest.stored_bytes += node.other_bytes;
+            for (id, bytes) in &node.view_bytes {
+                if !views.values().any(|view| view.id.get() == *id) {
+                    rest.stored_bytes += bytes;
+                }
+            }
+            for (name, bytes) in &node.deployment_bytes {
+                if !deployments.contains_key(name) {
+                    rest.stored_bytes += bytes;
+                }
+            }
+        }
+        rest
+    }
+
+    fn idle(&self, objects: &[v1::Cost]) -> Vec<Idle> {
+        let mut idle = Vec::new();
+        let mut note = |kind: &str, name: &str, why: &str| {
+            let (object, why) = (format!("{kind}/{name}"), why.to_owned());
+            idle.push(Idle { object, why });
+        };
+        for (name, record) in &self.catalog.deployments {
+            let is_asked = self.told().any(|node| node.asked_deployments.contains(name));
+            if !is_asked && !record.placement.is_empty() {
+                note("deployment", name, "it has replicas, and has answered no request");
+            }
+        }
+        for model in objects.iter().filter(|object| object.kind == MODEL) {
+            if model.counted.unwrap_or_default() == v1::Spent::default() {
+                note(MODEL, &model.name, "it has predicted nothing");
+            }
+        }
+        for name in self.catalog.views.keys() {
+            let is_read = self.told().any(|node| node.reads.contains_key(name));
+            let is_written = self.told().any(|node| node.pushes.contains_key(name));
+            match (is_read, is_written) {
+                (true, _) => {}
+                (false, true) => note("view", name, "it is written and not read"),
+                (false, false) => note("view", name, "it is neither read nor written"),
+            }
+        }
+        idle
+    }
+}
+
+fn nothing(kind: &str, name: &str, team: &str) -> v1::Cost {
+    v1::Cost {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        team: team.to_owned(),
+        counted: Some(v1::Spent::default()),
+        monthly: Some(v1::Spent::default()),
+        stored_bytes: 0,
+    }
+}
+
+/// Adds what a node has counted. Nodes were started at different times, so each has a rate of its own.
+fn count(cost: &mut v1::Cost, node: &NodeCosts, spent: Option<&v1::Spent>) {
+    let spent = spent.copied().unwrap_or_default();
+    add(&mut cost.counted, spent, 1.0);
+    add(
+        &mut cost.monthly,
+        spent,
+        MONTH_SECONDS / node.counted_seconds.max(1.0),
+    );
+}
+
+fn add(sum: &mut Option<v1::Spent>, more: v1::Spent, times: f64) {
+    let sum = sum.get_or_insert_default();
+    let with = |known: u64, more: u64| known.saturating_add((more as f64 * times) as u64);
+    sum.processor_seconds += more.processor_seconds * times;
+    sum.requests = with(sum.requests, more.requests);
+    sum.moved_bytes = with(sum.moved_bytes, more.moved_bytes);
+}

@@ -1,0 +1,256 @@
+//! The process of a job's program, behind a guard.
+//!
+//! Invariants: the token stands on no command line. Nothing that the submitter has written gets into the environment of the program
+//! that runs containers. The process ends when its [`JobProcess`] is dropped.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::num::NonZero;
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use bytes::Bytes;
+use covey_state::access::Secret;
+use covey_state::program::{Network, Program};
+use tokio::io::AsyncReadExt as _;
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::time::timeout;
+
+use super::folder::Folder;
+use super::{container, guard};
+use crate::error::Failure;
+
+/// The folder in which a container runs. It is in memory, so that a container cannot fill the node's disk.
+const IN_CONTAINER: &str = "/tmp";
+/// The file with the certificate of the cluster's authority. No file of a submitter has such a name.
+const AUTHORITY: &str = ".covey-ca.crt";
+/// The bytes that are read of what the guard says.
+const VERDICT_BYTES_MAX: u64 = 1_000;
+/// How long the guard may take to end its process.
+const STOP_LIMIT: Duration = Duration::from_secs(10);
+/// What the folder is called in messages.
+const STARTING: &str = "starting the program";
+
+/// How a program reaches the cluster.
+pub(crate) struct Way {
+    /// The address of this node for clients.
+    pub(crate) url: String,
+    /// The secret of the job's token.
+    pub(crate) secret: Secret,
+    /// The certificate of the cluster's authority; `None` without TLS.
+    pub(crate) authority: Option<Bytes>,
+}
+
+/// A program that runs.
+pub(crate) struct JobProcess {
+    guard: Child,
+    /// Open as long as the process may live.
+    life: Option<ChildStdin>,
+    _folder: Folder,
+}
+
+/// Variables of an environment.
+type Variables = BTreeMap<String, String>;
+
+impl JobProcess {
+    /// Starts a program in a new folder below `parent`. Returns it with everything that it writes.
+    pub(crate) async fn start(
+        parent: &Path,
+        program: &Program,
+        way: Option<&Way>,
+    ) -> Result<(Self, ChildStdout), Failure> {
+        let folder = Folder::new(parent).await?;
+        let texts = program.files.iter();
+        let mut files: Vec<_> = texts
+            .map(|(name, text)| (name.as_str(), Bytes::from(text.clone())))
+            .collect();
+        files.extend(way.and_then(|way| Some((AUTHORITY, way.authority.clone()?))));
+        for (name, content) in &files {
+            folder.add(name, content).await?;
+        }
+        let names: Vec<&str> = files.iter().map(|(name, _)| *name).collect();
+        let failed = |error: io::Error| Failure::internal(STARTING, error);
+        let mut guard = command(program, (&folder, &names), way)?
+            .spawn()
+            .map_err(failed)?;
+        let (life, output) = (guard.stdin.take(), guard.stdout.take());
+        let process = Self {
+            guard,
+            life,
+            _folder: folder,
+        };
+        Ok((process, output.expect("it was started with a pipe")))
+    }
+
+    /// Waits until the program ends by itself. The error says how, unless it has succeeded.
+    pub(crate) async fn ended(&mut self) -> Result<(), String> {
+        let mut said = Vec::new();
+        if let Some(verdict) = self.guard.stderr.as_mut() {
+            // What cannot be read is no success.
+            let _ = verdict.take(VERDICT_BYTES_MAX).read_to_end(&mut said).await;
+        }
+        match String::from_utf8_lossy(&said).trim() {
+            said if said == ExitStatus::default().to_string() => Ok(()),
+            "" => Err("it was ended from outside".to_owned()),
+            said => Err(said.to_owned()),
+        }
+    }
+
+    /// Ends the program, if it still runs, and removes its folder.
+    pub(crate) async fn stop(mut self) {
+        drop(self.life.take());
+        let _ = timeout(STOP_LIMIT, self.guard.wait()).await;
+    }
+}
+
+/// Whether this node has a program that runs containers.
+pub(crate) fn has_container_engine() -> bool {
+    container::program().is_some()
+}
+
+/// The processors of a program on this node.
+fn processors(program: &Program) -> usize {
+    let here = std::thread::available_parallelism().map_or(1, NonZero::get);
+    here.min(program.resources.processors as usize)
+}
+
+/// The command of the guard with that of the program.
+fn command(program: &Program, files: (&Folder, &[&str]), way: Option<&Way>) -> Result<Command, Failure> {
+    let folder = files.0.files();
+    let binary = guard::own_binary().map_err(|error| Failure::internal(STARTING, error))?;
+    let mut command = Command::new(binary);
+    command.args([
+        guard::VERB,
+        "--memory",
+        &program.resources.memory_bytes.to_string(),
+    ]);
+    command.args(["--processors", &processors(program).to_string()]);
+    if let Some(image) = &program.image {
+        let (engine, name) = container::note(files.0.home(), STARTING)?;
+        let given = way
+            .map(|way| way.variables(Path::new(IN_CONTAINER)))
+            .unwrap_or_default();
+        command.args(["--container", &name, "--"]);
+        command.args(of_container((engine, &name), (program, image), files, &given));
+        command.envs(given);
+    } else {
+        command.arg("--").args(&program.command).env_clear();
+        command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.env("HOME", folder).env("TMPDIR", folder);
+        command.envs(variables(program));
+        command.envs(way.map(|way| way.variables(folder)).unwrap_or_default());
+    }
+    command
+        .current_dir(folder)
+        // Ctrl-C is for the node, which then closes the input.
+        .process_group(0)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    Ok(command)
+}
+
+/// The command that runs a container. The values of `given` come from the environment of that command.
+fn of_container(
+    named: (&str, &str),
+    (program, image): (&Program, &str),
+    (folder, files): (&Folder, &[&str]),
+    given: &Variables,
+) -> Vec<String> {
+    let mut command = container::confined(named, program.resources.memory_bytes, IN_CONTAINER);
+    let network = match program.network {
+        Network::Host => "host",
+        Network::None => "none",
+    };
+    command.extend(["--network", network, "--cpus", &processors(program).to_string()].map(str::to_owned));
+    for file in files {
+        let mounted = format!(
+            "{}:{IN_CONTAINER}/{file}:ro,z",
+            folder.files().join(file).display()
+        );
+        command.extend(["--volume".to_owned(), mounted]);
+    }
+    let own = variables(program)
+        .into_iter()
+        .filter(|(name, _)| !given.contains_key(name));
+    let own = own.map(|(name, value)| format!("{name}={value}"));
+    for variable in own.chain(given.keys().cloned()) {
+        command.extend(["--env".to_owned(), variable]);
+    }
+    command.push(image.to_owned());
+    command.extend(program.command.iter().cloned());
+    command
+}
+
+/// The variables of the submitter, and those that most programs need unless it says otherwise.
+fn variables(program: &Program) -> Variables {
+    let threads = processors(program).to_string();
+    let usual = [
+        ("LANG", "C.UTF-8"),
+        ("PYTHONUNBUFFERED", "1"),
+        ("OMP_NUM_THREADS", threads.as_str()),
+    ];
+    let usual = usual.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    usual.into_iter().chain(program.environment.clone()).collect()
+}
+
+impl Way {
+    /// What the clients of Covey and of MLflow read, for a program that finds its files in this folder.
+    fn variables(&self, folder: &Path) -> Variables {
+        let mut found = vec![
+            (["COVEY_ENDPOINT", "MLFLOW_TRACKING_URI"], self.url.clone()),
+            (["COVEY_TOKEN", "MLFLOW_TRACKING_TOKEN"], self.secret.reveal()),
+        ];
+        if self.authority.is_some() {
+            let file = folder.join(AUTHORITY).display().to_string();
+            found.push((["COVEY_CA", "MLFLOW_TRACKING_SERVER_CERT_PATH"], file));
+        }
+        let both = |(names, value): ([&str; 2], String)| names.map(|name| (name.to_owned(), value.clone()));
+        found.into_iter().flat_map(both).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::program::Resources;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_container_is_confined_and_its_token_stands_on_no_command_line() {
+        let parent = tempfile::tempdir().unwrap();
+        let folder = Folder::new(parent.path()).await.unwrap();
+        let program = Program {
+            command: vec!["train.py".to_owned()],
+            image: Some("train:1".to_owned()),
+            environment: [("DEPTH".to_owned(), "3".to_owned())].into(),
+            files: BTreeMap::new(),
+            resources: Resources::USUAL,
+            network: Network::None,
+            role: "scientist".to_owned(),
+        };
+        let way = Way {
+            url: "https://covey-1:7400".to_owned(),
+            secret: Secret::new([7; 32]),
+            authority: None,
+        };
+        let given = way.variables(Path::new(IN_CONTAINER));
+        let files = (&folder, &["train.py"][..]);
+        let line = of_container(("docker", "covey-1"), (&program, "train:1"), files, &given).join(" ");
+        for part in [
+            "--network none --cpus 1",
+            "--memory 2147483648",
+            "--read-only --cap-drop=ALL",
+            "train.py:/tmp/train.py:ro,z",
+            "--env DEPTH=3",
+            "--env MLFLOW_TRACKING_TOKEN ",
+        ] {
+            assert!(line.contains(part), "{part}: {line}");
+        }
+        assert!(
+            line.ends_with(" train:1 train.py") && !line.contains(&way.secret.reveal()),
+            "{line}"
+        );
+    }
+}

@@ -1,0 +1,81 @@
+//! Counts what queries take in the accounts of their views: the request where it is made, its time and its values where it is answered.
+//!
+//! What the cluster asks to look after a view, such as its profile, is no use of it and is not counted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Query, Reply};
+use crate::context::Context;
+use crate::control::ControlState;
+use crate::metrics::Metrics;
+
+/// The accounts, and the catalog with the names of the views.
+#[derive(Clone)]
+pub(super) struct Books {
+    metrics: Arc<Metrics>,
+    catalog: Arc<ControlState>,
+}
+
+impl Books {
+    pub(super) fn of(ctx: &Context) -> Self {
+        Self {
+            metrics: Arc::clone(&ctx.metrics),
+            catalog: ctx.control.current(),
+        }
+    }
+
+    /// Counts one request for each view that these queries read, however many groups they go to.
+    pub(super) fn asked<'a>(&'a self, queries: impl Iterator<Item = &'a Query>) {
+        let mut counted: Vec<&str> = Vec::new();
+        let mut count = |view: &'a str| {
+            if !counted.contains(&view) {
+                counted.push(view);
+                self.metrics.spending.reads.of(view).asked();
+            }
+        };
+        for query in queries {
+            if let Query::Vectors(reads) = query {
+                reads.iter().for_each(|read| count(&read.view.definition.name));
+            } else if let Some(view) = self.scanned(query) {
+                count(view);
+            }
+        }
+    }
+
+    /// Counts an answer. Views that were read together share its time by their rows.
+    pub(super) fn answered(&self, query: &Query, reply: &Reply, took: Duration) {
+        let accounts = &self.metrics.spending.reads;
+        if let (Query::Vectors(reads), Reply::Vectors(answers)) = (query, reply) {
+            let rows: usize = reads.iter().map(|read| read.rows.len()).sum();
+            for (read, values) in reads.iter().zip(answers) {
+                let account = accounts.of(&read.view.definition.name);
+                account.worked(took.mul_f64(read.rows.len() as f64 / rows.max(1) as f64));
+                account.moved_values(values.columns.iter().flatten());
+            }
+        } else if let Some(view) = self.scanned(query) {
+            let account = accounts.of(view);
+            account.worked(took);
+            if let Reply::Spine(page) = reply {
+                account.moved_values(page.rows.iter().flat_map(|row| &row.values));
+            }
+        }
+    }
+
+    /// The view whose rows a query goes through for a user.
+    fn scanned(&self, query: &Query) -> Option<&str> {
+        let id = match query {
+            Query::Spine(page) | Query::Newest(page) => page.view,
+            Query::Nearest(nearest) => nearest.view,
+            Query::Point
+            | Query::Vectors(_)
+            | Query::Letters { .. }
+            | Query::Traces(_)
+            | Query::Current(_) => {
+                return None;
+            }
+        };
+        let view = self.catalog.views.values().find(|view| view.id == id)?;
+        Some(&view.definition.name)
+    }
+}

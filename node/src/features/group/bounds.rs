@@ -1,0 +1,73 @@
+//! The state of a group that a query may see.
+
+use covey_cluster::Consistency;
+use covey_state::GroupId;
+use covey_state::catalog::InstalledView;
+
+/// The bounds of a query.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Bounds {
+    /// The consistency that the replica must provide.
+    pub(crate) consistency: Consistency,
+    /// The last log index whose rows are visible; `None` for all rows.
+    pub(crate) through: Option<u64>,
+    /// A replica that has not applied this index has only a part of a load that is read, whatever consistency it provides.
+    pub(super) whole_from: u64,
+}
+
+impl Bounds {
+    /// All rows that a replica has, with this consistency.
+    pub(crate) const fn fresh(consistency: Consistency) -> Self {
+        Self {
+            consistency,
+            through: None,
+            whole_from: 0,
+        }
+    }
+
+    /// The state of the group after it had applied `index`.
+    pub(crate) const fn through(index: u64) -> Self {
+        Self {
+            through: Some(index),
+            ..Self::fresh(Consistency::AtLeast(index))
+        }
+    }
+
+    /// The same, with all rows in a group that the last load of a view has brought.
+    pub(crate) fn with_load_of(self, view: &InstalledView, group: GroupId) -> Self {
+        let loaded = view.loads.whole_from.get(&group).copied().unwrap_or(0);
+        Self {
+            whole_from: self.whole_from.max(loaded),
+            ..self
+        }
+    }
+
+    /// The bounds with which to ask again if a replica has answered as of this index; `None` if the answer holds.
+    pub(super) fn beyond(self, index: u64) -> Option<Self> {
+        (index < self.whole_from).then_some(Self {
+            consistency: Consistency::AtLeast(self.whole_from),
+            ..self
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service_plan::sample;
+
+    #[test]
+    fn a_replica_that_has_only_a_part_of_a_load_is_waited_for() {
+        let (mut view, group) = (sample::weather(), GroupId::new(1));
+        view.loads.whole_from.insert(group, 40);
+        let local = Bounds::fresh(Consistency::Local);
+        let again = |group, index| {
+            local
+                .with_load_of(&view, group)
+                .beyond(index)
+                .map(|it| it.consistency)
+        };
+        assert_eq!(again(group, 39), Some(Consistency::AtLeast(40)));
+        assert_eq!((again(group, 40), again(GroupId::new(2), 39)), (None, None));
+    }
+}

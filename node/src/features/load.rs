@@ -1,0 +1,135 @@
+//! Bulk loads: their beginning and their end. The rows come as pushes; see [`covey_state::load`].
+//!
+//! Invariant: once the end of a load is answered, no push is acknowledged under the id that it has retired.
+
+pub(crate) mod clearing;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use covey_cluster::Consistency;
+use covey_state::answer::Answer;
+use covey_state::catalog::InstalledView;
+use covey_state::load::LoadCommand;
+use covey_state::source::SourceBook;
+use covey_state::{Command, GroupId, Key, Record, Rejection, ViewId};
+use futures::future::try_join_all;
+
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::declared::wait_until_known;
+use crate::error::Failure;
+use crate::features::group::{self, Bounds, Query};
+
+/// Opens a load, and returns its id when every group takes its rows.
+pub(crate) async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<ViewId, Failure> {
+    check_no_source(ctx, caller, name).await?;
+    let Answer::View(load, _) = decide(ctx, caller, LoadCommand::Begin(name.to_owned())).await? else {
+        return Err(Failure::internal("beginning a load", "the answer names none"));
+    };
+    let schema = declared(ctx, caller, name).await?.loading(load)?;
+    tell_groups(ctx, &schema, &Command::InstallSchema(schema.clone())).await?;
+    Ok(load)
+}
+
+/// Makes the rows of a load those of its view. Returns the schema version that has them.
+pub(crate) async fn switch(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<u32, Failure> {
+    let span = declared(ctx, caller, name).await?.span;
+    let points = try_join_all(span.iter().map(async |group| {
+        let bounds = Bounds::fresh(Consistency::Linearizable);
+        let (_, point) = group::ask(ctx, caller, group, bounds, Query::Point).await?;
+        Ok::<_, Failure>((group, point.index))
+    }));
+    let whole_from: BTreeMap<GroupId, u64> = points.await?.into_iter().collect();
+    let switch = LoadCommand::Switch(name.to_owned(), load, whole_from);
+    let Answer::View(_, version) = decide(ctx, caller, switch).await? else {
+        return Err(Failure::internal("ending a load", "the answer names no version"));
+    };
+    let view = declared(ctx, caller, name).await?;
+    for retired in view.loads.retired.keys() {
+        tell_groups(ctx, &view, &Command::Load(LoadCommand::Close(*retired))).await?;
+    }
+    Ok(version)
+}
+
+/// Throws the rows of a load away, if it is open.
+pub(crate) async fn abandon(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<(), Failure> {
+    decide(ctx, caller, LoadCommand::Abandon(name.to_owned(), load))
+        .await
+        .map(drop)
+}
+
+/// The schema that the rows of an open load follow.
+pub(super) async fn schema(
+    ctx: &Context,
+    caller: &Caller,
+    name: &str,
+    load: ViewId,
+) -> Result<Arc<InstalledView>, Failure> {
+    let known = ctx
+        .control
+        .current()
+        .views
+        .get(name)
+        .map(|view| view.loading(load));
+    Ok(Arc::new(match known {
+        Some(Ok(schema)) => schema,
+        // This node may not have heard of it yet.
+        Some(Err(_)) | None => declared(ctx, caller, name).await?.loading(load)?,
+    }))
+}
+
+/// A source does not read again what it has read, so its rows would be lost.
+async fn check_no_source(ctx: &Context, caller: &Caller, view: &str) -> Result<(), Failure> {
+    let records = ctx.groups.list(caller, Key::Source(String::new())).await?;
+    let mut books = records
+        .into_iter()
+        .filter_map(|(_, record)| SourceBook::try_from(record).ok());
+    match books.find(|book| book.source.view == view) {
+        None => Ok(()),
+        Some(book) => Err(Failure::Rejected(Rejection::WrongState {
+            kind: "feature view".to_owned(),
+            name: view.to_owned(),
+            state: "fed by a source, whose rows a load would take away".to_owned(),
+            hint: format!("remove it first with `covey source remove {}`", book.source.name),
+        })),
+    }
+}
+
+/// Has the control group decide a step, and waits until the nodes know of it.
+async fn decide(ctx: &Context, caller: &Caller, step: LoadCommand) -> Result<Answer, Failure> {
+    let answered = ctx
+        .groups
+        .ask_unique(caller, GroupId::CONTROL, Command::Load(step))
+        .await?;
+    wait_until_known(ctx, caller, |copy| copy.index >= answered.position.index).await?;
+    Ok(answered.answer)
+}
+
+/// A view as the control group has it now.
+async fn declared(ctx: &Context, caller: &Caller, name: &str) -> Result<InstalledView, Failure> {
+    let key = Key::View(name.to_owned());
+    match ctx
+        .groups
+        .get(caller, GroupId::CONTROL, key, Consistency::Linearizable)
+        .await?
+    {
+        Some(Record::View(view)) => Ok(view),
+        _ => Err(Failure::not_found("view", name)),
+    }
+}
+
+/// Has every group of a view carry out a command that may be repeated.
+async fn tell_groups(ctx: &Context, view: &InstalledView, command: &Command) -> Result<(), Failure> {
+    let caller = &driver();
+    let told = view
+        .span
+        .iter()
+        .map(|group| ctx.groups.ask_unique(caller, group, command.clone()));
+    try_join_all(told).await.map(drop)
+}
+
+/// The cluster itself, for one step.
+fn driver() -> Caller {
+    Caller::internal("loads")
+}

@@ -1,0 +1,113 @@
+//! Clears away the rows that loads have retired. It runs on the leader of the control group.
+//!
+//! Invariant: an id is forgotten only after every group has closed it and been searched to the end. Nothing is remembered, so another
+//! leader begins the search anew, and finds what is left.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use covey_cluster::Consistency;
+use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
+use covey_state::load::{CLEARED_MAX, LoadCommand};
+use covey_state::window::{DAY, SECOND};
+use covey_state::{Command, GroupId, Key, ViewId};
+use tokio_util::sync::CancellationToken;
+
+use super::{abandon, decide, driver, tell_groups};
+use crate::context::Context;
+use crate::error::Failure;
+use crate::group_client::same_kind;
+
+/// How often to look for something to do.
+const TICK: Duration = Duration::from_secs(1);
+/// How long replaced rows stay for the reads that have begun, in microseconds.
+const GRACE_MICROS: i64 = 10 * SECOND;
+/// How long a load may be open, in microseconds.
+const OPEN_MICROS_MAX: i64 = DAY;
+
+/// Runs until `stop` is cancelled.
+pub(crate) async fn run(ctx: Context, stop: CancellationToken) {
+    let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let work = async {
+        loop {
+            tick.tick().await;
+            let catalog = ctx.control.current();
+            for (name, view) in catalog
+                .views
+                .iter()
+                .filter(|_| ctx.groups.leads(GroupId::CONTROL))
+            {
+                if let Err(failure) = look_after(&ctx, view).await {
+                    tracing::warn!(view = %name, %failure, "replaced rows stay for now");
+                }
+            }
+        }
+    };
+    tokio::select! {
+        () = stop.cancelled() => {}
+        () = work => {}
+    }
+}
+
+async fn look_after(ctx: &Context, view: &InstalledView) -> Result<(), Failure> {
+    let (name, now) = (&view.definition.name, ctx.clock.now());
+    if let Some((load, _)) = view
+        .loads
+        .open
+        .filter(|(_, begun)| begun.plus_micros(OPEN_MICROS_MAX) < now)
+    {
+        abandon(ctx, &driver(), name, load).await?;
+    }
+    let due = view
+        .loads
+        .retired
+        .iter()
+        .filter(|(_, since)| since.plus_micros(GRACE_MICROS) < now);
+    for (&id, _) in due {
+        tell_groups(ctx, view, &Command::Load(LoadCommand::Close(id))).await?;
+        tell_groups(ctx, view, &Command::Load(LoadCommand::Clear(id, Vec::new()))).await?;
+        let nobody = || EntityKey(Vec::new());
+        for group in view.span.iter() {
+            clear(ctx, (group, id), Key::Latest(nobody(), id)).await?;
+            // An entity whose events are all deleted has no current row.
+            if !view.definition.event_key.is_empty() {
+                clear(ctx, (group, id), Key::Event(nobody(), id, nobody())).await?;
+            }
+        }
+        decide(ctx, &driver(), LoadCommand::Forget(name.clone(), id)).await?;
+        tracing::info!(view = %name, "replaced rows are cleared away");
+    }
+    Ok(())
+}
+
+/// Clears away the entities that have a key of the kind of `from` under an id, page by page.
+async fn clear(ctx: &Context, (group, id): (GroupId, ViewId), mut from: Key) -> Result<(), Failure> {
+    loop {
+        let caller = &driver();
+        let page = ctx.groups.scan(
+            caller,
+            group,
+            from,
+            same_kind,
+            CLEARED_MAX,
+            Consistency::Linearizable,
+        );
+        let mut page = page.await?;
+        let is_last = page.len() < CLEARED_MAX;
+        let entities = page.iter().filter_map(|(key, _)| match key {
+            Key::Latest(entity, view) | Key::Event(entity, view, _) if *view == id => Some(entity.clone()),
+            _ => None,
+        });
+        let entities: BTreeSet<EntityKey> = entities.collect();
+        if !entities.is_empty() {
+            let clear = LoadCommand::Clear(id, entities.into_iter().collect());
+            ctx.groups.ask_unique(caller, group, Command::Load(clear)).await?;
+        }
+        match page.pop() {
+            Some((last, _)) if !is_last => from = last,
+            _ => return Ok(()),
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Jobs that run a program: a command or a container image.
+//!
+//! Nobody deals them out. A node that may run programs and has nothing to do takes the oldest job that is free, and keeps it by writing
+//! its output to the log (ADR 0043).
+//!
+//! Invariants: a node runs only what its operator has allowed, only while it asks for authentication, and one program at a time. The
+//! token of a job has a role that the submitter had.
+
+mod attempt;
+mod log;
+mod token;
+
+use std::time::Duration;
+
+use covey_cluster::Consistency;
+use covey_state::access::{Action, Object, ObjectKind, Principal, Rules, Verdict};
+use covey_state::job::{Job, JobSpec};
+use covey_state::program::{Network, Program, is_free};
+use covey_state::{Command, Key, Record, Rejection};
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::error::{Failure, chain};
+use crate::external::has_container_engine;
+use crate::group_client::same_kind;
+use crate::training::{self, Claim};
+
+pub(crate) use token::revoke_all as revoke_tokens;
+
+/// How often a node that has nothing to do looks for a job.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The name of a node's own requests in the log.
+const RUNNER: &str = "job runner";
+
+/// Submits a job with a program for `who`. Submitting the same job again returns the existing one.
+pub(crate) async fn submit(
+    context: &Context,
+    (caller, who): (&Caller, &Principal),
+    id: &str,
+    mut spec: JobSpec,
+) -> Result<Job, Failure> {
+    let Some(program) = spec.run.as_deref_mut() else {
+        return Err(Failure::invalid("spec.run", "it is missing"));
+    };
+    check_node(context, program)?;
+    let names_role = !program.role.is_empty();
+    program.role = role(&context.control.current().access.rules, who, id, &program.role)?;
+    let command = Command::SubmitJob {
+        id: id.to_owned(),
+        spec: spec.clone(),
+    };
+    let groups = &context.groups;
+    match groups.ask_unique(caller, groups.group_of_name(id), command).await {
+        Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
+        Err(failure) => return Err(failure),
+    }
+    let known = training::job(context, caller, id).await?;
+    if let (Some(asked), Some(there), false) = (&mut spec.run, &known.spec.run, names_role) {
+        asked.role.clone_from(&there.role);
+    }
+    if known.spec != spec {
+        let (kind, name) = ("another job".to_owned(), known.id);
+        return Err(Rejection::Exists { kind, name }.into());
+    }
+    Ok(known)
+}
+
+/// The role of a job's token: the one that is asked for, or else the one that lets `who` run the job.
+fn role(rules: &Rules, who: &Principal, id: &str, asked: &str) -> Result<String, Failure> {
+    let name = &who.name;
+    let Verdict::Allowed { role, .. } = rules.decide(who, Action::Run, &Object::named(ObjectKind::Job, id))
+    else {
+        let reason = format!("`{name}` may not run job/{id}");
+        return Err(Failure::Denied { reason });
+    };
+    if asked.is_empty() {
+        return Ok(role);
+    }
+    let has_it = rules.roles_of(who).iter().any(|(role, _)| *role == asked);
+    let makes_tokens = rules.decide(who, Action::Alter, &Object::all(ObjectKind::Access));
+    if has_it || makes_tokens.is_allowed() {
+        return Ok(asked.to_owned());
+    }
+    let reason =
+        format!("`{name}` does not have the role that `run.role` names, and so cannot give it to a job");
+    Err(Failure::Denied { reason })
+}
+
+/// Refuses a program that this node does not run.
+fn check_node(context: &Context, program: &Program) -> Result<(), Failure> {
+    let (config, is_image) = (&context.config, program.image.is_some());
+    let is_guarded =
+        context.control.current().access.settings.authentication && !config.without_authentication;
+    // Without TLS the port for peers believes whoever reaches it. A node that runs commands has given that away already.
+    let reaches_peers =
+        program.network == Network::Host && config.tls.is_none() && !config.allow_job_commands;
+    let (state, hint) = if !is_image && !config.allow_job_commands {
+        (
+            "not allowed to run the commands of jobs",
+            "ask a node that was started with --allow-job-commands",
+        )
+    } else if is_image && !config.allow_job_images {
+        (
+            "not allowed to run the images of jobs",
+            "ask a node that was started with --allow-job-images",
+        )
+    } else if !is_guarded {
+        (
+            "open to everybody",
+            "programs run only while authentication is on",
+        )
+    } else if is_image && reaches_peers {
+        (
+            "without TLS, so that a container could pass for a node",
+            "give it a certificate, or the job `network: none`",
+        )
+    } else if is_image && !has_container_engine() {
+        (
+            "without a program that runs containers",
+            "install Docker or Podman there",
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Failure::Rejected(Rejection::WrongState {
+        kind: "node".to_owned(),
+        name: context.groups.node().to_string(),
+        state: state.to_owned(),
+        hint: hint.to_owned(),
+    }))
+}
+
+/// Takes jobs and runs them, one after the other, until the future is dropped.
+pub(crate) async fn keep_running(context: Context) {
+    if !context.config.allow_job_commands && !context.config.allow_job_images {
+        return;
+    }
+    let mut looks = interval(LOOK_EVERY);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while !context.jobs.is_stopped() {
+        match take(&context).await {
+            Ok(Some(claim)) => attempt::make(claim).await,
+            Ok(None) => {}
+            Err(error) => tracing::debug!(error = chain(&error), "no job taken; it is tried again"),
+        }
+        looks.tick().await;
+    }
+}
+
+/// Claims the oldest job that is free and that this node runs, if there is one.
+async fn take(context: &Context) -> Result<Option<Claim>, Failure> {
+    let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
+    let mut open = Vec::new();
+    for group in groups.data_groups() {
+        let from = Key::OpenJob(String::new());
+        for entry in groups
+            .scan_all(&caller, group, from, same_kind, Consistency::Local)
+            .await?
+        {
+            if let (Key::OpenJob(id), Record::Time(submitted_at)) = entry {
+                open.push((submitted_at, id, group));
+            }
+        }
+    }
+    open.sort();
+    for (_, id, group) in open {
+        let Some(Record::Job(job)) = groups
+            .get(&caller, group, Key::Job(id), Consistency::Local)
+            .await?
+        else {
+            continue;
+        };
+        let runs_here = job
+            .spec
+            .run
+            .as_deref()
+            .is_some_and(|program| check_node(context, program).is_ok());
+        if runs_here && is_free(&job, context.clock.now()) {
+            match Claim::make(context, &job.id).await {
+                // Another node was faster.
+                Err(Failure::Rejected(_)) => {}
+                claimed => return claimed.map(Some),
+            }
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,77 @@
+//! The end of what a program has written.
+//!
+//! Invariants: it has at most [`LOG_BYTES_MAX`] bytes. The secret of the job's token is not in it as the program was given it, so that a
+//! program that prints its environment does not hand its rights to whoever reads the log.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use covey_state::access::Secret;
+use covey_state::program::LOG_BYTES_MAX;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::time::{MissedTickBehavior, interval};
+
+/// So many bytes are read at most so often. A program that writes more waits, and takes no processor from the node.
+const READ_BYTES_MAX: usize = 64 << 10;
+const READ_EVERY: Duration = Duration::from_millis(10);
+
+/// The log of a job, with what earlier attempts have written.
+pub(super) struct Log {
+    text: Mutex<Vec<u8>>,
+    secret: Vec<u8>,
+}
+
+impl Log {
+    pub(super) fn new(earlier: Vec<u8>, secret: &Secret) -> Self {
+        Self {
+            text: Mutex::new(earlier),
+            secret: secret.reveal().into_bytes(),
+        }
+    }
+
+    /// Adds to the end, and forgets the beginning if there is no room.
+    pub(super) fn add(&self, bytes: &[u8]) {
+        let mut text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
+        let length = self.secret.len();
+        let mut from = text.len().saturating_sub(length);
+        text.extend_from_slice(bytes);
+        while let Some(at) = text[from..].windows(length).position(|some| some == self.secret) {
+            text[from + at..][..length].fill(b'*');
+            from += at + length;
+        }
+        let surplus = text.len().saturating_sub(LOG_BYTES_MAX);
+        text.drain(..surplus);
+    }
+
+    /// Adds everything that comes from a stream.
+    pub(super) async fn follow(&self, mut output: impl AsyncRead + Unpin) {
+        let (mut part, mut turns) = (vec![0; READ_BYTES_MAX], interval(READ_EVERY));
+        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while let Ok(read @ 1..) = output.read(&mut part).await {
+            self.add(&part[..read]);
+            turns.tick().await;
+        }
+    }
+
+    /// What is kept now.
+    pub(super) fn text(&self) -> Vec<u8> {
+        self.text.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_is_kept_without_the_secret_even_if_that_comes_in_parts() {
+        let secret = Secret::new([7; 32]);
+        let (log, text) = (Log::new(vec![b'a'; LOG_BYTES_MAX], &secret), secret.reveal());
+        for part in [&text[..9], &text[9..], &text[..], "end"] {
+            log.add(part.as_bytes());
+        }
+        let kept = String::from_utf8(log.text()).unwrap();
+        assert_eq!(kept.len(), LOG_BYTES_MAX);
+        assert!(kept.ends_with(&format!("a{}end", "*".repeat(2 * text.len()))));
+    }
+}

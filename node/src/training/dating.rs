@@ -1,0 +1,34 @@
+//! Tells a trainer which rows are the latest, if it holds some out and the training set may be in any order.
+//!
+//! Invariant: the training set stays as it is, and one that is sorted by time trains the same model either way.
+
+use covey_ml::{Trainer, TrainingSpec};
+use covey_state::dataset::{DatasetManifest, Spine};
+
+use super::evaluate;
+use crate::context::Context;
+use crate::error::Failure;
+
+/// A trainer that has not begun, for the times that its rows have.
+pub(super) async fn trainer(
+    context: &Context,
+    dataset: &DatasetManifest,
+    trainer: Trainer,
+) -> Result<Trainer, Failure> {
+    let is_sorted = match dataset.spec.spine {
+        Spine::View { .. } => true,
+        Spine::File { .. } | Spine::Served { .. } => false,
+    };
+    if is_sorted || trainer.spec().algorithm.held_out_share().is_none() {
+        return Ok(trainer);
+    }
+    let column = evaluate::time_column(&dataset.spec).to_owned();
+    let times = evaluate::column(context, dataset, &column).await?;
+    let dated = move || {
+        let spec = trainer.spec().clone();
+        let algorithm = spec.algorithm.dated(&column, &times);
+        Trainer::new(TrainingSpec { algorithm, ..spec }, trainer.partitions())
+    };
+    let dated = context.compute.run(dated).await;
+    dated.map_err(|error| Failure::invalid("job", error.to_string()))
+}

@@ -1,0 +1,249 @@
+//! Jobs that run a command, on real nodes: who may, what the program gets, and what becomes of it when its node dies or it is cancelled.
+
+use std::path::Path;
+use std::process::Command;
+
+use covey_client::{Client, v1};
+use tonic::{Code, Status};
+
+use crate::nodes::{Nodes, until};
+use crate::world::{client, good_token, guarded_with};
+
+const ALLOW: &str = "--allow-job-commands";
+const COVEY: &str = env!("CARGO_BIN_EXE_covey");
+
+/// Says what it has got, uses its token, and tries what the token is not for.
+const SCRIPT: &str = r#"
+echo "memory $(ulimit -d), processors $(env -u OMP_NUM_THREADS nproc), depth $DEPTH, faults ${FAILPOINTS-unset}"
+echo "token $MLFLOW_TRACKING_TOKEN" >&2
+echo "$COVEY_TOKEN" > "$OUT/token"
+"$COVEY" model list && echo "models listed"
+"$COVEY" token create mine --role admin || echo "no token made"
+"#;
+
+fn shell(script: &str) -> v1::Program {
+    v1::Program {
+        command: ["sh", "-c", script].map(str::to_owned).into(),
+        ..v1::Program::default()
+    }
+}
+
+async fn submit(client: &Client, id: &str, program: v1::Program) -> Result<(), Status> {
+    let spec = Some(v1::JobSpec {
+        run: Some(program),
+        ..v1::JobSpec::default()
+    });
+    let request = v1::SubmitJobRequest {
+        id: id.to_owned(),
+        spec,
+    };
+    client.training().submit_job(request).await.map(drop)
+}
+
+fn named(id: &str) -> v1::GetJobRequest {
+    v1::GetJobRequest { id: id.to_owned() }
+}
+
+/// Waits until a job has failed, and returns why.
+async fn failure(client: &Client, id: &str) -> String {
+    until("the job has failed", || async {
+        let job = client.training().get_job(named(id)).await.ok()?.into_inner();
+        (job.state() == v1::JobState::Failed).then_some(job.reason)
+    })
+    .await
+}
+
+/// Whether the cluster takes a token.
+async fn is_good(nodes: &Nodes, position: usize, token: &str) -> bool {
+    let holder = client(nodes, position, token.trim());
+    match holder
+        .registry()
+        .list_models(v1::ListModelsRequest::default())
+        .await
+    {
+        Ok(_) => true,
+        Err(status) => {
+            assert_eq!(status.code(), Code::Unauthenticated, "{status}");
+            false
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_needs_the_operators_word_and_authentication() {
+    let (_nodes, admin) = guarded_with(1, &["--allow-job-images"]).await;
+    let refused = submit(&admin, "a", shell("true")).await.unwrap_err();
+    assert!(refused.message().contains(ALLOW), "{refused}");
+    let image = v1::Program {
+        image: "train:1".to_owned(),
+        ..v1::Program::default()
+    };
+    let refused = submit(&admin, "a", image.clone()).await.unwrap_err();
+    assert!(refused.message().contains("without TLS"), "{refused}");
+
+    let nodes = Nodes::start_with(1, 2, &[ALLOW]).await;
+    let open = client(&nodes, 0, "");
+    let refused = submit(&open, "a", shell("true")).await.unwrap_err();
+    assert!(refused.message().contains("authentication"), "{refused}");
+    let refused = submit(&open, "a", image).await.unwrap_err();
+    assert!(refused.message().contains("--allow-job-images"), "{refused}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_runs_within_its_limits_with_a_token_that_ends_with_it() {
+    let (nodes, admin) = guarded_with(1, &[ALLOW]).await;
+    let (folder, ada) = (
+        tempfile::tempdir().unwrap(),
+        good_token(&admin, "ada", "admin").await,
+    );
+    let covey = |arguments: &[&str]| {
+        let mut command = Command::new(COVEY);
+        command
+            .args(arguments)
+            .current_dir(folder.path())
+            .env("COVEY_TOKEN", &ada);
+        let output = command
+            .env("COVEY_ENDPOINT", format!("http://{}", nodes.node(0).api()))
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    let definitions = format!(
+        "kind: Role\nname: runner\ngrants: [{{actions: [run, write], kinds: [job]}}]\n---\n\
+         kind: Job\nid: first\nrun:\n  command: [sh, train.sh]\n  files: [train.sh]\n  resources: {{memory: 4GiB}}\n  \
+         environment: {{DEPTH: '3', COVEY: '{COVEY}', OUT: '{}'}}\n",
+        folder.path().display()
+    );
+    std::fs::write(folder.path().join("job.yaml"), definitions).unwrap();
+    std::fs::write(folder.path().join("train.sh"), SCRIPT).unwrap();
+    covey(&["apply", "-f", "job.yaml"]);
+    let log = covey(&["job", "logs", "first"]);
+    for part in [
+        "memory 4194304, processors 1, depth 3, faults unset",
+        "token ****",
+        "models listed",
+        "no token made",
+    ] {
+        assert!(log.contains(part), "{part}: {log}");
+    }
+    let token = std::fs::read_to_string(folder.path().join("token")).unwrap();
+    assert!(!is_good(&nodes, 0, &token).await);
+    let again = covey(&["apply", "-f", "job.yaml"]);
+    assert!(
+        again
+            .lines()
+            .any(|line| line.contains("first") && line.contains("unchanged")),
+        "{again}"
+    );
+
+    let engineer = client(&nodes, 0, &good_token(&admin, "bob", "engineer").await);
+    let refused = submit(&engineer, "b", shell("true")).await.unwrap_err();
+    assert!(refused.message().contains("may not run job/b"), "{refused}");
+    let runner = client(&nodes, 0, &good_token(&admin, "eve", "runner").await);
+    let as_admin = v1::Program {
+        role: "admin".to_owned(),
+        ..shell("true")
+    };
+    assert_eq!(
+        submit(&runner, "b", as_admin).await.unwrap_err().code(),
+        Code::PermissionDenied
+    );
+    assert_eq!(
+        runner
+            .training()
+            .get_job_log(named("first"))
+            .await
+            .unwrap_err()
+            .code(),
+        Code::PermissionDenied
+    );
+    let offline = v1::Program {
+        network: "none".to_owned(),
+        ..shell("true")
+    };
+    let refused = submit(&runner, "b", offline).await.unwrap_err();
+    assert!(refused.message().contains("run.network"), "{refused}");
+
+    // Its role gives no right to models, and the token of its job has none either.
+    submit(&runner, "b", shell(&format!("'{COVEY}' model list || exit 3")))
+        .await
+        .unwrap();
+    let endless = v1::Program {
+        time_micros: Some(1_000_000),
+        ..shell("yes")
+    };
+    submit(&runner, "c", endless).await.unwrap();
+    assert_eq!(
+        failure(&admin, "b").await,
+        "its program has failed: exit status: 3"
+    );
+    assert_eq!(
+        failure(&admin, "c").await,
+        "its program has used up its `time` of 1s"
+    );
+    let log = admin
+        .training()
+        .get_job_log(named("c"))
+        .await
+        .unwrap()
+        .into_inner();
+    assert_eq!(log.text.len(), covey_state::program::LOG_BYTES_MAX);
+}
+
+/// The process and the token of an attempt, which each one adds to this file.
+async fn attempt(file: &Path, number: usize) -> (String, String) {
+    until("the program has begun", || async {
+        let text = std::fs::read_to_string(file).ok()?;
+        let (process, token) = text.lines().nth(number)?.split_once(' ')?;
+        Some((process.to_owned(), token.to_owned()))
+    })
+    .await
+}
+
+async fn until_gone(process: &str) {
+    let folder = Path::new("/proc").join(process);
+    until("the program has ended", || async {
+        (!folder.exists()).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_program_begins_again_elsewhere_when_its_node_dies_and_ends_when_it_is_cancelled() {
+    let (mut nodes, admin) = guarded_with(3, &[ALLOW]).await;
+    let (folder, ada) = (
+        tempfile::tempdir().unwrap(),
+        good_token(&admin, "ada", "admin").await,
+    );
+    let file = folder.path().join("attempts");
+    let script = format!(
+        "echo $$ $COVEY_TOKEN >> '{}'; echo at $COVEY_ENDPOINT.; exec tail -f /dev/null",
+        file.display()
+    );
+    submit(&admin, "long", shell(&script)).await.unwrap();
+    let (process, first) = attempt(&file, 0).await;
+    let position = until("the log names the node", || async {
+        let log = admin
+            .training()
+            .get_job_log(named("long"))
+            .await
+            .ok()?
+            .into_inner();
+        (0..3).find(|position| log.text.contains(&format!("{}.", nodes.node(*position).api())))
+    })
+    .await;
+    nodes.node_mut(position).kill();
+    until_gone(&process).await;
+
+    let (process, second) = attempt(&file, 1).await;
+    let other = (position + 1) % 3;
+    assert!(!is_good(&nodes, other, &first).await && is_good(&nodes, other, &second).await);
+    let admin = client(&nodes, other, &ada);
+    let cancelled = admin.training().cancel_job(named("long")).await.unwrap();
+    assert_eq!(cancelled.into_inner().epoch, 2);
+    assert!(!is_good(&nodes, other, &second).await);
+    until_gone(&process).await;
+    let log = admin.training().get_job_log(named("long")).await.unwrap();
+    assert!(log.into_inner().text.starts_with("covey: attempt 1 on "));
+}

@@ -1,0 +1,70 @@
+//! `covey feature push --replace`: a file takes the place of a view's rows as a whole, and the former ones leave the disk.
+
+use serde_json::json;
+
+use super::nodes::until;
+use super::terminal::Terminal;
+
+const SHOPS: &str = "\
+kind: Entity
+name: shop
+join_keys: [{name: shop_id, type: int64}]
+---
+kind: FeatureView
+name: shops
+entity: shop
+columns: [{name: visits, type: int64, min: 0}]
+aggregates: [{column: visits, function: sum, window: 1d}]
+---
+kind: FeatureService
+name: shops
+views: [{view: shops}]
+";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_replaces_all_rows_or_none_and_the_former_ones_are_cleared_away() {
+    let terminal = Terminal::with(SHOPS).await;
+    let file = |rows: &str| {
+        terminal.file(
+            "shops.csv",
+            format!("shop_id,event_time,visits\n{rows}").as_bytes(),
+        )
+    };
+    let visits = |shop: u32| terminal.feature("shops", &format!("shop_id={shop}"), "visits");
+    let keys = || -> u64 {
+        let verdicts = terminal.json(&["verify"]);
+        verdicts
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|group| group["keys"].as_u64().unwrap())
+            .sum()
+    };
+    let many: String = (0..2_000).map(|shop| format!("{shop},2024-06-02,5\n")).collect();
+    assert_eq!(terminal.push("shops", &file(&many)).0, 2_000);
+    assert!(keys() > 6_000, "a current row, history and a tile for each");
+
+    for (rows, reason) in [
+        ("1,2024-06-01,7\n2,2024-06-01,-1\n", "rows were refused"),
+        ("", "there are no rows"),
+    ] {
+        let said = terminal.refused(&["feature", "push", "shops", "--replace", "--file", &file(rows)]);
+        assert!(
+            said.contains(reason) && said.contains("keeps the rows that it had"),
+            "{said}"
+        );
+        assert_eq!((visits(1), visits(2)), (json!(5), json!(5)));
+    }
+    let (_, said) = terminal.both(&[
+        "feature",
+        "push",
+        "shops",
+        "--replace",
+        "--file",
+        &file("1,2024-06-01,7\n"),
+    ]);
+    assert!(said.contains("as version 2"), "{said}");
+    assert_eq!((visits(1), visits(2)), (json!(7), json!(null)));
+    until("the former rows are gone", async || (keys() < 400).then_some(())).await;
+    assert_eq!(visits(1), json!(7));
+}

@@ -1,0 +1,166 @@
+//! `covey cost`: what was done on any node is counted once, for its model, its view and their teams.
+
+use std::process::Output;
+
+use covey_proto::v1;
+use serde_json::Value as Json;
+use tokio::process::Command;
+
+use crate::cluster::{Cluster, until};
+use crate::world::{self, keys, trips};
+use crate::{learnt, request};
+
+const MANUAL: &str = include_str!("../../../docs/operations.md");
+
+async fn covey_cost(cluster: &Cluster, more: &[&str]) -> Output {
+    let endpoint = format!("http://{}", cluster.address(0));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
+    command.args(["cost", "--endpoint", &endpoint]).args(more);
+    command.output().await.unwrap()
+}
+
+async fn with_prices(cluster: &Cluster, prices: &str, output: &str) -> Output {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), prices).unwrap();
+    let path = file.path().to_str().unwrap();
+    covey_cost(cluster, &["--prices", path, "--output", output]).await
+}
+
+fn json(output: &Output) -> Json {
+    assert!(output.status.success(), "{output:?}");
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+async fn costs(cluster: &Cluster) -> Json {
+    json(&covey_cost(cluster, &["--output", "json"]).await)
+}
+
+/// The line of an object or a team.
+fn line<'a>(costs: &'a Json, kind: &str, name: &str) -> &'a Json {
+    let lines = costs[if kind == "team" { "teams" } else { "objects" }].as_array();
+    let mut lines = lines.unwrap().iter();
+    let found = lines.find(|line| line["kind"] == kind && line["name"] == name);
+    found.unwrap_or_else(|| panic!("no {kind} {name} in {costs:#}"))
+}
+
+fn whole(line: &Json, figure: &str) -> u64 {
+    line[figure].as_u64().unwrap()
+}
+
+fn idle(costs: &Json) -> Vec<&str> {
+    let idle = costs["idle"].as_array().unwrap().iter();
+    idle.map(|each| each["idle"].as_str().unwrap()).collect()
+}
+
+/// Gives the view and the service their owners, and declares a view that nobody uses.
+async fn own(cluster: &Cluster) {
+    let catalog = cluster
+        .features(0)
+        .get_catalog(v1::GetCatalogRequest::default())
+        .await;
+    let mut catalog = catalog.unwrap().into_inner();
+    let view = catalog.views.remove(0).definition.unwrap();
+    let unused = v1::FeatureView {
+        name: "unused".to_owned(),
+        ..view.clone()
+    };
+    let owner = "weather".to_owned();
+    catalog.services[0].owner = "risk".to_owned();
+    let request = v1::ApplyCatalogRequest {
+        entities: Vec::new(),
+        views: vec![v1::FeatureView { owner, ..view }, unused],
+        services: catalog.services,
+    };
+    cluster.features(0).apply_catalog(request).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn costs_are_counted_once_by_model_view_and_team_and_priced_and_what_is_idle_is_named() {
+    let mut cluster = learnt(3, 2).await;
+    own(&cluster).await;
+    world::deploy(&cluster, "spare", (1, 1)).await;
+    let before = costs(&cluster).await;
+    let unasked = [
+        "deployment/live",
+        "deployment/spare",
+        "model/delay",
+        "view/unused",
+    ];
+    assert_eq!(idle(&before), unasked);
+
+    // One of the nodes has no replica, and hands its requests on.
+    for (number, some) in trips(0..1, 0.0).chunks(20).enumerate() {
+        let mut serving = cluster.serving(number % 3);
+        serving.predict(request(keys(some), false)).await.unwrap();
+    }
+    let new = trips(4..5, 0.0);
+    world::push(&cluster, &new).await;
+    let after = costs(&cluster).await;
+    assert_eq!(idle(&after), ["deployment/spare", "view/unused"]);
+
+    let model = line(&after, "model", "delay");
+    let moved = (whole(model, "requests"), whole(model, "bytes_moved"));
+    assert_eq!(moved, (10, 200 * 3 * 8), "two inputs and an answer for each row");
+    let (earlier, view) = (line(&before, "view", "trips"), line(&after, "view", "trips"));
+    let more = |figure| whole(view, figure) - whole(earlier, figure);
+    let pushed: u64 = new.iter().map(|trip| trip.id.len() as u64 + 3 + 4 * 8).sum();
+    assert_eq!(
+        (more("requests"), more("bytes_moved")),
+        (10 + 1, 200 * (8 + 3) + pushed)
+    );
+    assert!(more("bytes_stored") > 2 * pushed, "a quorum has the rows: {view}");
+    for used in [model, view, line(&after, "rest", "")] {
+        assert!(used["processor_seconds"].as_f64().unwrap() > 0.0, "{used}");
+        assert!(whole(used, "bytes_stored") > 0, "{used}");
+    }
+    assert_eq!(whole(line(&after, "view", "unused"), "bytes_stored"), 0);
+    let set = whole(line(&after, "dataset", "history"), "bytes_stored");
+    let stored = |team| whole(line(&after, "team", team), "bytes_stored");
+    assert!(set > 0);
+    assert_eq!(stored("risk"), whole(model, "bytes_stored") + set);
+    assert_eq!(stored("weather"), whole(view, "bytes_stored"));
+
+    prices_give_an_estimate(&cluster).await;
+    cluster.kill(2).await;
+    let without = until("the groups to have leaders", async || {
+        let output = covey_cost(&cluster, &["--output", "json"]).await;
+        output.status.success().then_some(output)
+    })
+    .await;
+    assert!(String::from_utf8_lossy(&without.stderr).contains("node n3 is away"));
+    assert!(idle(&json(&without)).is_empty());
+}
+
+async fn prices_give_an_estimate(cluster: &Cluster) {
+    let per_month = |line: &Json| line["per_month"].as_f64().unwrap();
+    let by_bytes = json(&with_prices(cluster, "stored_gib_month: 1073741824", "json").await);
+    let view = line(&by_bytes, "view", "trips");
+    assert!((per_month(view) - whole(view, "bytes_stored") as f64).abs() < 0.5);
+
+    let by_requests = json(&with_prices(cluster, "million_requests: 1000000", "json").await);
+    let nodes = by_requests["nodes"].as_array().unwrap();
+    let seconds = |node: usize| nodes[node]["counted_seconds"].as_f64().unwrap();
+    let month = |seconds: f64| 10.0 * 730.0 * 3_600.0 / seconds;
+    let possible = month(seconds(0) + 2.0)..month((seconds(2) - 2.0).max(0.5));
+    let requests = per_month(line(&by_requests, "model", "delay"));
+    assert!(possible.contains(&requests), "{by_requests:#}");
+
+    let documented = &MANUAL[MANUAL.find("processor_hour:").unwrap()..];
+    let table = with_prices(cluster, documented.split("```").next().unwrap(), "table").await;
+    let table = String::from_utf8(table.stdout).unwrap();
+    println!("{table}");
+    for part in ["PER MONTH", "weather", "deployment/spare", "estimate per month: "] {
+        assert!(table.contains(part), "{table}");
+    }
+    for (prices, part) in [
+        ("moved_gib: -1", "`moved_gib` is -1"),
+        ("gpu_hour: 2", "gpu_hour"),
+    ] {
+        let refused = with_prices(cluster, prices, "table").await;
+        assert_eq!(refused.status.code(), Some(2));
+        assert!(
+            String::from_utf8_lossy(&refused.stderr).contains(part),
+            "{refused:?}"
+        );
+    }
+}

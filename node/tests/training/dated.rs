@@ -1,0 +1,96 @@
+//! Examples from a file, which may be in any order: the rows that judge a training are still the latest.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
+use covey_proto::v1;
+use covey_proto::v1::get_version_request::Which;
+use parquet::arrow::ArrowWriter;
+
+use crate::lesson::{BEGIN, DAY, Lesson};
+use crate::nodes::Nodes;
+
+/// Enough for two partitions.
+const EXAMPLES: i64 = 20_000;
+
+/// Trips, the latest first. Of the latest tenth a half is late, and of the others one in ten.
+fn examples() -> Vec<u8> {
+    let trips = (0..EXAMPLES).rev();
+    let outcome = |trip: i64| match trip % if trip >= EXAMPLES / 10 * 9 { 2 } else { 10 } {
+        0 => "late",
+        _ => "early",
+    };
+    let times = trips.clone().map(|trip| BEGIN + trip * (DAY / 200) + 1);
+    let columns: [(&str, ArrayRef); 3] = [
+        ("trip", Arc::new(Int64Array::from_iter_values(trips.clone()))),
+        ("at", Arc::new(TimestampMicrosecondArray::from_iter_values(times))),
+        (
+            "outcome",
+            Arc::new(StringArray::from_iter_values(trips.map(outcome))),
+        ),
+    ];
+    let batch = RecordBatch::try_from_iter(columns).unwrap();
+    let mut writer = ArrowWriter::try_new(Vec::new(), batch.schema(), None).unwrap();
+    writer.write(&batch).unwrap();
+    writer.into_inner().unwrap()
+}
+
+async fn build(lesson: &Lesson, name: &str) {
+    let part = v1::UploadArtifactRequest {
+        name: "examples.parquet".to_owned(),
+        data: examples().into(),
+    };
+    let uploaded = lesson
+        .registry()
+        .upload_artifact(futures::stream::iter([part]))
+        .await;
+    let spine = v1::spine::FileSpine {
+        artifact: Some(uploaded.unwrap().into_inner()),
+        timestamp: "at".to_owned(),
+    };
+    let spec = Some(v1::DatasetSpec {
+        name: name.to_owned(),
+        service: "wind_only".to_owned(),
+        spine: Some(v1::Spine {
+            kind: Some(v1::spine::Kind::File(spine)),
+        }),
+        label: "outcome".to_owned(),
+    });
+    let built = lesson
+        .features()
+        .build_dataset(v1::BuildDatasetRequest { spec })
+        .await;
+    let mut progress = built.unwrap().into_inner();
+    while progress.message().await.unwrap().is_some() {}
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_that_begins_with_its_latest_examples_is_not_judged_by_its_oldest() {
+    let nodes = Nodes::start(1, 2).await;
+    let lesson = Lesson::prepare(&nodes, 0).await;
+    build(&lesson, "backwards").await;
+    let submitted = lesson.try_submit("stops", |spec| {
+        spec.algorithm = "gradient_boosting".to_owned();
+        spec.dataset = "backwards".to_owned();
+        spec.parameters.insert("early_stopping_rounds".to_owned(), 3.0);
+        spec.text_parameters
+            .insert("class_weight".to_owned(), "late:2".to_owned());
+    });
+    submitted.await.unwrap();
+    lesson.finished("stops").await;
+    let job = lesson.job("stops").await.expect("the job");
+    let asked = v1::GetVersionRequest {
+        model: job.spec.expect("its specification").model,
+        which: Some(Which::Number(job.version)),
+    };
+    let report = lesson.registry().get_report(asked).await.unwrap().into_inner();
+    assert_eq!((report.rows, report.held_out), (2_000, true));
+    let bins = report.calibration.last().expect("a calibration").bins.iter();
+    let late: f64 = bins.map(|bin| bin.rows as f64 * bin.observed).sum();
+    assert!(
+        (late - 1_000.0).abs() < 1.0,
+        "{late} of those that judged were late"
+    );
+    // Trees that have seen few late trips are surprised by so many.
+    assert!(report.held_out_losses[0] > report.learnt_losses[0], "{report:?}");
+}

@@ -1,0 +1,111 @@
+//! Checks the program of a job.
+//!
+//! Invariant: no name of an image, a variable or a file that passes can be taken for an option, or leads out of the job's folder.
+
+use crate::job::JobSpec;
+use crate::plan::field::{check_name, ensure, quoted, within};
+use crate::program::{
+    MEMORY_BYTES_MIN, Network, PARTS_MAX, PROCESSORS_MAX, PROGRAM_BYTES_MAX, Program, Resources,
+    TIME_MICROS_MAX,
+};
+use crate::rejection::Rejection;
+use crate::window::{SECOND, window_text};
+
+/// The longest name of an image, a variable or a file, in bytes.
+const WORD_BYTES_MAX: usize = 255;
+
+pub(super) fn check(spec: &JobSpec, program: &Program) -> Result<(), Rejection> {
+    let names = [&spec.dataset, &spec.algorithm, &spec.model];
+    let has_no_names = names.iter().all(|name| name.is_empty()) && spec.alias.is_none();
+    let has_no_settings = spec.parameters.is_empty() && spec.text_parameters.is_empty();
+    let has_no_work = spec.batch.is_none() && spec.search.is_none() && spec.exclude.is_empty();
+    ensure(has_no_names && has_no_settings && has_no_work, "run", || {
+        "a job with a program has none of the fields of a training or a batch prediction".to_owned()
+    })?;
+    check_name("run.role", &program.role)?;
+    check_start(program)?;
+    check_parts(program)?;
+    check_resources(program.resources)
+}
+
+fn check_start(program: &Program) -> Result<(), Rejection> {
+    if let Some(image) = &program.image {
+        let starts_well = image.starts_with(|first: char| first.is_ascii_alphanumeric());
+        // Podman reads images from paths of the machine, too.
+        let is_path = image.contains(":/") || image.contains("..");
+        return ensure(
+            starts_well && is_word(image, "._-/:@") && !is_path,
+            "run.image",
+            || format!("`{}` is not the name of an image", quoted(image)),
+        );
+    }
+    ensure(!program.command.is_empty(), "run", || {
+        "one of the fields `command` and `image` is needed".to_owned()
+    })?;
+    ensure(program.network == Network::Host, "run.network", || {
+        "`none` needs an `image`: a command can reach whatever the node's user can".to_owned()
+    })
+}
+
+fn check_parts(program: &Program) -> Result<(), Rejection> {
+    within(program.command.len(), PARTS_MAX, "words of a command")?;
+    within(program.environment.len(), PARTS_MAX, "variables of a program")?;
+    within(program.files.len(), PARTS_MAX, "files of a program")?;
+    for name in program.environment.keys() {
+        ensure(is_word(name, "_"), "run.environment", || {
+            format!("`{}` is not a name of letters, digits and `_`", quoted(name))
+        })?;
+    }
+    for name in program.files.keys() {
+        ensure(
+            is_word(name, "._-") && !name.starts_with('.'),
+            "run.files",
+            || {
+                let name = quoted(name);
+                format!("`{name}` is not a name of letters, digits, `_`, `-` and, not at its beginning, `.`")
+            },
+        )?;
+    }
+    let words = || program.command.iter().chain(program.environment.values());
+    for word in words() {
+        ensure(!word.contains('\0'), "run", || {
+            format!("`{}` has a zero byte", quoted(word).escape_debug())
+        })?;
+    }
+    let bytes = words().chain(program.files.values()).map(String::len).sum();
+    within(
+        bytes,
+        PROGRAM_BYTES_MAX,
+        "bytes of a program's command, environment and files",
+    )
+}
+
+fn check_resources(resources: Resources) -> Result<(), Rejection> {
+    let Resources {
+        memory_bytes,
+        processors,
+        time_micros,
+    } = resources;
+    ensure(memory_bytes >= MEMORY_BYTES_MIN, "run.resources.memory", || {
+        format!("{memory_bytes} bytes are less than {MEMORY_BYTES_MIN}")
+    })?;
+    ensure(
+        (1..=PROCESSORS_MAX).contains(&processors),
+        "run.resources.processors",
+        || format!("{processors} is not a number from 1 to {PROCESSORS_MAX}"),
+    )?;
+    ensure(
+        (SECOND..=TIME_MICROS_MAX).contains(&time_micros),
+        "run.resources.time",
+        || {
+            let longest = window_text(TIME_MICROS_MAX);
+            format!("{time_micros} microseconds are not a time from 1s to {longest}")
+        },
+    )
+}
+
+/// Whether a text is short and has nothing but letters, digits and these signs.
+fn is_word(text: &str, signs: &str) -> bool {
+    let fits = |c: char| c.is_ascii_alphanumeric() || signs.contains(c);
+    (1..=WORD_BYTES_MAX).contains(&text.len()) && text.chars().all(fits)
+}

@@ -1,0 +1,136 @@
+//! Decides the steps of bulk loads; see [`crate::load`].
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use crate::answer::Answer;
+use crate::catalog::{InstalledView, Phase};
+use crate::entity::EntityKey;
+use crate::id::{GroupId, ViewId};
+use crate::key::Key;
+use crate::load::{CLEARED_MAX, LoadCommand, Loads, RETIRED_MAX, Retired};
+use crate::plan::draft::{Decided, Draft, Stop};
+use crate::plan::field::{within, wrong_state};
+use crate::plan::{erase, topology};
+
+/// The most keys of a range that are deleted one by one. Every deleted range slows reads down until it is compacted.
+const DELETED_SINGLY_MAX: usize = 32;
+
+/// Decides a step.
+pub(super) fn decide(draft: &mut Draft<'_>, command: &LoadCommand) -> Decided {
+    match command {
+        LoadCommand::Begin(name) => begin(draft, name),
+        LoadCommand::Switch(name, load, whole_from) => switch(draft, name, *load, whole_from),
+        LoadCommand::Abandon(name, load) => {
+            let now = draft.now;
+            change(draft, name, |loads| {
+                if loads.open.is_some_and(|(open, _)| open == *load) {
+                    loads.abandon(now);
+                }
+            })
+        }
+        LoadCommand::Forget(name, id) => {
+            change(draft, name, |loads| loads.retired.retain(|other, _| other != id))
+        }
+        LoadCommand::Close(id) => {
+            if Retired::of(draft.view(), *id)?.is_none() {
+                draft.put(Key::Retired(*id), Retired::Closed);
+            }
+            Ok(Answer::Done)
+        }
+        LoadCommand::Clear(id, entities) => clear(draft, *id, entities),
+    }
+}
+
+/// Refuses rows under an id that is closed.
+pub(super) fn check_open(draft: &Draft<'_>, schema: &InstalledView) -> Result<(), Stop> {
+    if Retired::of(draft.view(), schema.id)?.is_none() {
+        return Ok(());
+    }
+    let state = "closed to these rows, because a load has ended meanwhile";
+    let hint = "push them again, under another request id or sequence number";
+    Err(wrong_state("feature view", &schema.definition.name, state, hint).into())
+}
+
+fn view(draft: &Draft<'_>, name: &str) -> Result<InstalledView, Stop> {
+    draft.need(&Key::View(name.to_owned()), "feature view", name)
+}
+
+fn change(draft: &mut Draft<'_>, name: &str, change: impl FnOnce(&mut Loads)) -> Decided {
+    let mut view = view(draft, name)?;
+    change(&mut view.loads);
+    draft.put(Key::View(name.to_owned()), view);
+    Ok(Answer::Done)
+}
+
+fn begin(draft: &mut Draft<'_>, name: &str) -> Decided {
+    let (mut cluster, mut view) = (topology::cluster(draft)?, view(draft, name)?);
+    if view.phase != Phase::Active {
+        return Err(wrong_state("feature view", name, "being installed", "try again in a moment").into());
+    }
+    view.loads.abandon(draft.now);
+    let waiting = "earlier loads of a view whose rows are being cleared away";
+    within(view.loads.retired.len() + 1, RETIRED_MAX, waiting)?;
+    let id = ViewId::new(cluster.next_view);
+    cluster.next_view += 1;
+    view.loads.open = Some((id, draft.now));
+    let answer = Answer::View(id, view.schema_version + 1);
+    draft.put(Key::Cluster, cluster);
+    draft.put(Key::View(name.to_owned()), view);
+    Ok(answer)
+}
+
+fn switch(draft: &mut Draft<'_>, name: &str, load: ViewId, whole_from: &BTreeMap<GroupId, u64>) -> Decided {
+    let former = view(draft, name)?;
+    if former.id == load {
+        return Ok(Answer::View(load, former.loads.since_version));
+    }
+    let mut view = former.loading(load)?;
+    let mut retired = former.loads.retired;
+    retired.insert(former.id, draft.now);
+    view.changed_at = draft.now;
+    view.loads = Loads {
+        open: None,
+        retired,
+        since_version: view.schema_version,
+        whole_from: whole_from.clone(),
+    };
+    let answer = Answer::View(load, view.schema_version);
+    draft.put(Key::View(name.to_owned()), view);
+    Ok(answer)
+}
+
+fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> Decided {
+    within(
+        entities.len(),
+        CLEARED_MAX,
+        "entities that are cleared away at once",
+    )?;
+    match Retired::of(draft.view(), id)? {
+        None => return Err(wrong_state("view", &id.to_string(), "in use", "close it first").into()),
+        Some(Retired::Closed) => {
+            draft.put(Key::Retired(id), Retired::Cleared);
+            draft.delete_range(Key::DeadLetter(id, 0, 0), Key::DeadLetter(id, u64::MAX, 0));
+        }
+        Some(Retired::Cleared) => {}
+    }
+    for entity in entities {
+        draft.delete(Key::Latest(entity.clone(), id));
+        draft.delete(Key::Replacement(entity.clone(), id));
+        for (from, until) in erase::ranges(id, entity) {
+            let mut keys = Vec::new();
+            draft.scan(&from, &mut |key, _| {
+                if key >= until || keys.len() > DELETED_SINGLY_MAX {
+                    return ControlFlow::Break(());
+                }
+                keys.push(key);
+                ControlFlow::Continue(())
+            })?;
+            match keys.len() > DELETED_SINGLY_MAX {
+                true => draft.delete_range(from, until),
+                false => keys.into_iter().for_each(|key| draft.delete(key)),
+            }
+        }
+    }
+    Ok(Answer::Done)
+}

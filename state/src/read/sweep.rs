@@ -1,0 +1,242 @@
+//! The windows of one entity as of many moments, by one pass over its rows: the merge scan of training sets.
+//!
+//! Rows and moments are walked together, oldest first. A window is a queue of two stacks (Tangwongsan, Hirzel and Schneider,
+//! *Sliding-Window Aggregation Algorithms*, 2018): the rows before a pivot are counted backwards, those from it on forwards, so a row is
+//! counted about twice, in however many windows it lies, and nothing is ever subtracted.
+//!
+//! Invariant: it yields the same bits as [`super::Windows`], because a tile depends only on the set of its rows.
+
+use std::ops::ControlFlow;
+
+use crate::entity::EntityKey;
+use crate::id::Timestamp;
+use crate::read::history::History;
+use crate::read::known::Known;
+use crate::read::{AsOf, Moment, WindowPlan};
+use crate::row::{Columns, Row};
+use crate::state_reader::{Fault, StateReader};
+use crate::tile::Tile;
+use crate::value::{Content, Value};
+use crate::window::Aggregate;
+
+/// So many rows are read in the time that one moment takes from tiles.
+const ROWS_PER_MOMENT: usize = 32;
+/// The most memory that the rows of a sweep take.
+const ROWS_BYTES_MAX: usize = 16 << 20;
+/// The most beginnings of a window that are counted in advance.
+const OLDER_MAX: usize = 64;
+/// The most rows that became known late and are counted one by one for each moment.
+const LATE_MAX: usize = 32;
+
+/// Gets the place of a moment, the newest row as of it, and the values of the plan's aggregates, which it may take.
+pub type VisitSwept<'a> = &'a mut dyn FnMut(usize, Option<&Row>, &mut Vec<Value>) -> Result<(), Fault>;
+
+/// The rows of an entity that some moments need.
+pub struct Sweep<'a> {
+    plan: &'a WindowPlan<'a>,
+    moments: &'a [Moment],
+    /// In the order of their versions, the oldest first.
+    rows: Vec<Row>,
+}
+
+impl<'a> Sweep<'a> {
+    /// Reads the rows for `moments`, which are ascending and of one cutoff, up to the log index `through`.
+    ///
+    /// `None` if tiles have to answer: where there are many more rows than moments, where an event was replaced after the first moment,
+    /// and for [`Moment::Now`].
+    pub fn read(
+        view: &dyn StateReader,
+        (entity, plan): (&EntityKey, &'a WindowPlan<'a>),
+        moments: &'a [Moment],
+        through: Option<u64>,
+    ) -> Result<Option<Self>, Fault> {
+        let (Some(&first @ (Moment::AsOf(_) | Moment::Before(_))), Some(&last)) =
+            (moments.first(), moments.last())
+        else {
+            return Ok(None);
+        };
+        let (of, columns) = ((entity, plan.installed), Columns::Only(&plan.columns));
+        let as_of = AsOf {
+            moment: first,
+            through,
+        };
+        if !History::new(view, of, (through, columns)).knew_all_replacements(&Known::new(as_of))? {
+            return Ok(None);
+        }
+        let begins = plan
+            .wanted
+            .iter()
+            .flatten()
+            .map(|window| window.span(first.at()).tail);
+        let begin = begins.min().unwrap_or(Timestamp::MAX);
+        let (mut rows, mut passed, mut bytes) = (Vec::new(), 0, 0);
+        let is_worth_it =
+            |passed, bytes| passed <= ROWS_PER_MOMENT * moments.len() && bytes <= ROWS_BYTES_MAX;
+        view.history((entity, plan.installed.id), last.newest(), columns, &mut |row| {
+            passed += 1;
+            let is_needed = as_of.holds(row) && last.sees(row);
+            if is_needed {
+                bytes += weight(row);
+                rows.push(row.clone());
+            }
+            // The last row that is needed is the one that was current at the first moment, or the one before its windows.
+            let is_last = is_needed && row.event_time < begin && first.sees(row);
+            match is_last || !is_worth_it(passed, bytes) {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
+        })?;
+        rows.reverse();
+        Ok(is_worth_it(passed, bytes).then_some(Self { plan, moments, rows }))
+    }
+
+    /// Visits the moments in their order. The first error of the visitor ends it.
+    pub fn visit(&self, visit: VisitSwept<'_>) -> Result<(), Fault> {
+        let (mut queues, places) = self.queues();
+        let mut arrivals = self.arrivals().into_iter().peekable();
+        let (mut newest, mut values) = (None, Vec::new());
+        for (place, moment) in self.moments.iter().enumerate() {
+            while let Some(row) = arrivals.next_if(|row| moment.sees(&self.rows[*row])) {
+                newest = newest.max(Some(row));
+                queues.iter_mut().for_each(|queue| queue.add(self, row));
+            }
+            queues.iter_mut().for_each(|queue| queue.count(self, place));
+            values.clear();
+            values.extend(self.plan.wanted.iter().zip(&places).map(|wanted| match wanted {
+                (Some(aggregate), Some(queue)) => self.plan.layout.value(aggregate, &queues[*queue].sum),
+                _ => Value::Null,
+            }));
+            visit(place, newest.map(|row| &self.rows[row]), &mut values)?;
+        }
+        Ok(())
+    }
+
+    /// One queue for each length and step, and for each wanted aggregate the place of its own.
+    fn queues(&self) -> (Vec<Queue<'a>>, Vec<Option<usize>>) {
+        let mut queues: Vec<Queue<'a>> = Vec::new();
+        let reach = |window: &Aggregate| (window.window_micros, window.step_micros);
+        let mut place = |window: &'a Aggregate| {
+            let known = queues
+                .iter()
+                .position(|queue| reach(queue.window) == reach(window));
+            known.unwrap_or_else(|| {
+                queues.push(Queue::new(window));
+                queues.len() - 1
+            })
+        };
+        let places = self
+            .plan
+            .wanted
+            .iter()
+            .map(|wanted| wanted.map(&mut place))
+            .collect();
+        (queues, places)
+    }
+
+    /// The places of the rows, in the order in which later and later moments see them.
+    fn arrivals(&self) -> Vec<usize> {
+        let mut order: Vec<usize> = (0..self.rows.len()).collect();
+        if let Some(Moment::Before(_)) = self.moments.first() {
+            order.sort_by_key(|row| self.rows[*row].event_time.max(self.rows[*row].created_time));
+        }
+        order
+    }
+
+    /// The place of the first row from an event time on, which is not before the place `from`.
+    fn first_row(&self, from: usize, begin: Timestamp) -> usize {
+        from + self.rows[from..]
+            .iter()
+            .take_while(|row| row.event_time < begin)
+            .count()
+    }
+}
+
+/// The memory of a row.
+fn weight(row: &Row) -> usize {
+    let content = |value: &Value| match value.content() {
+        Content::Nothing | Content::Bits(_) => 0,
+        Content::Text(text) => text.len(),
+        Content::Bytes(bytes) => bytes.len(),
+    };
+    size_of::<Row>() + size_of_val(row.values.as_slice()) + row.values.iter().map(content).sum::<usize>()
+}
+
+/// A window while it slides. Rows are known by their places in the sweep.
+struct Queue<'a> {
+    window: &'a Aggregate,
+    /// The first row of the window as of the last moment.
+    first: usize,
+    /// The first row that is counted forwards.
+    pivot: usize,
+    /// For rows with which the window is going to begin, the count from there to the pivot. The next one is the last.
+    older: Vec<(usize, Tile)>,
+    /// The rows before the pivot that became known after these were counted.
+    late: Vec<usize>,
+    /// The count of the known rows from the pivot on.
+    newer: Tile,
+    /// The count of the window as of the last moment.
+    sum: Tile,
+}
+
+impl<'a> Queue<'a> {
+    fn new(window: &'a Aggregate) -> Self {
+        Self {
+            window,
+            first: 0,
+            pivot: usize::MAX,
+            older: Vec::new(),
+            late: Vec::new(),
+            newer: Tile::default(),
+            sum: Tile::default(),
+        }
+    }
+
+    /// Takes a row that has become known.
+    fn add(&mut self, sweep: &Sweep<'_>, row: usize) {
+        match row < self.pivot {
+            true => self.late.push(row),
+            false => self.newer.observe(&sweep.rows[row], &sweep.plan.layout),
+        }
+    }
+
+    /// Counts the window as of the moment at this place.
+    fn count(&mut self, sweep: &Sweep<'_>, place: usize) {
+        let first = sweep.first_row(self.first, self.window.span(sweep.moments[place].at()).tail);
+        self.first = first;
+        while self.older.pop_if(|(row, _)| *row < first).is_some() {}
+        if self.older.is_empty() || self.late.len() > LATE_MAX {
+            self.turn(sweep, place);
+        }
+        let (_, older) = self.older.last().expect("turning counts from the first row");
+        self.sum.clone_from(older);
+        self.sum.merge(&self.newer);
+        for row in self.late.iter().filter(|row| **row >= first) {
+            self.sum.observe(&sweep.rows[*row], &sweep.plan.layout);
+        }
+    }
+
+    /// Moves the pivot to the moment at this place, and counts the rows before it backwards.
+    fn turn(&mut self, sweep: &Sweep<'_>, place: usize) {
+        let (moment, layout) = (sweep.moments[place], &sweep.plan.layout);
+        self.pivot = sweep.first_row(self.first, moment.newest().plus_micros(1));
+        let mut firsts = vec![self.first];
+        for later in &sweep.moments[place + 1..] {
+            let last = firsts[firsts.len() - 1];
+            let first = sweep.first_row(last, self.window.span(later.at()).tail);
+            if first > self.pivot || firsts.len() == OLDER_MAX {
+                break;
+            }
+            firsts.extend((first > last).then_some(first));
+        }
+        self.newer = Tile::empty(layout);
+        self.late.clear();
+        self.older.clear();
+        let (mut sum, mut until) = (Tile::empty(layout), self.pivot);
+        for first in firsts.into_iter().rev() {
+            let known = sweep.rows[first..until].iter().filter(|row| moment.sees(row));
+            known.for_each(|row| sum.observe(row, layout));
+            self.older.push((first, sum.clone()));
+            until = first;
+        }
+    }
+}

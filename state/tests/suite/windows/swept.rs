@@ -1,0 +1,137 @@
+//! One pass over the rows of an entity against a read from tiles for each moment.
+
+use proptest::prelude::*;
+
+use covey_state::catalog::{FeatureView, InstalledView};
+use covey_state::entity::EntityKey;
+use covey_state::read::{AsOf, Cutoff, Moment, Sweep, WindowPlan, latest_row};
+use covey_state::window::{DAY, HOUR, MINUTE, SECOND};
+use covey_state::{Command, Row, Timestamp, Value};
+
+use super::later::later_windows;
+use super::{Fact, assert_same_bits, every_window, facts, read, taken};
+use crate::samples;
+use crate::world::{START, World};
+
+/// For each moment the newest row and the aggregates.
+type Swept = Vec<(Option<Row>, Vec<Value>)>;
+
+fn swept(world: &World, view: &InstalledView, moments: &[Moment], through: Option<u64>) -> Option<Swept> {
+    let wanted: Vec<usize> = (0..view.definition.aggregates.len()).collect();
+    let plan = WindowPlan::new(&world.map, view, &wanted, &[0, 1]).expect("memory can be read");
+    let sweep = Sweep::read(&world.map, (&EntityKey::text("c0"), &plan), moments, through);
+    let mut found = Vec::new();
+    let visited = sweep.expect("memory can be read")?.visit(&mut |_, row, values| {
+        found.push((row.cloned(), values.clone()));
+        Ok(())
+    });
+    visited.expect("the visitor does not fail");
+    Some(found)
+}
+
+fn assert_as_from_tiles(
+    world: &World,
+    definition: FeatureView,
+    moments: &[Moment],
+    through: Option<u64>,
+) -> Result<(), TestCaseError> {
+    let (view, card) = (samples::installed(definition, 1), EntityKey::text("c0"));
+    let swept = swept(world, &view, moments, through).expect("there are few rows");
+    prop_assert_eq!(swept.len(), moments.len());
+    for (&moment, (row, values)) in moments.iter().zip(swept) {
+        let as_of = AsOf { moment, through };
+        prop_assert_eq!(
+            row,
+            latest_row(&world.map, &card, &view, as_of).expect("memory can be read")
+        );
+        assert_same_bits(&values, &read(world, &view, &card, as_of), &view.definition)?;
+    }
+    Ok(())
+}
+
+fn moments() -> impl Strategy<Value = Vec<Moment>> {
+    let agos = prop::collection::vec(prop_oneof![-HOUR..3 * HOUR, 0..100 * DAY], 2..12);
+    (agos, prop::sample::select(vec![Cutoff::UpTo, Cutoff::Before])).prop_map(|(agos, cutoff)| {
+        let mut moments: Vec<Moment> = agos
+            .iter()
+            .map(|ago| cutoff.as_of(START.plus_micros(-ago)))
+            .collect();
+        moments.sort_unstable();
+        moments
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    fn a_sweep_yields_the_bits_that_tiles_yield(
+        (facts, order) in facts(),
+        moments in moments(),
+        through in prop::option::of(0u64..30),
+        definition in prop::sample::select(vec![every_window(), later_windows()]),
+    ) {
+        let world = taken(&definition, &facts, &order, (5, 0));
+        assert_as_from_tiles(&world, definition, &moments, through)?;
+    }
+}
+
+/// A row every ten seconds, of which every other one became known twenty minutes later.
+fn crowded(definition: &FeatureView) -> World {
+    let fact = |number: i32| -> Fact {
+        let (count, late) = (i64::from(number), i64::from(number % 2) * 20 * MINUTE);
+        (
+            0,
+            count * 10 * SECOND,
+            Some(f64::from(number) / 7.0),
+            Some(count % 11),
+            late,
+        )
+    };
+    let facts: Vec<Fact> = (0..1_500).map(fact).collect();
+    let order: Vec<usize> = (0..facts.len()).collect();
+    taken(definition, &facts, &order, (500, 0))
+}
+
+#[test]
+fn many_beginnings_and_many_late_rows_change_no_bit() {
+    let mut definition = later_windows();
+    definition
+        .aggregates
+        .retain(|window| window.conditions.is_empty() && window.window_micros <= 3 * HOUR);
+    let moments = (0..300)
+        .rev()
+        .map(|number| Moment::Before(START.plus_micros(-number * 23 * SECOND)));
+    let moments: Vec<Moment> = moments.collect();
+    assert_as_from_tiles(&crowded(&definition), definition, &moments, None).expect("they are the same");
+}
+
+#[test]
+fn few_moments_among_many_rows_are_left_to_tiles() {
+    let moments = [-HOUR, 0].map(|later| Moment::Before(START.plus_micros(later)));
+    let view = samples::installed(every_window(), 1);
+    assert_eq!(swept(&crowded(&view.definition), &view, &moments, None), None);
+}
+
+#[test]
+fn an_event_that_was_corrected_after_the_first_moment_is_left_to_tiles() {
+    let mut definition = samples::payments();
+    definition.event_key = vec!["count".to_owned()];
+    definition.columns[1].nullable = false;
+    let view = samples::installed(definition, 1);
+    let told = |amount, created_time: Timestamp| {
+        let mut row = samples::payment("c0", -600, amount);
+        row.created_time = created_time;
+        samples::push(vec![row])
+    };
+    let (first, corrected) = (START.plus_micros(-9 * MINUTE), START.plus_micros(-5 * MINUTE));
+    let world = World::after([
+        Command::InstallSchema(view.clone()),
+        told(1.0, first),
+        told(2.0, corrected),
+    ]);
+    let from = |at: Timestamp| swept(&world, &view, &[at, START].map(Moment::Before), None);
+    assert_eq!(from(corrected), None);
+    let after = from(corrected.plus_micros(1)).expect("history alone has it all");
+    assert_eq!(after[0].1[0], Value::Float64(2.0));
+}
