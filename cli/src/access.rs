@@ -87,7 +87,7 @@ pub struct Access {
 
 impl Access {
     /// Connects to the cluster that the options or the context name.
-    pub(crate) async fn connect(&self) -> Result<Client, CliError> {
+    pub async fn connect(&self) -> Result<Client, CliError> {
         let known = Contexts::load();
         let context = match (&self.endpoint, &self.context) {
             // A broken file does not matter to somebody who names the endpoint.
@@ -205,7 +205,7 @@ impl From<ConnectError> for CliError {
 }
 
 /// A request with the timeout of a long scan, for calls that may take hours.
-pub(crate) fn patiently<T>(message: T) -> Request<T> {
+pub fn patiently<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(LONG);
     request

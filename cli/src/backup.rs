@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! FOLDER/
-//!   files/ab/ab41…                contents under their SHA-256, shared by all backups: files of the artifact store, and pieces of groups
+//!   files/ab/ab41…                contents under their SHA-256, shared by all backups: files of the artifact store, pieces of groups, pages of logs
 //!   files-5e0c…/ab/ab41…          the same, encrypted with the key that has this name
 //!   2026-12-20T21-40-16Z/         one backup
 //!     backup.json                 what it holds; see [`Manifest`]
@@ -12,6 +12,7 @@
 //! Invariant: a backup has its name only when all of it is there and durable; before that, `.unfinished` stands behind the name.
 
 mod check;
+mod moment;
 pub(crate) mod pieces;
 pub mod sealed;
 pub(crate) mod shelf;
@@ -24,6 +25,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
+pub use moment::Moment;
 use sealed::Keys;
 use store::Store;
 
@@ -37,7 +39,7 @@ const MANIFEST: &str = "backup.json";
 const FILES: &str = "files";
 
 /// What a backup holds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// See [`FORMAT`].
     pub format: u32,
@@ -57,6 +59,12 @@ pub struct Manifest {
     /// The bytes that earlier backups of the folder did not have.
     #[serde(default)]
     pub added: u64,
+    /// The moment to which the logs bring all groups, in microseconds since 1970; none if they could not be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_micros: Option<i64>,
+    /// The name of the backup whose groups the logs go on from, if they reach back so far.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continues: Option<String>,
 }
 
 /// What a backup holds of a group.
@@ -68,6 +76,12 @@ pub struct Group {
     pub applied: String,
     /// Its files in order.
     pub files: Vec<GroupFile>,
+    /// The pages of its log from the copy in the backup before up to this copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub log_before: Vec<Piece>,
+    /// The pages of its log from this copy up to the cut.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub log_after: Vec<Piece>,
 }
 
 /// A file with a part of a group.
@@ -101,7 +115,19 @@ impl Manifest {
     /// The length of everything in the backup, files that it shares with others included.
     pub fn bytes(&self) -> u64 {
         let groups = self.groups.values().flat_map(|group| &group.files);
-        groups.map(|file| file.bytes).sum::<u64>() + self.files.values().sum::<u64>()
+        let pages = self.pages().map(|page| page.bytes);
+        groups
+            .map(|file| file.bytes)
+            .chain(pages)
+            .chain(self.files.values().copied())
+            .sum()
+    }
+
+    /// The pages of all logs.
+    fn pages(&self) -> impl Iterator<Item = &Piece> {
+        self.groups
+            .values()
+            .flat_map(|group| group.log_before.iter().chain(&group.log_after))
     }
 }
 
@@ -245,7 +271,10 @@ impl Backup {
     /// Where everything is that it may share with other backups.
     pub(crate) fn shared(&self) -> impl Iterator<Item = PathBuf> {
         let files = self.manifest.groups.values().flat_map(|group| &group.files);
-        let pieces = files.flat_map(|file| &file.pieces).map(|piece| &piece.sha256);
+        let pieces = files
+            .flat_map(|file| &file.pieces)
+            .chain(self.manifest.pages())
+            .map(|piece| &piece.sha256);
         let names = pieces.chain(self.manifest.files.keys());
         names.map(|sha256| self.stored_file(sha256))
     }

@@ -15,6 +15,7 @@ mod overload;
 mod predict;
 mod process;
 mod restart;
+mod scaling;
 mod security;
 mod serving;
 mod tracking;
@@ -47,9 +48,10 @@ pub(crate) struct BenchOptions {
 }
 
 /// The names of the benchmarks.
-const NAMES: [&str; 16] = [
+const NAMES: [&str; 17] = [
     "predict",
     "serving",
+    "scaling",
     "features",
     "trees",
     "training",
@@ -108,6 +110,7 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
     Ok(match name {
         "predict" => named(predict::measure().await?),
         "serving" => serving::measure().await?,
+        "scaling" => scaling::measure().await?,
         "features" => features::measure().await?,
         "trees" => trees::measure().await?,
         "training" => training::measure().await?,

@@ -228,7 +228,7 @@ fn object(document: &source::Document, folder: &Path) -> Result<Object, source::
         }
         Kind::Pipeline => document
             .read::<operation::PipelineDefinition>()?
-            .try_into()
+            .of_folder(folder)
             .map(Object::Pipeline),
         Kind::Deployment => document
             .read::<operation::DeploymentDefinition>()?

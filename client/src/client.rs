@@ -8,6 +8,7 @@ use covey_proto::v1::admin_client::AdminClient;
 use covey_proto::v1::alerting_client::AlertingClient;
 use covey_proto::v1::audit_client::AuditClient;
 use covey_proto::v1::cluster_client::ClusterClient;
+use covey_proto::v1::definitions_client::DefinitionsClient;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::monitoring_client::MonitoringClient;
 use covey_proto::v1::registry_client::RegistryClient;
@@ -62,6 +63,10 @@ impl Client {
     service!(
         /// The node that receives the request: its version, identity and configuration, and its snapshots.
         admin, AdminClient
+    );
+    service!(
+        /// Dry runs of definitions.
+        definitions, DefinitionsClient
     );
     service!(
         /// Alert rules and their alerts.

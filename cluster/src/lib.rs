@@ -24,6 +24,7 @@ pub mod plan_machine;
 pub mod probation;
 pub mod read;
 pub mod remains;
+pub mod replay;
 pub mod restore;
 pub mod slots;
 pub mod status;

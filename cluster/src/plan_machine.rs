@@ -107,6 +107,7 @@ mod tests {
             zone,
             binary,
             certificate: None,
+            serves_only: false,
         };
         let command = Command::InitCluster {
             id: 7,

@@ -24,9 +24,9 @@ use self::measure::Measures;
 use self::message::Message;
 use self::telling::{Errand, Telling};
 use crate::caller::Caller;
-use crate::config::Receivers;
+use crate::config::{Receiver, Receivers, Way};
 use crate::context::Context;
-use crate::error::{Failure, chain};
+use crate::error::{BoxError, Failure, chain};
 use crate::group_client::same_kind;
 
 /// How often the rules are checked.
@@ -193,19 +193,30 @@ async fn deliver(receivers: Receivers, message: Message, errand: Errand, now: Ti
     let Some(receiver) = receivers.get(&errand.receiver) else {
         return (errand, false);
     };
-    let (headers, body) = message.letter(receiver, now);
-    let headers = headers.into_iter().filter_map(|(name, value)| {
-        let value = HeaderValue::try_from(value).ok()?;
-        Some((HeaderName::from_static(name), value))
-    });
-    let sent = receiver
-        .webhook
-        .send(HeaderMap::from_iter(headers), body, SEND_LIMIT)
-        .await;
+    let sent = send(receiver, &message, now).await;
     if let Err(error) = &sent {
-        let (receiver, reason) = (&errand.receiver, chain(error));
+        let (receiver, reason) = (&errand.receiver, chain(&**error));
         tracing::warn!(receiver, reason, "an alert has not arrived; it is sent again");
     }
     let has_arrived = sent.is_ok();
     (errand, has_arrived)
+}
+
+async fn send(receiver: &Receiver, message: &Message, now: Timestamp) -> Result<(), BoxError> {
+    match &receiver.way {
+        Way::Webhook(webhook) => {
+            let (headers, body) = message.letter(receiver, now);
+            let headers = headers.into_iter().filter_map(|(name, value)| {
+                let value = HeaderValue::try_from(value).ok()?;
+                Some((HeaderName::from_static(name), value))
+            });
+            Ok(webhook
+                .send(HeaderMap::from_iter(headers), body, SEND_LIMIT)
+                .await?)
+        }
+        Way::Mail(mail) => {
+            let (mail, letter) = (mail.clone(), message.mail());
+            tokio::task::spawn_blocking(move || mail.send(letter, SEND_LIMIT)).await?
+        }
+    }
 }

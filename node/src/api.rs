@@ -16,6 +16,7 @@ mod server;
 pub mod access;
 pub mod alerting;
 pub mod cluster;
+pub mod definitions;
 pub(crate) mod feast;
 pub mod features;
 pub(crate) mod flight;

@@ -175,11 +175,14 @@ impl Artifacts {
         blocking(move || chunks.try_for_each(|(digest, stored)| store.remove(digest, stored))).await
     }
 
-    /// Stores a chunk on a majority of the active nodes, this one included.
+    /// Stores a chunk on a majority of the nodes that store files, and on this one.
     async fn replicate(&self, chunk: Bytes) -> Result<Digest, Failure> {
         let digest = self.put_local(chunk.clone()).await?;
         let others = self.others();
-        let needed = others.len().div_ceil(2);
+        let current = self.control.current();
+        let counts = current.nodes.get(&self.node).is_none_or(|node| !node.serves_only);
+        let own = usize::from(counts);
+        let needed = (others.len() + own) / 2 + 1 - own;
         let mut pending: FuturesUnordered<_> = others
             .into_iter()
             .map(|node| self.clone().send(node, chunk.clone(), digest))
@@ -232,13 +235,13 @@ impl Artifacts {
         }
     }
 
-    /// The ids of the other nodes, all of which store files.
+    /// The ids of the other nodes that store files.
     fn others(&self) -> BTreeSet<NodeId> {
         let current = self.control.current();
         let nodes = current
             .nodes
             .values()
-            .filter(|node| node.state != NodeState::Removed);
+            .filter(|node| node.state != NodeState::Removed && !node.serves_only);
         nodes.map(|node| node.id).filter(|id| *id != self.node).collect()
     }
 }

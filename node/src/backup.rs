@@ -4,6 +4,8 @@
 //! Invariants: everything that was acknowledged before the call is included; every value is verified on the way, so damage is never
 //! handed out; one file lies on this node's disk at a time, and the next is written when the caller has taken it.
 
+pub(crate) mod log;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Read as _;
@@ -15,6 +17,7 @@ use std::time::Duration;
 use covey_cluster::Consistency;
 use covey_proto::v1;
 use covey_proto::v1::backup_part::Part;
+use covey_state::erasure::files;
 use covey_state::{Digest, GroupId, Key, StateReader as _};
 use covey_storage::{GroupState, GroupView, SnapshotFile, StateDb};
 use tokio::sync::mpsc;
@@ -130,12 +133,8 @@ fn end(group: GroupId, index: u64, view: &GroupView) -> Result<v1::BackupEnd, Fa
     let Some(cluster) = &catalog.cluster else {
         return Ok(end);
     };
-    let made = catalog
-        .placements
-        .iter()
-        .filter(|(_, placement)| placement.is_made());
     Ok(v1::BackupEnd {
-        groups: made.map(|(group, _)| group.get()).collect(),
+        groups: catalog.made().map(GroupId::get).collect(),
         cluster_id: Uuid::from_u128(cluster.id).to_string(),
         cluster_name: cluster.name.clone(),
         cluster_version: cluster.version.get(),
@@ -203,7 +202,7 @@ impl Source {
     fn send_names(&self, parts: &Sender) -> Result<bool, Failure> {
         let (mut told, mut is_heard) = (BTreeSet::<Digest>::new(), true);
         self.view.scan(&Key::Clock, &mut |_, record| {
-            for artifact in record.files() {
+            for artifact in files::named_by(&record) {
                 if is_heard && told.insert(artifact.digest) {
                     is_heard = tell(parts, Part::Artifact(artifact.clone().into()));
                 }

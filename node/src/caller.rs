@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use crate::error::Failure;
 use crate::memory::{Budget, Holder, Lease, Purpose};
+use crate::trace::{PARENT, Trace};
 
 /// The timeout of requests that set no deadline of their own.
 pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
@@ -40,6 +41,8 @@ pub struct Caller {
     pub by: Arc<str>,
     /// The time after which the answer is useless.
     pub deadline: Instant,
+    /// The span of the request at this node, if it is traced.
+    pub trace: Option<Arc<Trace>>,
     parts: Arc<AtomicU32>,
     /// The reserved memory. It is released with the last clone; one clone is kept until the answer has been sent.
     held: Arc<Mutex<Option<Lease>>>,
@@ -58,6 +61,7 @@ impl Caller {
             request_id,
             by: by.into(),
             deadline,
+            trace: None,
             parts: Arc::new(AtomicU32::new(FIRST_PART)),
             held: Arc::default(),
             sender: None,
@@ -116,6 +120,7 @@ impl Caller {
             sender: self.sender.clone(),
             does: Arc::clone(&self.does),
             on: self.on.clone(),
+            trace: self.trace.clone(),
             ..Self::new(self.request_id, self.by.clone(), deadline)
         }
     }
@@ -212,6 +217,9 @@ impl Caller {
         metadata.insert(REQUEST_ID, id.parse().expect("hexadecimal digits are ASCII"));
         if let Ok(user) = self.by.parse::<MetadataValue<Ascii>>() {
             metadata.insert(USER, user);
+        }
+        if let Some(parent) = self.trace.as_ref().and_then(|trace| trace.parent()?.parse().ok()) {
+            metadata.insert(PARENT, parent);
         }
         request
     }

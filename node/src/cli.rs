@@ -4,6 +4,7 @@ mod completion;
 mod fit;
 mod init;
 mod kv_node;
+mod mirror;
 mod recover;
 mod restore;
 mod run_external;
@@ -50,6 +51,12 @@ enum Verb {
     Restore(Box<restore::Restore>),
     /// Make a new cluster of a node that is left when most others are lost for good
     Recover(Box<recover::Recover>),
+    /// Follow a cluster from another region, and take over from it
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  covey mirror follow --data-dir mirror --context production"
+    )]
+    Mirror(Box<mirror::MirrorVerb>),
     /// Run a node until it is told to stop
     Start(Box<start::Start>),
     #[command(flatten)]
@@ -108,6 +115,7 @@ async fn dispatch(cli: Cli) -> Result<(), CliError> {
         Verb::Init(verb) => verb.run(access.output),
         Verb::Restore(verb) => verb.run(access.output).await,
         Verb::Recover(verb) => verb.run(access.output).await,
+        Verb::Mirror(verb) => verb.run(&access).await,
         Verb::Start(verb) => verb.run(access.token).await,
         Verb::Client(verb) => verb.run(&access).await,
         Verb::KvNode(verb) => verb.run().await,

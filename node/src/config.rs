@@ -4,11 +4,12 @@
 
 mod certificate;
 mod key;
+mod mail;
 mod options;
 mod receivers;
 mod same;
+mod shown;
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -19,12 +20,13 @@ use serde::{Deserialize, Serialize};
 pub use certificate::received_files;
 pub use key::KeySource;
 pub use options::Options;
-pub use receivers::{AlertFormat, Receiver, Receivers};
+pub use receivers::{AlertFormat, Receiver, Receivers, Way};
 
 use crate::byte_count::ByteCount;
 use crate::error::Failure;
 use crate::issuer::Issuer;
 use crate::memory::{MEMORY_MIN, memory_of_this_machine};
+use crate::trace::Collector;
 use covey_proto::API_PORT;
 use covey_sources::Address;
 use covey_state::Length;
@@ -85,6 +87,8 @@ pub struct Config {
     pub region: String,
     /// The zone of the node.
     pub zone: String,
+    /// Whether it joins as a node that only serves models.
+    pub serve_only: bool,
     /// The memory limit of the node.
     pub memory: ByteCount,
     /// The number of entries after which a log is truncated regardless of its size; by default only the size counts.
@@ -122,6 +126,8 @@ pub struct Config {
     pub insecure: bool,
     /// Whether this node lets everybody do everything although authentication is on.
     pub without_authentication: bool,
+    /// Where traces go, if anywhere.
+    pub collector: Option<Collector>,
     /// The format of log lines.
     pub log_format: LogFormat,
     /// The filter for log lines, such as `info,covey_cluster=debug`.
@@ -152,6 +158,8 @@ impl Config {
             peer_advertise: options.peer_advertise.unwrap_or_else(|| peer_listen.to_string()),
             region: options.region.unwrap_or_else(|| "local".to_owned()),
             zone: options.zone.unwrap_or_else(|| "a".to_owned()),
+            serve_only: options.serve_only,
+            collector: Collector::given(options.otlp_endpoint, options.trace_one_in)?,
             memory: options.memory.unwrap_or_else(memory_of_this_machine),
             snapshot_every: options.snapshot_every,
             dead_after: options.dead_after.map_or(DEAD_AFTER, Length::duration),
@@ -281,68 +289,6 @@ fn validate_advertised(field: &str, address: &str) -> Result<(), Failure> {
             unusable("cannot be reached from elsewhere; name a host that other nodes know")
         }
         _ => Ok(()),
-    }
-}
-
-impl fmt::Display for Config {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "data-dir = {:?}", self.data_dir.display().to_string())?;
-        writeln!(f, "api-listen = {:?}", self.api_listen.to_string())?;
-        writeln!(f, "peer-listen = {:?}", self.peer_listen.to_string())?;
-        writeln!(f, "api-advertise = {:?}", self.api_advertise)?;
-        writeln!(f, "peer-advertise = {:?}", self.peer_advertise)?;
-        writeln!(f, "region = {:?}", self.region)?;
-        writeln!(f, "zone = {:?}", self.zone)?;
-        writeln!(f, "memory = \"{}\"", self.memory)?;
-        if let Some(every) = self.snapshot_every {
-            writeln!(f, "snapshot-every = {every}")?;
-        }
-        writeln!(f, "dead-after = \"{}s\"", self.dead_after.as_secs())?;
-        writeln!(f, "max-clock-skew = \"{}ms\"", self.max_clock_skew.as_millis())?;
-        writeln!(f, "disk-full-at = {}", self.disk_full_at)?;
-        writeln!(f, "verify-every = \"{}ms\"", self.verify_every.as_millis())?;
-        writeln!(f, "lease-reads = {}", self.lease_reads)?;
-        writeln!(f, "finalize-upgrades = {}", self.finalize_upgrades)?;
-        writeln!(f, "allow-external-models = {}", self.allow_external_models)?;
-        writeln!(f, "allow-job-commands = {}", self.allow_job_commands)?;
-        writeln!(f, "allow-job-images = {}", self.allow_job_images)?;
-        let places: Vec<String> = self.allowed_sources.iter().map(Address::to_string).collect();
-        writeln!(f, "allow-source = {places:?}")?;
-        if let Some(files) = self.tls.as_ref().map(Identity::files)
-            && let Some((certificate, key)) = &files.own
-        {
-            writeln!(f, "tls-ca = {:?}", files.ca.display().to_string())?;
-            writeln!(f, "tls-cert = {:?}", certificate.display().to_string())?;
-            writeln!(f, "tls-key = {:?}", key.display().to_string())?;
-        }
-        let takes_tls12 = |identity: &Identity| identity.oldest() == Oldest::Tls12;
-        writeln!(f, "allow-tls12 = {}", self.tls.as_ref().is_some_and(takes_tls12))?;
-        // A command may hold a password.
-        match &self.key {
-            Some(KeySource::File(file)) => writeln!(f, "key-file = {:?}", file.display().to_string())?,
-            Some(KeySource::Command(_)) => writeln!(f, "key-command = \"...\"")?,
-            Some(KeySource::Environment) => writeln!(f, "key = \"...\"")?,
-            None => {}
-        }
-        writeln!(
-            f,
-            "alert-receivers = {:?}",
-            self.receivers.names().collect::<Vec<_>>()
-        )?;
-        if let Some(issuer) = self.issuer.as_ref().map(Issuer::settings) {
-            writeln!(f, "jwt-issuer = {:?}", issuer.issuer)?;
-            writeln!(f, "jwt-audience = {:?}", issuer.audience)?;
-            writeln!(f, "jwt-keys = {:?}", issuer.keys.to_string())?;
-            writeln!(f, "jwt-user-claim = {:?}", issuer.user_claim)?;
-        }
-        writeln!(f, "insecure = {}", self.insecure)?;
-        writeln!(f, "without-authentication = {}", self.without_authentication)?;
-        writeln!(
-            f,
-            "log-format = {:?}",
-            format!("{:?}", self.log_format).to_lowercase()
-        )?;
-        writeln!(f, "log-filter = {:?}", self.log_filter)
     }
 }
 

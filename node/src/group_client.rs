@@ -133,6 +133,10 @@ impl GroupClient {
         request.check_version()?;
         let entry = Bytes::from(request.encode());
         let request = format!("{:032x}", caller.request_id);
+        let _traced = caller
+            .trace
+            .as_ref()
+            .map(|trace| trace.commit(group, self.leader(group)));
         let committed = self
             .parts
             .host

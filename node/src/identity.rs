@@ -24,6 +24,9 @@ const RESTORING: &str = "restoring";
 /// Stands in the directory while a cluster is made of what its node has.
 const RECOVERING: &str = "recovering";
 
+/// Stands in the directory of a mirror until that is promoted.
+pub const MIRROR: &str = "mirror.json";
+
 /// The number of former addresses that are kept.
 const FORMER_MAX: usize = 64;
 
@@ -155,8 +158,12 @@ impl DataDir {
         fs::remove_file(&marker).with_context(|| format!("cannot remove `{}`", marker.display()))
     }
 
-    /// Refuses a directory in which a restore or a recovery was interrupted.
+    /// Refuses a directory of a mirror, or in which a restore or a recovery was interrupted.
     pub fn check_complete(&self) -> anyhow::Result<()> {
+        if self.path.join(MIRROR).exists() {
+            let shown = self.path.display();
+            bail!("`{shown}` is a mirror: `covey mirror promote` makes a node of it");
+        }
         if self.path.join(RECOVERING).exists() {
             let shown = self.path.display();
             bail!("`covey recover --accept-loss` was interrupted in `{shown}`: repeat it");
@@ -258,7 +265,7 @@ impl DataDir {
 }
 
 /// Replaces a file atomically and durably.
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let unfinished = path.with_extension("unfinished");
     let mut file = File::create(&unfinished)?;
     file.write_all(bytes)?;

@@ -20,6 +20,7 @@ pub use budget::{Budget, Holder, Lease, Purpose};
 pub use division::{Division, MEMORY_MIN};
 pub use machine::{
     memory_of_this_machine, memory_there_is, open_files_of_this_process, opened_by_this_process,
+    resident_of_this_process,
 };
 pub use weight::{TEXT_COPIES, VALUE_BYTES, of_table, of_texts, text_bytes};
 
@@ -78,7 +79,7 @@ impl Memory {
         });
         let total = Part {
             name: "total",
-            used: machine::resident_of_this_process(),
+            used: resident_of_this_process(),
             limit: self.division.total,
         };
         parts.chain([total]).collect()

@@ -274,6 +274,11 @@ impl NodePeer for NodePeerApi {
         ))
     }
 
+    async fn read_log(&self, request: Request<v1::ReadLogRequest>) -> Result<Response<v1::LogPage>, Status> {
+        let page = backup::log::read_here(&self.context, &Caller::of(&request), request.into_inner()).await?;
+        Ok(Response::new(page))
+    }
+
     async fn clean_erased(
         &self,
         request: Request<node_v1::CleanErasedRequest>,

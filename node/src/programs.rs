@@ -26,7 +26,7 @@ use crate::external::has_container_engine;
 use crate::group_client::same_kind;
 use crate::training::{self, Claim};
 
-pub(crate) use token::revoke_all as revoke_tokens;
+pub(crate) use token::{name as token_name, revoke_all as revoke_tokens};
 
 /// How often a node that has nothing to do looks for a job.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -43,9 +43,30 @@ pub(crate) async fn submit(
     let Some(program) = spec.run.as_deref_mut() else {
         return Err(Failure::invalid("spec.run", "it is missing"));
     };
-    check_node(context, program)?;
     let names_role = !program.role.is_empty();
-    program.role = role(&context.control.current().access.rules, who, id, &program.role)?;
+    admit(context, who, &Object::named(ObjectKind::Job, id), program)?;
+    enter(context, caller, (id, spec), names_role).await
+}
+
+/// Checks that this node would run a program for `who` as this job, or as any, and gives the program its role.
+pub(crate) fn admit(
+    context: &Context,
+    who: &Principal,
+    job: &Object,
+    program: &mut Program,
+) -> Result<(), Failure> {
+    check_node(context, program)?;
+    program.role = role(&context.control.current().access.rules, who, job, &program.role)?;
+    Ok(())
+}
+
+/// Submits a job whose program was admitted. One that is there may have another role, unless the submitter has named it.
+pub(crate) async fn enter(
+    context: &Context,
+    caller: &Caller,
+    (id, mut spec): (&str, JobSpec),
+    names_role: bool,
+) -> Result<Job, Failure> {
     let command = Command::SubmitJob {
         id: id.to_owned(),
         spec: spec.clone(),
@@ -67,11 +88,10 @@ pub(crate) async fn submit(
 }
 
 /// The role of a job's token: the one that is asked for, or else the one that lets `who` run the job.
-fn role(rules: &Rules, who: &Principal, id: &str, asked: &str) -> Result<String, Failure> {
+fn role(rules: &Rules, who: &Principal, job: &Object, asked: &str) -> Result<String, Failure> {
     let name = &who.name;
-    let Verdict::Allowed { role, .. } = rules.decide(who, Action::Run, &Object::named(ObjectKind::Job, id))
-    else {
-        let reason = format!("`{name}` may not run job/{id}");
+    let Verdict::Allowed { role, .. } = rules.decide(who, Action::Run, job) else {
+        let reason = format!("`{name}` may not run {job}");
         return Err(Failure::Denied { reason });
     };
     if asked.is_empty() {

@@ -10,7 +10,9 @@ use covey_cluster::Consistency;
 use covey_ml::ReferenceProfile;
 use covey_ml::feature::{FeatureKind as MlKind, FeatureSpec};
 use covey_state::answer::Answer;
-use covey_state::registry::{AliasMove, FeatureKind, Model, ModelVersion, SignatureField, VersionSpec};
+use covey_state::registry::{
+    AliasMove, FeatureKind, Model, ModelVersion, ProtectionCommand, SignatureField, VersionSpec,
+};
 use covey_state::{Command, Key, Record, Rejection, RequestId, Timestamp};
 
 use crate::caller::Caller;
@@ -227,6 +229,16 @@ pub async fn check_unserved(context: &Context, caller: &Caller, change: &AliasCh
 /// Changes an alias if its precondition holds.
 pub async fn set_alias(context: &Context, caller: &Caller, change: AliasChange) -> Result<(), Failure> {
     set_alias_as(context, caller, caller.next_request_id(), change).await
+}
+
+/// Protects an alias, sets it free, or approves a move of it.
+pub async fn protect(context: &Context, caller: &Caller, command: ProtectionCommand) -> Result<(), Failure> {
+    let group = context.groups.group_of_name(&command.model);
+    context
+        .groups
+        .ask_unique(caller, group, Command::Protect(command))
+        .await
+        .map(drop)
 }
 
 /// Changes an alias with a given request id, so that a retry changes nothing.

@@ -5,6 +5,7 @@ mod driver;
 mod encryption;
 mod founding;
 mod invitation;
+pub mod mirror;
 mod node;
 mod rebuild;
 mod recover;
@@ -138,6 +139,9 @@ pub async fn start(config: Config, beginning: Beginning) -> anyhow::Result<()> {
         identity = identify(&config, &data, beginning) => identity?,
         () = &mut told => return Ok(()),
     };
+    if config.serve_only && identity.founding.is_some() {
+        bail!("the first node of a cluster holds its data: start it without --serve-only");
+    }
     let identity = data.begin(Identity {
         encrypted: encryption.is_on(),
         ..identity

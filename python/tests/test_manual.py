@@ -179,6 +179,13 @@ def test_operations_from_three_nodes_to_three_regions_and_back_to_one_node(reade
     page.type("replication-factor 5", "replication-factor 3")
     assert "region" in page.type("namespace create", "namespace set", "namespace show")
 
+    reader.type(page.take("mirror follow"))
+    status = page.take("mirror status")
+    reader.until(f"{status} --output json | tr -d ' ' || true", '"as_of":"20')
+    reader.kill(-1)
+    assert "complete" in page.type("mirror promote")
+    page.type("mirror fence")
+
     reader.stop()
     page.type("restore")
     start(reader, 1, "--data-dir /var/lib/covey")

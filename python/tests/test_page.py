@@ -164,6 +164,54 @@ def test_a_view_has_its_newest_row_and_its_distributions(
     assert browser.run("document.querySelectorAll('.bins rect').length") == len(profile["columns"][0]["bins"])
 
 
+def test_the_numbers_of_a_model_its_deployment_and_its_run_are_those_of_the_api(
+    browser: Browser, client: covey.Client, address: str
+) -> None:
+    def shown(selector: str) -> dict[str, str]:
+        pair = "(each) => [each.children[0].textContent, each.children[1].textContent]"
+        return dict(browser.run(f"[...document.querySelectorAll('{selector}')].map({pair})"))
+
+    def assert_equal(texts: dict[str, str], numbers: dict[str, float]) -> None:
+        assert numbers
+        found = {name: float(texts[name].replace(",", "")) for name in numbers}
+        assert found == pytest.approx(numbers, rel=0.006, abs=1e-4)
+
+    columns = [covey.Column("price", "float64"), covey.Column("sold", "bool")]
+    client.apply(
+        covey.Entity(name="counted", join_keys={"counted": "int64"}),
+        covey.FeatureView(name="counted", entity="counted", columns=columns),
+        covey.FeatureService(name="counted", request={"price": "float64"}),
+    )
+    prices = [float(number % 50) for number in range(400)]
+    sold = [number * 7 % 60 > price for number, price in enumerate(prices)]
+    rows = {"counted": range(400), "price": prices, "sold": sold}
+    client.push("counted", rows, event_time="2026-01-01T12:00:00Z")
+    spine = covey.Spine(view="counted", since="2026-01-01", until="2026-01-02")
+    client.apply(covey.Dataset(name="counted", service="counted", spine=spine, label="sold"))
+    client.train("counted", algorithm="gradient_boosting", model="counted", progress=False)
+    client.apply(covey.Deployment(name="counted", model="counted", version=1))
+    for _ in range(7):
+        client.predict("counted", {"price": prices[:3]})
+
+    browser.open(f"{address}#/models/counted/1", "Metrics")
+    report = ask(address, "Registry/GetReport", {"model": "counted", "number": 1})
+    assert_equal(shown("dl div"), report["metrics"])
+
+    browser.open(f"{address}#/deployments/counted", "Traffic by version")
+    deployments = ask(address, "Cluster/GetActivity", {})["nodes"][0]["deployments"]
+    counted = next(each for each in deployments if each["deployment"] == "counted")
+    assert_equal(shown(".tile"), {"Requests": int(counted["requests"]), "Refused": 0})
+    assert browser.run("document.querySelector('.shares small').textContent") == "21"
+
+    metrics = {"loss": 0.123_45, "rows": 12_345.0}
+    run = ask(address, "Tracking/CreateRun", {"name": "counted"})["id"]
+    points = [{"metric": name, "value": value} for name, value in metrics.items()]
+    ask(address, "Tracking/LogBatch", {"run": run, "points": points})
+    browser.open(f"{address}#/runs/Default/{run}", "last values")
+    assert_equal(shown("tbody tr"), metrics)
+    assert not browser.problems
+
+
 def test_texts_of_users_stay_texts(browser: Browser, address: str) -> None:
     ask(address, "Registry/CreateModel", {"name": "page", "description": MARKUP})
     run = ask(address, "Tracking/CreateRun", {"name": MARKUP, "params": {"given": MARKUP}})

@@ -34,6 +34,11 @@ pub struct GroupClock {
     #[cbor(skip_if = "is_zero")]
     #[serde(skip)]
     pub erased: u64,
+    /// Whether the group refuses what would change its content, because another cluster has taken over.
+    #[n(6)]
+    #[cbor(skip_if = "crate::request::is_false")]
+    #[serde(skip)]
+    pub is_fenced: bool,
 }
 
 #[allow(
@@ -57,6 +62,7 @@ impl GroupClock {
             early_answers: false,
             raised_at: Timestamp::MIN,
             erased: 0,
+            is_fenced: false,
         }
     }
 }

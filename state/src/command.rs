@@ -1,4 +1,4 @@
-//! The commands that a group accepts.
+//! The commands that a group accepts. Laid out by hand, with the number of each field in front of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,25 +14,21 @@ use crate::{GroupId, NodeId, Timestamp, ViewId, dataset, deployment, job, namesp
 
 /// A command to a group. Control commands go to group 0, the others to the group of the name or key they carry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
+#[rustfmt::skip]
 pub enum Command {
     /// Control: makes the cluster, once; its first node is `first`.
     #[n(0)]
     InitCluster {
         /// Random identity.
-        #[n(0)]
-        id: u128,
+        #[n(0)] id: u128,
         /// A name for people.
-        #[n(1)]
-        name: String,
+        #[n(1)] name: String,
         /// Data groups, a power of two.
-        #[n(2)]
-        groups: u64,
+        #[n(2)] groups: u64,
         /// Voters per group when there are enough nodes.
-        #[n(3)]
-        replication_factor: u32,
+        #[n(3)] replication_factor: u32,
         /// The node that makes it.
-        #[n(4)]
-        first: NodeSpec,
+        #[n(4)] first: NodeSpec,
     },
     /// Control: gives a joining node its id.
     #[n(1)]
@@ -47,37 +43,29 @@ pub enum Command {
     #[n(4)]
     SetPlacement {
         /// The group.
-        #[n(0)]
-        group: GroupId,
+        #[n(0)] group: GroupId,
         /// The revision that this replaces.
-        #[n(1)]
-        expected: u64,
+        #[n(1)] expected: u64,
         /// The new placement; its revision is set by the decision.
-        #[n(2)]
-        placement: Placement,
+        #[n(2)] placement: Placement,
     },
     /// Control: makes a namespace, or changes what its groups are to survive.
     #[n(5)]
     PutNamespace {
         /// Its name.
-        #[n(0)]
-        name: String,
+        #[n(0)] name: String,
         /// What its groups are to survive.
-        #[n(1)]
-        policy: namespace::Policy,
+        #[n(1)] policy: namespace::Policy,
         /// The number of groups, a power of two. `None` is one for a new namespace and no change for an existing one.
-        #[n(2)]
-        groups: Option<u64>,
+        #[n(2)] groups: Option<u64>,
     },
     /// Control: records that a group has been created by its only voter.
     #[n(6)]
     FoundGroup {
         /// The group.
-        #[n(0)]
-        group: GroupId,
+        #[n(0)] group: GroupId,
         /// The node that created it.
-        #[n(1)]
-        node: NodeId,
+        #[n(1)] node: NodeId,
     },
     /// Control: declares an entity, or changes its description.
     #[n(7)]
@@ -89,11 +77,9 @@ pub enum Command {
     #[n(9)]
     ActivateView {
         /// The view's name.
-        #[n(0)]
-        name: String,
+        #[n(0)] name: String,
         /// The version that has been installed.
-        #[n(1)]
-        schema_version: u32,
+        #[n(1)] schema_version: u32,
     },
     /// Control: declares or changes a feature service.
     #[n(10)]
@@ -105,14 +91,11 @@ pub enum Command {
     #[n(12)]
     PlaceDeployment {
         /// The deployment's name.
-        #[n(0)]
-        name: String,
+        #[n(0)] name: String,
         /// The revision that this replaces.
-        #[n(1)]
-        expected: u64,
+        #[n(1)] expected: u64,
         /// One node per replica.
-        #[n(2)]
-        placement: Vec<NodeId>,
+        #[n(2)] placement: Vec<NodeId>,
     },
     /// Control: declares or changes a monitor.
     #[n(13)]
@@ -130,14 +113,11 @@ pub enum Command {
     #[n(17)]
     PushRows {
         /// The view.
-        #[n(0)]
-        view: ViewId,
+        #[n(0)] view: ViewId,
         /// The schema version that the values follow.
-        #[n(1)]
-        schema_version: u32,
+        #[n(1)] schema_version: u32,
         /// The rows; each is accepted or refused on its own.
-        #[cbor(n(2), with = "crate::packed")]
-        rows: Vec<row::IncomingRow>,
+        #[cbor(n(2), with = "crate::packed")] rows: Vec<row::IncomingRow>,
         /// Rows to refuse whatever the schema says, by position, with the reason, for instance a missing time.
         #[cbor(n(3), skip_if = "BTreeMap::is_empty")]
         #[serde(skip)]
@@ -155,40 +135,31 @@ pub enum Command {
     #[n(18)]
     CreateModel {
         /// Unique name.
-        #[n(0)]
-        name: String,
+        #[n(0)] name: String,
         /// What it predicts.
-        #[n(1)]
-        description: String,
+        #[n(1)] description: String,
     },
     /// Data: registers a version of a model.
     #[n(19)]
     CreateVersion {
         /// The model's name.
-        #[n(0)]
-        model: String,
+        #[n(0)] model: String,
         /// What it is.
-        #[n(1)]
-        spec: VersionSpec,
+        #[n(1)] spec: VersionSpec,
     },
     /// Data: moves an alias if it still points to `expected` (`None`: without this check).
     #[n(20)]
     SetAlias {
         /// The model's name.
-        #[n(0)]
-        model: String,
+        #[n(0)] model: String,
         /// The alias.
-        #[n(1)]
-        alias: String,
+        #[n(1)] alias: String,
         /// The version to point to; `None` takes the alias away.
-        #[n(2)]
-        version: Option<u64>,
+        #[n(2)] version: Option<u64>,
         /// The version that it must point to; `Some(None)` means that the alias must not be set.
-        #[cbor(n(3), with = "crate::packed")]
-        expected: Option<Option<u64>>,
+        #[cbor(n(3), with = "crate::packed")] expected: Option<Option<u64>>,
         /// Why, for people.
-        #[n(4)]
-        reason: String,
+        #[n(4)] reason: String,
     },
     /// Data: registers a built dataset; its version and time are set by the decision.
     #[n(21)]
@@ -197,40 +168,31 @@ pub enum Command {
     #[n(22)]
     SubmitJob {
         /// Unique id.
-        #[n(0)]
-        id: String,
+        #[n(0)] id: String,
         /// What to do.
-        #[n(1)]
-        spec: job::JobSpec,
+        #[n(1)] spec: job::JobSpec,
     },
     /// Data: a coordinator takes a job over and gets the next epoch.
     #[n(23)]
     ClaimJob {
         /// The job.
-        #[n(0)]
-        id: String,
+        #[n(0)] id: String,
         /// The coordinator's node.
-        #[n(1)]
-        node: NodeId,
+        #[n(1)] node: NodeId,
     },
     /// Data: commits one iterate.
     #[n(24)]
     AdvanceJob {
         /// The job.
-        #[n(0)]
-        id: String,
+        #[n(0)] id: String,
         /// The epoch of the coordinator.
-        #[n(1)]
-        epoch: u64,
+        #[n(1)] epoch: u64,
         /// The number of this iterate: one more than the last.
-        #[n(2)]
-        step: u64,
+        #[n(2)] step: u64,
         /// The trainer's state after it, or what is new of it.
-        #[cbor(n(3), with = "minicbor::bytes")]
-        checkpoint: Vec<u8>,
+        #[cbor(n(3), with = "minicbor::bytes")] checkpoint: Vec<u8>,
         /// The loss after it.
-        #[n(4)]
-        loss: f64,
+        #[n(4)] loss: f64,
         /// So many bytes of the checkpoint before stay, in front of this one.
         #[cbor(n(5), skip_if = "crate::request::is_zero")]
         #[serde(skip)]
@@ -240,17 +202,13 @@ pub enum Command {
     #[n(25)]
     FinishJob {
         /// The job.
-        #[n(0)]
-        id: String,
+        #[n(0)] id: String,
         /// The epoch of the coordinator.
-        #[n(1)]
-        epoch: u64,
+        #[n(1)] epoch: u64,
         /// The version that it made, or that has predicted.
-        #[n(2)]
-        version: u64,
+        #[n(2)] version: u64,
         /// Metrics by name.
-        #[n(3)]
-        metrics: BTreeMap<String, f64>,
+        #[n(3)] metrics: BTreeMap<String, f64>,
         /// The files that it has written, if it is a batch prediction.
         #[cbor(n(4), skip_if = "Vec::is_empty")]
         #[serde(skip)]
@@ -260,40 +218,31 @@ pub enum Command {
     #[n(26)]
     FailJob {
         /// The job.
-        #[n(0)]
-        id: String,
+        #[n(0)] id: String,
         /// The epoch of the coordinator.
-        #[n(1)]
-        epoch: u64,
+        #[n(1)] epoch: u64,
         /// What went wrong.
-        #[n(2)]
-        reason: String,
+        #[n(2)] reason: String,
     },
     /// Data: stops a job for good.
     #[n(27)]
     CancelJob {
         /// The job.
-        #[n(0)]
-        id: String,
+        #[n(0)] id: String,
     },
     /// Data: adds a delta of counters to drift windows.
     #[n(28)]
     FlushDrift {
         /// The deployment.
-        #[n(0)]
-        deployment: String,
+        #[n(0)] deployment: String,
         /// The node whose counters these are.
-        #[n(1)]
-        source: FlushSource,
+        #[n(1)] source: FlushSource,
         /// Increases with every flush of the source; a flush whose number is not larger than the last one is ignored.
-        #[n(2)]
-        sequence: u64,
+        #[n(2)] sequence: u64,
         /// The deltas: version, start of window, counters.
-        #[cbor(n(3), with = "crate::packed")]
-        windows: Vec<(VersionId, Timestamp, WindowCounts)>,
+        #[cbor(n(3), with = "crate::packed")] windows: Vec<(VersionId, Timestamp, WindowCounts)>,
         /// Predictions to keep until their labels come.
-        #[n(4)]
-        predictions: Vec<LoggedPrediction>,
+        #[n(4)] predictions: Vec<LoggedPrediction>,
         /// Predictions to keep together with their features.
         #[n(5)]
         #[serde(skip)]
@@ -303,62 +252,47 @@ pub enum Command {
     #[n(29)]
     ReportDrift {
         /// The deployment.
-        #[n(0)]
-        deployment: String,
+        #[n(0)] deployment: String,
         /// The version.
-        #[n(1)]
-        version: VersionId,
+        #[n(1)] version: VersionId,
         /// Start of the window.
-        #[n(2)]
-        window: Timestamp,
+        #[n(2)] window: Timestamp,
         /// The verdict.
-        #[n(3)]
-        report: DriftReport,
+        #[n(3)] report: DriftReport,
         /// The alert to raise; one per window and version is kept.
-        #[n(4)]
-        alert: Option<Alert>,
+        #[n(4)] alert: Option<Alert>,
     },
     /// Data: joins labels to predictions by id.
     #[n(30)]
     RecordLabels {
         /// The deployment.
-        #[n(0)]
-        deployment: String,
+        #[n(0)] deployment: String,
         /// Length of the time windows that outcomes are grouped by, in microseconds.
-        #[n(1)]
-        window_micros: i64,
+        #[n(1)] window_micros: i64,
         /// Prediction id and label.
-        #[n(2)]
-        labels: Vec<(String, f64)>,
+        #[n(2)] labels: Vec<(String, f64)>,
     },
     /// Data: starts a run unless one is open or the last one is too recent.
     #[n(31)]
     StartPipeline {
         /// The declaration.
-        #[n(0)]
-        pipeline: Pipeline,
+        #[n(0)] pipeline: Pipeline,
         /// What starts it.
-        #[n(1)]
-        trigger: String,
+        #[n(1)] trigger: String,
         /// The event time it is started at.
-        #[n(2)]
-        as_of: Timestamp,
+        #[n(2)] as_of: Timestamp,
     },
     /// Data: moves a run on if it is still at the stage of rank `from`.
     #[n(32)]
     AdvancePipeline {
         /// The pipeline's name.
-        #[n(0)]
-        name: String,
+        #[n(0)] name: String,
         /// The run.
-        #[n(1)]
-        number: u64,
+        #[n(1)] number: u64,
         /// The rank of the stage it leaves.
-        #[n(2)]
-        from: u8,
+        #[n(2)] from: u8,
         /// The stage it enters.
-        #[n(3)]
-        stage: Stage,
+        #[n(3)] stage: Stage,
     },
     /// Control: raises the cluster version to the one that this entry names; every node has to understand it.
     #[n(33)]
@@ -396,4 +330,10 @@ pub enum Command {
     /// Takes a step of a bulk load.
     #[n(44)]
     Load(#[n(0)] crate::load::LoadCommand),
+    /// Has the group refuse what would change its content, or take it again.
+    #[n(45)]
+    Fence(#[n(0)] bool),
+    /// Data: protects an alias, or approves a move of it.
+    #[n(46)]
+    Protect(#[n(0)] crate::registry::ProtectionCommand),
 }

@@ -39,6 +39,7 @@ pub mod program;
 pub mod read;
 pub mod record;
 pub mod registry;
+pub mod rehearsal;
 pub mod rejection;
 pub mod request;
 pub mod rollout;

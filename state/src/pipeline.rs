@@ -9,6 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
+use crate::program::Program;
 use crate::schedule::Schedule;
 
 /// The metrics that can decide between two versions, each with whether less of it is better.
@@ -77,6 +78,10 @@ pub struct Pipeline {
     #[n(14)]
     #[serde(skip)]
     pub schedule: Option<Schedule>,
+    /// The program that trains and registers the candidate, in place of an algorithm with its settings.
+    #[n(15)]
+    #[serde(skip)]
+    pub run: Option<Box<Program>>,
 }
 
 /// The stage of a run.

@@ -12,6 +12,7 @@ mod deployment;
 mod draft;
 mod drift;
 mod erase;
+mod fence;
 mod field;
 mod forget;
 mod job;
@@ -20,6 +21,7 @@ mod namespace;
 mod notes;
 mod pipeline;
 mod placement;
+mod protection;
 mod registry;
 mod requests;
 mod rows;
@@ -87,12 +89,16 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
             });
         }
     };
+    if before.is_fenced && !fence::lets_through(&request.command) {
+        return Ok(fence::refusal());
+    }
     let clock = GroupClock {
         now: before.now.max(request.at),
         version: before.version.max(request.version),
         ..before
     };
     let mut draft = Draft::new(view, position, clock, &request.by);
+    draft.is_of_client = request.origin.is_some();
     let decided = audit::check(request).map_err(Stop::Rejected);
     let outcome = match decided.and_then(|()| decide(&mut draft, &request.command)) {
         Ok(answer) => {
@@ -117,9 +123,8 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
 #[rustfmt::skip]
 fn decide(draft: &mut Draft<'_>, command: &Command) -> Decided {
     match command {
-        Command::InitCluster { id, name, groups, replication_factor, first } => {
-            let cluster = topology::founded(draft, *id, name, (*groups, *replication_factor));
-            topology::init(draft, cluster, first)
+        Command::InitCluster { id, name, groups, replication_factor: factor, first } => {
+            topology::init(draft, topology::founded(draft, *id, name, (*groups, *factor)), first)
         }
         Command::RegisterNode(spec) => topology::register(draft, spec),
         Command::UpdateNode(id, spec) => topology::update(draft, *id, spec),
@@ -128,6 +133,7 @@ fn decide(draft: &mut Draft<'_>, command: &Command) -> Decided {
         Command::PutNamespace { name, policy, groups } => namespace::put(draft, name, policy, *groups),
         Command::RaiseVersion => topology::raise_version(draft),
         Command::SetReplicationFactor(factor) => topology::set_factor(draft, *factor),
+        Command::Fence(is_fenced) => fence::set(draft, *is_fenced),
         Command::FoundGroup { group, node } => placement::found(draft, *group, *node),
         Command::Access(command) => access::decide(draft, command),
         Command::Alert(command) => alerting::decide(draft, command),
@@ -157,9 +163,8 @@ fn decide(draft: &mut Draft<'_>, command: &Command) -> Decided {
         }
         Command::CreateModel { name, description } => registry::create_model(draft, name, description),
         Command::CreateVersion { model, spec } => registry::create_version(draft, model, spec),
-        Command::SetAlias { model, alias, version, expected, reason } => {
-            registry::set_alias(draft, (model, alias), *version, *expected, reason)
-        }
+        Command::SetAlias { model, alias, version, expected, reason } => registry::set_alias(draft, (model, alias), *version, *expected, reason),
+        Command::Protect(command) => protection::decide(draft, command),
         Command::PutDataset(manifest) => dataset::put(draft, manifest),
         Command::SubmitJob { id, spec } => job::submit(draft, id, spec),
         Command::ClaimJob { id, node } => job::claim(draft, id, *node),

@@ -23,6 +23,58 @@ pub struct Model {
     /// When it was registered.
     #[n(3)]
     pub created_at: Timestamp,
+    /// The aliases that move only by the word of two people.
+    #[n(4)]
+    #[cbor(skip_if = "BTreeMap::is_empty")]
+    #[serde(skip)]
+    pub protected: BTreeMap<String, Protection>,
+}
+
+/// What a model keeps of a protected alias.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct Protection {
+    /// The approval that waits for somebody else to make the move.
+    #[n(0)]
+    pub approval: Option<Approval>,
+}
+
+/// Somebody's word for one move of an alias.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Approval {
+    /// The version that it may point to; `None` lets it be taken away.
+    #[n(0)]
+    pub version: Option<u64>,
+    /// Who has approved it.
+    #[n(1)]
+    pub by: String,
+}
+
+/// A change of the protection of an alias.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub struct ProtectionCommand {
+    /// The model's name.
+    #[n(0)]
+    pub model: String,
+    /// The alias, which need not exist.
+    #[n(1)]
+    pub alias: String,
+    /// What changes.
+    #[n(2)]
+    pub step: ProtectionStep,
+}
+
+/// What changes of the protection of an alias.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+pub enum ProtectionStep {
+    /// From now on it needs an approval.
+    #[n(0)]
+    Protect,
+    /// It needs none any more.
+    #[n(1)]
+    Unprotect,
+    /// The sender approves that it points to this version, or to none.
+    #[n(2)]
+    Approve(#[n(0)] Option<u64>),
 }
 
 /// A file that belongs to a version, kept as content-addressed chunks.

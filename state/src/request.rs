@@ -196,6 +196,11 @@ pub(crate) const fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
+/// Whether a switch can be left out of an entry or a record.
+pub(crate) const fn is_false(switch: &bool) -> bool {
+    !*switch
+}
+
 /// The known format of an entry, and what follows it.
 fn body(bytes: &[u8]) -> Result<(u8, &[u8]), DecodeError> {
     match bytes.split_first() {

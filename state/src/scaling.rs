@@ -26,6 +26,9 @@ pub enum Aim {
     /// The mean time in which it answers, in microseconds.
     #[n(2)]
     Latency(#[n(0)] u64),
+    /// The share of a processor that it keeps busy, in thousandths.
+    #[n(3)]
+    Processor(#[n(0)] u64),
 }
 
 /// A number of replicas that follows the load, as declared.
@@ -56,6 +59,8 @@ pub struct Load {
     pub latency_micros: u64,
     /// Requests that waited for a replica or were being answered, on average.
     pub in_flight: u64,
+    /// The processors that were kept busy, in thousandths.
+    pub processors: u64,
     /// Whether somebody asks in vain, because there is no replica.
     pub is_missed: bool,
 }
@@ -117,6 +122,10 @@ impl Scaling {
         let (found, wanted, what) = match self.aim {
             Aim::Queue(wanted) => (mean(load.queue_micros), wanted, "us in the queue"),
             Aim::Latency(wanted) => (mean(load.latency_micros), wanted, "us for an answer"),
+            Aim::Processor(wanted) => {
+                let each = load.processors / u64::from(replicas.max(1));
+                (each, wanted, "thousandths of a processor at each replica")
+            }
             Aim::InFlight(wanted) => {
                 let each = load.in_flight.saturating_mul(1_000) / u64::from(replicas.max(1));
                 (each, wanted, "thousandths of a request in flight at each replica")
@@ -203,6 +212,19 @@ mod tests {
         };
         assert_eq!(scaling.needed(4, &load).0, 6);
         assert_eq!(scaling.needed(6, &load).0, 6);
+    }
+
+    #[test]
+    fn busy_processors_are_shared_out() {
+        let scaling = Scaling {
+            aim: Aim::Processor(500),
+            ..SCALING
+        };
+        let load = Load {
+            processors: 3_000,
+            ..waited(0)
+        };
+        assert_eq!([4, 6, 12].map(|now| scaling.needed(now, &load).0), [6, 6, 6]);
     }
 
     #[test]

@@ -71,6 +71,20 @@ pub fn begin_again(
     }))
 }
 
+/// What changes in any group that begins again: the fence stays with the former cluster.
+///
+/// # Errors
+/// When the group cannot be read.
+pub fn without_fence(group: &dyn StateReader) -> Result<Option<Change>, Fault> {
+    let clock = group.get(&Key::Clock)?.map(GroupClock::try_from).transpose()?;
+    let lifted = |clock| GroupClock {
+        is_fenced: false,
+        ..clock
+    };
+    let fenced = clock.filter(|clock| clock.is_fenced);
+    Ok(fenced.map(|clock| Change::Put(Key::Clock, lifted(clock).into())))
+}
+
 fn now(control: &dyn StateReader) -> Result<Timestamp, Fault> {
     let clock = control.get(&Key::Clock)?;
     let clock = clock.and_then(|record| GroupClock::try_from(record).ok());
@@ -103,6 +117,7 @@ fn joined(id: NodeId, spec: &NodeSpec, joined_at: Timestamp) -> Node {
         state: NodeState::Active,
         joined_at,
         certificate: spec.certificate.clone(),
+        serves_only: false,
     }
 }
 

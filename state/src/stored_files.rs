@@ -1,11 +1,13 @@
-//! The files of the artifact store that a record names.
+//! The files of the artifact store that a record or a command names.
 //!
 //! Invariant: every kind of record is in the match below, so that a backup leaves out no file that a record needs.
 
+use crate::command::Command;
 use crate::dataset::{DatasetManifest, Spine};
 use crate::job::Job;
 use crate::record::Record;
 use crate::registry::Artifact;
+use crate::tracking::{RunChange, TrackingCommand};
 
 impl Record {
     /// The files that the record names.
@@ -67,6 +69,21 @@ impl Record {
             | Self::Source(_)
             | Self::SourceMark(_)
             | Self::Notes(_) => Vec::new(),
+        }
+    }
+}
+
+impl Command {
+    /// The files that records may name after the command and did not before.
+    pub fn files(&self) -> Vec<&Artifact> {
+        match self {
+            Self::CreateVersion { spec, .. } => spec.artifacts.iter().collect(),
+            Self::PutDataset(manifest) => of_dataset(manifest),
+            Self::SubmitJob { spec, .. } => spec.batch.iter().flat_map(|batch| &batch.file).collect(),
+            Self::FinishJob { output, .. } => output.iter().collect(),
+            Self::Track(TrackingCommand::ChangeRun(_, RunChange::PutFile(_, file))) => vec![file],
+            // A law of the tests finds a command that is missing above.
+            _ => Vec::new(),
         }
     }
 }

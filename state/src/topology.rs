@@ -102,6 +102,18 @@ pub struct Node {
     #[n(8)]
     #[serde(skip)]
     pub certificate: Option<String>,
+    /// Whether it only serves models, and holds nothing but a copy of the catalog. It never changes.
+    #[n(9)]
+    #[cbor(skip_if = "crate::request::is_false")]
+    #[serde(skip)]
+    pub serves_only: bool,
+}
+
+impl Node {
+    /// Whether it takes replicas of groups, and work on their data.
+    pub fn takes_data(&self) -> bool {
+        self.state == NodeState::Active && !self.serves_only
+    }
 }
 
 /// A node that asks to join.
@@ -126,6 +138,11 @@ pub struct NodeSpec {
     #[n(5)]
     #[serde(skip)]
     pub certificate: Option<String>,
+    /// Whether it only serves models. It counts when the node joins.
+    #[n(6)]
+    #[cbor(skip_if = "crate::request::is_false")]
+    #[serde(skip)]
+    pub serves_only: bool,
 }
 
 /// What a group weighs when it is placed.

@@ -69,8 +69,8 @@ impl Command {
                 true
             }
             Self::Alert(_) | Self::Track(_) | Self::Note(_) | Self::Rollout(..) | Self::Scale(..) => true,
-            Self::SetReplicationFactor(_) => true,
-            Self::Load(_) => true,
+            Self::SetReplicationFactor(_) | Self::Load(_) | Self::Fence(_) | Self::Protect(_) => true,
+            Self::RegisterNode(spec) => spec.serves_only,
             Self::PutEntity(entity) => !entity.annotations.is_empty(),
             Self::PutView(view) => is_new_view(view),
             Self::InstallSchema(installed) => is_new_view(&installed.definition),
@@ -99,7 +99,10 @@ impl Command {
             }
             Self::PutPipeline(pipeline) | Self::StartPipeline { pipeline, .. } => {
                 let is_early = ["auc", "log_loss"].contains(&pipeline.gate_metric.as_str());
-                !pipeline.text_parameters.is_empty() || pipeline.schedule.is_some() || !is_early
+                !pipeline.text_parameters.is_empty()
+                    || pipeline.schedule.is_some()
+                    || pipeline.run.is_some()
+                    || !is_early
             }
             Self::AdvanceJob { kept, .. } => *kept > 0,
             Self::FinishJob { output, .. } => !output.is_empty(),

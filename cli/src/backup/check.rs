@@ -20,7 +20,8 @@ impl Backup {
                 Some(format!("`{}` of group g{group} {fault}", file.name))
             })
         });
-        let files = self.manifest.files.iter();
+        let pages = self.manifest.pages().map(|page| (&page.sha256, &page.bytes));
+        let files = self.manifest.files.iter().chain(pages);
         let of_store = files.filter_map(|(sha256, bytes)| {
             let content = self.read(&self.stored_file(sha256));
             let fault = fault(content, (*bytes, sha256), seen)?;
@@ -97,8 +98,7 @@ mod tests {
             begun_at: name.to_owned(),
             groups: BTreeMap::from([(0, group)]),
             files: BTreeMap::from([(sha256, artifact.len() as u64)]),
-            key: None,
-            added: 0,
+            ..Manifest::default()
         }
     }
 

@@ -177,9 +177,8 @@ mod tests {
             cluster_version: 2,
             begun_at: name.to_owned(),
             groups: BTreeMap::from([(0, group)]),
-            files: BTreeMap::new(),
-            key: None,
             added,
+            ..Manifest::default()
         };
         Store::Disk.complete(&root.join(name), &manifest).unwrap();
         added

@@ -142,7 +142,11 @@ async fn present(prepared: &Prepared) -> Result<f64> {
     Ok(share(there, values.count()))
 }
 
-fn request(prepared: &Prepared, (from, rows): (usize, usize), vectors: Vectors) -> v1::PredictRequest {
+pub(super) fn request(
+    prepared: &Prepared,
+    (from, rows): (usize, usize),
+    vectors: Vectors,
+) -> v1::PredictRequest {
     let (table, as_of_micros) = prepared.questions(from, rows, vectors);
     v1::PredictRequest {
         deployment: prepared.deployment().to_owned(),

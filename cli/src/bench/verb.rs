@@ -16,7 +16,7 @@ use crate::error::CliError;
                   covey bench age --binary covey-0.1.0"
 )]
 pub struct Bench {
-    /// The measurement: predict, serving, features, trees, training, tracking, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
+    /// The measurement: predict, serving, scaling, features, trees, training, tracking, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
     #[arg(required_unless_present = "all")]
     name: Option<String>,
     /// All measurements, one after the other

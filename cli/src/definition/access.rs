@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_word_that_no_right_has_is_refused_with_those_that_there_are() {
-        let role = "kind: Role\nname: fraud\ngrants:\n  - {actions: [run], kinds: [view]}\n";
+        let role = "kind: Role\nname: fraud\ngrants:\n  - {actions: [fly], kinds: [view]}\n";
         let binding = "kind: RoleBinding\nname: fraud\nrole: fraud\nsubjects: [ada]\n";
         for (text, parts) in [
             (role, ["grants[0].actions[0]", "predict"]),

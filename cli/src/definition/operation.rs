@@ -1,6 +1,7 @@
 //! Datasets, training jobs, pipelines, deployments and monitors as they are written in YAML.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
@@ -10,6 +11,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::ensemble;
+use super::program::RunDefinition;
 use super::rollout::RolloutDefinition;
 use super::scaling::Replicas;
 use super::search::SearchDefinition;
@@ -209,7 +211,8 @@ pub(super) struct PipelineDefinition {
     alias: String,
     dataset: String,
     lookback: Option<Length>,
-    algorithm: String,
+    algorithm: Option<String>,
+    run: Option<RunDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     parameters: BTreeMap<String, Setting>,
     #[serde(default, deserialize_with = "empty_is_default")]
@@ -222,30 +225,30 @@ pub(super) struct PipelineDefinition {
     schedule: Option<ScheduleDefinition>,
 }
 
-impl TryFrom<PipelineDefinition> for v1::Pipeline {
-    type Error = String;
-
-    fn try_from(pipeline: PipelineDefinition) -> Result<Self, String> {
-        let (parameters, text_parameters) = cell::settings(pipeline.parameters);
-        Ok(Self {
-            name: pipeline.name,
-            model: pipeline.model,
-            alias: pipeline.alias,
-            dataset: pipeline.dataset,
-            lookback_micros: pipeline.lookback.map_or(0, Length::micros),
-            algorithm: pipeline.algorithm,
+impl PipelineDefinition {
+    /// The definition in a YAML file of this folder.
+    pub(super) fn of_folder(self, folder: &Path) -> Result<v1::Pipeline, String> {
+        if self.algorithm.is_some() == self.run.is_some() {
+            return Err("one of the fields `algorithm` and `run` is needed".to_owned());
+        }
+        let (parameters, text_parameters) = cell::settings(self.parameters);
+        Ok(v1::Pipeline {
+            name: self.name,
+            model: self.model,
+            alias: self.alias,
+            dataset: self.dataset,
+            lookback_micros: self.lookback.map_or(0, Length::micros),
+            algorithm: self.algorithm.unwrap_or_default(),
+            run: self.run.map(|run| run.of_folder(folder)).transpose()?,
             parameters,
-            seed: pipeline.seed,
-            exclude: pipeline.exclude,
-            holdout_micros: pipeline.holdout.micros(),
-            gate_metric: pipeline.gate.metric.0,
-            gate_margin: pipeline.gate.margin,
-            cooldown_micros: pipeline.cooldown.micros(),
+            seed: self.seed,
+            exclude: self.exclude,
+            holdout_micros: self.holdout.micros(),
+            gate_metric: self.gate.metric.0,
+            gate_margin: self.gate.margin,
+            cooldown_micros: self.cooldown.micros(),
             text_parameters,
-            schedule: pipeline
-                .schedule
-                .map(v1::pipeline::Schedule::try_from)
-                .transpose()?,
+            schedule: self.schedule.map(v1::pipeline::Schedule::try_from).transpose()?,
         })
     }
 }

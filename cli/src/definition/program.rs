@@ -27,7 +27,7 @@ pub(super) struct JobDefinition {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RunDefinition {
+pub(super) struct RunDefinition {
     #[serde(default, deserialize_with = "empty_is_default")]
     command: Vec<String>,
     image: Option<String>,
@@ -50,11 +50,21 @@ struct ResourcesDefinition {
 }
 
 impl JobDefinition {
-    /// The definition in a YAML file of this folder, with everything that it leaves out but the role.
+    /// The definition in a YAML file of this folder.
     pub(super) fn of_folder(self, folder: &Path) -> Result<Object, String> {
-        let run = self.run;
+        let spec = v1::JobSpec {
+            run: Some(self.run.of_folder(folder)?),
+            ..v1::JobSpec::default()
+        };
+        Ok(Object::Training(self.id, spec))
+    }
+}
+
+impl RunDefinition {
+    /// The program in a YAML file of this folder, with everything that it leaves out but the role.
+    pub(super) fn of_folder(self, folder: &Path) -> Result<v1::Program, String> {
         let mut files = BTreeMap::new();
-        for path in &run.files {
+        for path in &self.files {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             if files
                 .insert(name.to_string(), text(&folder.join(path))?)
@@ -64,22 +74,18 @@ impl JobDefinition {
             }
         }
         let written = v1::Program {
-            command: run.command,
-            image: run.image.unwrap_or_default(),
-            environment: run.environment,
+            command: self.command,
+            image: self.image.unwrap_or_default(),
+            environment: self.environment,
             files,
-            memory_bytes: run.resources.memory.as_deref().map(bytes).transpose()?,
-            processors: run.resources.processors,
-            time_micros: run.resources.time.map(Length::micros),
-            network: run.network.unwrap_or_default(),
-            role: run.role.unwrap_or_default(),
+            memory_bytes: self.resources.memory.as_deref().map(bytes).transpose()?,
+            processors: self.resources.processors,
+            time_micros: self.resources.time.map(Length::micros),
+            network: self.network.unwrap_or_default(),
+            role: self.role.unwrap_or_default(),
         };
         let program = Program::try_from(written).map_err(|error| error.to_string())?;
-        let spec = v1::JobSpec {
-            run: Some(program.into()),
-            ..v1::JobSpec::default()
-        };
-        Ok(Object::Training(self.id, spec))
+        Ok(program.into())
     }
 }
 

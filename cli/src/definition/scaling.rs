@@ -33,6 +33,7 @@ enum TargetDefinition {
     QueueMs(f64),
     LatencyMs(f64),
     InFlight(f64),
+    Processor(f64),
 }
 
 const fn min_default() -> u32 {
@@ -60,6 +61,7 @@ impl TryFrom<ScalingDefinition> for v1::Scaling {
             TargetDefinition::QueueMs(millis) => Target::QueueMicros(micros(millis)?),
             TargetDefinition::LatencyMs(millis) => Target::LatencyMicros(micros(millis)?),
             TargetDefinition::InFlight(requests) => Target::InFlight(requests),
+            TargetDefinition::Processor(share) => Target::Processor(share),
         };
         let wire = Self {
             min: scaling.min,

@@ -2,6 +2,7 @@
 
 mod carry_out;
 mod compare;
+mod judge;
 mod prune;
 
 use std::path::PathBuf;
@@ -30,7 +31,7 @@ pub struct Apply {
     /// A YAML file, or a folder of them
     #[arg(short, long, value_name = "FILE_OR_DIR", required = true)]
     file: Vec<PathBuf>,
-    /// Only say what would change
+    /// Only say what would change, and fail if the cluster would refuse something
     #[arg(long)]
     dry_run: bool,
     /// Remove everything of these kinds that the files do not define
@@ -109,12 +110,13 @@ const REMOVED: &str = "remove";
 
 /// Prints what would change; if the cluster cannot be reached, prints what the files define.
 async fn dry_run(objects: &[Object], prune: &[Prunable], access: &Access) -> Result<(), CliError> {
-    let mut surplus = Vec::new();
+    let (mut surplus, mut verdict) = (Vec::new(), Ok(()));
     let changes = match access.connect().await {
         Ok(client) => {
             if !prune.is_empty() {
                 surplus = prune::surplus(&client, prune, objects).await?;
             }
+            verdict = judge::judge(&client, objects).await;
             compare::changes(&client, objects).await?
         }
         Err(error) if error.is_unavailable() => {
@@ -135,5 +137,5 @@ async fn dry_run(objects: &[Object], prune: &[Prunable], access: &Access) -> Res
         listing.row([object.kind().name().into(), object.name().into(), REMOVED.into()]);
     }
     listing.print(access.output);
-    Ok(())
+    verdict
 }

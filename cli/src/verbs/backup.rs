@@ -1,6 +1,7 @@
 //! `covey backup`: copies everything that a cluster holds into a folder or a bucket, and looks after these copies.
 
 mod group_file;
+mod logs;
 mod replacement;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ use crate::backup::shelf::{self, Shelf};
 use crate::backup::store::Store;
 use crate::backup::{Backup, FORMAT, Group, Manifest};
 use crate::error::CliError;
-use crate::output::{Card, Listing, Output, remark};
+use crate::output::{Card, Listing, Output, moment, remark};
 use crate::progress;
 use group_file::Receiving;
 pub(super) use replacement::Replacement;
@@ -73,7 +74,7 @@ impl BackupVerb {
             Self::Create { folder, key } => {
                 let keys = key.read()?;
                 let client = access.connect().await?;
-                let name = create(&client, &folder, &keys).await?;
+                let name = create(&client, (&folder, &keys), Past::Kept).await?;
                 let backup = Backup::open(&folder.join(name))?;
                 card(&backup).print(access.output);
                 remark(&format!(
@@ -109,8 +110,23 @@ fn card(backup: &Backup) -> Card {
 }
 
 fn list(folder: &Path, output: Output) -> Result<(), CliError> {
-    let mut listing = Listing::new(&["backup", "cluster", "groups", "files", "bytes", "bytes added"]);
-    for backup in Backup::all(folder)? {
+    let mut listing = Listing::new(&[
+        "backup",
+        "cluster",
+        "groups",
+        "files",
+        "bytes",
+        "bytes added",
+        "from",
+        "until",
+    ]);
+    let all = Backup::all(folder)?;
+    for backup in &all {
+        let before = all
+            .iter()
+            .find(|before| backup.manifest.continues.as_ref() == Some(&before.name));
+        let [from, until] =
+            [before.unwrap_or(backup), backup].map(|of| moment(of.manifest.cut_micros.unwrap_or(0)));
         listing.row([
             backup.name.clone().into(),
             backup.manifest.cluster.1.clone().into(),
@@ -118,6 +134,8 @@ fn list(folder: &Path, output: Output) -> Result<(), CliError> {
             backup.manifest.files.len().into(),
             backup.manifest.bytes().into(),
             backup.manifest.added.into(),
+            from,
+            until,
         ]);
     }
     listing.print(output);
@@ -156,8 +174,15 @@ fn remove(path: &Path) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Whether a backup has the logs since the one before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Past {
+    Kept,
+    LeftOut,
+}
+
 /// Writes a backup and returns its name.
-async fn create(client: &Client, root: &Path, keys: &Keys) -> Result<String, CliError> {
+async fn create(client: &Client, (root, keys): (&Path, &Keys), past: Past) -> Result<String, CliError> {
     let begun_at = moment_text(token::now().micros());
     // Colons are no part of names elsewhere.
     let name = begun_at
@@ -176,6 +201,26 @@ async fn create(client: &Client, root: &Path, keys: &Keys) -> Result<String, Cli
     let shelf = Shelf::new(&store, root, keys);
     let mut taken = Taken::new(&shelf);
     let catalog = taken.all(client).await?;
+    let cut_micros = taken.cut(client).await?;
+    if cut_micros.is_none() {
+        remark("a log could not be read to its end, so each group of this backup is of a moment of its own");
+    }
+    let follows = |earlier: &Backup| {
+        earlier.manifest.cluster.0 == catalog.cluster_id && earlier.manifest.cut_micros.is_some()
+    };
+    let mut continues = None;
+    // An earlier backup that cannot be read must not prevent this one.
+    if let Some(earlier) = Backup::all(root).into_iter().flatten().rfind(follows)
+        && past == Past::Kept
+        && cut_micros.is_some()
+    {
+        match taken.continue_from(client, &earlier).await? {
+            true => continues = Some(earlier.name),
+            false => remark(
+                "the logs do not reach back to the backup before, so no moment between the two can be restored",
+            ),
+        }
+    }
     let (mut files, mut added) = (BTreeMap::new(), taken.added.values().sum::<u64>());
     for artifact in taken.artifacts.into_values() {
         added += fetch(client, &shelf, &artifact).await?;
@@ -190,6 +235,8 @@ async fn create(client: &Client, root: &Path, keys: &Keys) -> Result<String, Cli
         files,
         key: keys.present(),
         added,
+        cut_micros,
+        continues,
     };
     store.complete(&path, &manifest)?;
     Ok(name)
@@ -298,6 +345,7 @@ impl<'a> Taken<'a> {
                         index: end.index,
                         applied: hex::encode(&end.applied),
                         files,
+                        ..Group::default()
                     };
                     self.groups.insert(group, held);
                     return Ok(end);

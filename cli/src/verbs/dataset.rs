@@ -149,6 +149,16 @@ impl Dataset {
             Self::Show { dataset } => card(&find(&client, &dataset).await?).print(access.output),
             Self::Download { dataset, to } => {
                 let manifest = find(&client, &dataset).await?;
+                if manifest.erased_at_micros.is_some() {
+                    let what = format!(
+                        "`{}@{}` is erased, because it held an entity that was erased",
+                        dataset.name, manifest.version
+                    );
+                    return Err(CliError::refused(
+                        what,
+                        "build a new version with `covey dataset build`",
+                    ));
+                }
                 artifact::check_given_out("the training set", &manifest.personal)?;
                 let to =
                     to.unwrap_or_else(|| format!("{}-{}.parquet", dataset.name, manifest.version).into());

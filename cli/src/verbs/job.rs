@@ -1,8 +1,6 @@
 //! `covey job`: trainings, batch predictions and programs.
 
 mod program;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeMap;
 
@@ -370,3 +368,6 @@ fn apart(numbers: &Numbers, prefix: &str) -> (Numbers, Numbers) {
         .map(|(name, value)| (name[prefix.len()..].to_owned(), value));
     (marked.collect(), others)
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,5 +1,6 @@
 //! `covey model`: shows models, their immutable versions, and the aliases that point to versions.
 
+mod alias;
 mod copy;
 mod export;
 mod external;
@@ -10,7 +11,6 @@ use std::path::PathBuf;
 
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
-use covey_state::Timestamp;
 use serde_json::{Map, Value as Json};
 
 pub(crate) use external::External;
@@ -18,7 +18,6 @@ pub(crate) use import::{Import, Standing};
 
 use super::{artifact, dataset::Named};
 use crate::access::Access;
-use crate::cell;
 use crate::error::CliError;
 use crate::output::{Card, Listing, Output, measure, moment, remark, version};
 use covey_client::Client;
@@ -52,7 +51,7 @@ pub enum Model {
             covey model alias set flight_delay champion 2\n  \
             covey model alias history flight_delay champion"
     )]
-    Alias(Alias),
+    Alias(alias::Alias),
     /// Register a model that another library has trained, or a program that answers for one, as a new version
     #[command(after_help = "Examples:\n  \
         covey model import flight_delay --file model.ubj --service flight_delay --alias champion\n  \
@@ -91,50 +90,6 @@ pub struct VersionChoice {
     /// The version that this alias points to
     #[arg(long)]
     alias: Option<String>,
-}
-
-/// Verbs of `covey model alias`.
-#[derive(Debug, clap::Subcommand)]
-pub enum Alias {
-    /// Point an alias to a version, or take it away
-    #[command(after_help = "Examples:\n  \
-        covey model alias set flight_delay champion 2 --reason 'better in June'\n  \
-        covey model alias set flight_delay champion 3 --expected 2\n  \
-        covey model alias set flight_delay canary --remove")]
-    Set {
-        /// The model
-        model: String,
-        /// The alias
-        alias: String,
-        /// The version to point to
-        #[arg(required_unless_present = "remove", value_parser = clap::value_parser!(u64).range(1..))]
-        version: Option<u64>,
-        /// Take the alias away
-        #[arg(long, conflicts_with = "version")]
-        remove: bool,
-        /// Take it away although deployments serve it; their replicas stay with the version that they have
-        #[arg(long, requires = "remove")]
-        force: bool,
-        /// Refuse unless it points to this version now; 0: to nothing
-        #[arg(long, value_name = "VERSION")]
-        expected: Option<u64>,
-        /// Why, for the history
-        #[arg(long, default_value = "")]
-        reason: String,
-    },
-    /// List what an alias pointed to, when, and who moved it
-    #[command(after_help = "Examples:\n  \
-        covey model alias history flight_delay champion\n  \
-        covey model alias history flight_delay champion --at 2013-06-01T12:00:00Z")]
-    History {
-        /// The model
-        model: String,
-        /// The alias
-        alias: String,
-        /// Only what it pointed to at this time
-        #[arg(long, value_name = "TIME", value_parser = cell::moment_option)]
-        at: Option<Timestamp>,
-    },
 }
 
 impl Model {
@@ -184,56 +139,6 @@ impl Model {
                     artifact::download(&client, &file, &path).await?;
                     remark(&format!("{} bytes in {}", file.bytes, path.display()));
                 }
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Alias {
-    async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
-        match self {
-            Self::Set {
-                model,
-                alias,
-                version,
-                remove: _,
-                force,
-                expected,
-                reason,
-            } => {
-                let said = version.map_or_else(|| "nothing".to_owned(), |number| format!("version {number}"));
-                remark(&format!("pointing `{alias}` of model `{model}` to {said}"));
-                let version = version.unwrap_or(0);
-                let request = v1::SetAliasRequest {
-                    model,
-                    alias,
-                    version,
-                    expected,
-                    reason,
-                    force,
-                };
-                client.registry().set_alias(request).await?;
-            }
-            Self::History { model, alias, at } => {
-                let at_micros = at.map(Timestamp::micros);
-                let request = v1::AliasHistoryRequest {
-                    model,
-                    alias,
-                    at_micros,
-                };
-                let reply = client.registry().alias_history(request).await?.into_inner();
-                let mut listing = Listing::new(&["at", "version", "previous", "by", "reason"]);
-                for moved in reply.moves {
-                    listing.row([
-                        moment(moved.at_micros),
-                        version(moved.version),
-                        version(moved.previous),
-                        moved.by.into(),
-                        moved.reason.into(),
-                    ]);
-                }
-                listing.print(output);
             }
         }
         Ok(())

@@ -178,6 +178,7 @@ fn health(node: &v1::Node) -> String {
     match (node.state(), node.dead, unheard) {
         (v1::NodeState::Removed, ..) => String::new(),
         (_, true, _) => format!("dead, {unheard}s"),
+        (_, false, 0) if node.serves_only => "live, serves only".to_owned(),
         (_, false, 0) => "live".to_owned(),
         (_, false, _) => format!("silent, {unheard}s"),
     }

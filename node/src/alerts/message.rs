@@ -47,7 +47,7 @@ impl Message {
         let body = match to.format {
             AlertFormat::Webhook => self.for_programs(),
             AlertFormat::Alertmanager => self.for_alertmanager(now),
-            AlertFormat::Slack => self.for_people(),
+            AlertFormat::Slack | AlertFormat::Email => self.for_people(),
         };
         let body = body.to_string().into_bytes();
         let mut headers = Vec::new();
@@ -62,6 +62,28 @@ impl Message {
             headers.push(("webhook-timestamp", seconds.to_string()));
         }
         (headers, body)
+    }
+
+    /// The alert as subject and text of a mail.
+    pub(super) fn mail(&self) -> (String, String) {
+        let Self {
+            id,
+            cluster,
+            rule,
+            subject,
+            raised,
+            ..
+        } = self;
+        let (state, until) = match raised.ended {
+            Some(ended) => ("is over", format!(" until {}", moment_text(ended.micros()))),
+            None => (self.severity(), String::new()),
+        };
+        let since = moment_text(raised.since.micros());
+        let text = format!(
+            "{subject}: {}\n\nSince {since}{until}.\nAlert {id} of rule {rule}.\n",
+            raised.what
+        );
+        (format!("[{cluster}] {rule} {state}: {subject}"), text)
     }
 
     const fn severity(&self) -> &'static str {
@@ -150,7 +172,7 @@ mod tests {
 
     fn sent(message: &Message, format: AlertFormat) -> (Vec<(&'static str, String)>, Json) {
         let to = Receiver {
-            webhook: Webhook::new("http://127.0.0.1:1", None).unwrap(),
+            way: crate::config::Way::Webhook(Webhook::new("http://127.0.0.1:1", None).unwrap()),
             format,
             secret: Some("0123456789abcdef".to_owned()),
         };
@@ -188,5 +210,11 @@ mod tests {
         let (_, body) = sent(&message(Some(3)), AlertFormat::Slack);
         let text = body["text"].as_str().unwrap();
         assert!(text.contains("is over") && text.contains("&lt;1 %"), "{text}");
+        let (subject, text) = message(None).mail();
+        assert_eq!(subject, "[prod] full-disks critical: node/n1");
+        assert!(
+            text.starts_with("node/n1: less than <1 %") && text.contains("Alert 5f"),
+            "{text}"
+        );
     }
 }

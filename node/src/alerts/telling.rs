@@ -67,7 +67,7 @@ impl Telling {
             };
             let again = match format {
                 AlertFormat::Alertmanager => ALERTMANAGER_EVERY,
-                AlertFormat::Webhook | AlertFormat::Slack => repeat,
+                AlertFormat::Webhook | AlertFormat::Slack | AlertFormat::Email => repeat,
             };
             let (is_due, failed) = match self.0.get(&errand) {
                 None => (true, 0),

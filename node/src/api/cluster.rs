@@ -160,6 +160,19 @@ impl Cluster for ClusterApi {
         ))
     }
 
+    async fn read_log(&self, request: Request<v1::ReadLogRequest>) -> Result<Response<v1::LogPage>, Status> {
+        let page = backup::log::read(&self.context, &Caller::of(&request), request.into_inner()).await?;
+        Ok(Response::new(page))
+    }
+
+    async fn set_fence(
+        &self,
+        request: Request<v1::SetFenceRequest>,
+    ) -> Result<Response<v1::SetFenceReply>, Status> {
+        backup::log::fence(&self.context, &Caller::of(&request), request.into_inner()).await?;
+        Ok(Response::new(v1::SetFenceReply {}))
+    }
+
     async fn set_replication_factor(
         &self,
         request: Request<v1::SetReplicationFactorRequest>,

@@ -33,6 +33,7 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::membership::Membership;
 use crate::memory::Budget;
+use crate::trace::{PARENT, Tracer};
 use call::{Call, METHODS, Streams};
 use covey_proto::connect::TIMEOUT_HEADER;
 use covey_proto::metadata::{REQUEST_ID, USER};
@@ -82,6 +83,7 @@ pub struct Gate {
     places: Places,
     operated: Budget,
     outcomes: Outcomes,
+    tracer: Tracer,
 }
 
 impl Gate {
@@ -97,6 +99,7 @@ impl Gate {
             }
         }
         Self {
+            tracer: Tracer::start(context.config.collector.as_ref(), context.groups.node()),
             door,
             context,
             membership,
@@ -136,6 +139,19 @@ pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Ne
         Err(failure) => (Uuid::new_v4(), Some(failure)),
     };
     let mut caller = caller_of(request.headers(), request_id, streams, started);
+    let mut digits = Uuid::encode_buffer();
+    let id = &*request_id.simple().encode_lower(&mut digits);
+    let parent = request
+        .headers()
+        .get(PARENT)
+        .and_then(|value| value.to_str().ok());
+    // What nodes ask each other by themselves begins no trace.
+    let may_trace = parent.is_some() || gate.entrance == Entrance::Clients;
+    let (hop, trace) = may_trace
+        .then(|| gate.tracer.arrive(method, id, parent))
+        .flatten()
+        .unzip();
+    caller.trace = trace;
     let (deadline, delivery) = (caller.deadline, request.extensions().get::<Delivery>().cloned());
     let is_allowed = wrong.map_or_else(|| site::check(&request, gate.door.is_guarded()), Err);
     let entered = match is_allowed.and_then(|()| gate.enter(&call)) {
@@ -145,10 +161,6 @@ pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Ne
         }
         Err(failure) => Err(failure),
     };
-    let mut digits = Uuid::encode_buffer();
-    let id = &*Uuid::from_u128(caller.request_id)
-        .simple()
-        .encode_lower(&mut digits);
     let span = tracing::info_span!("request", %method, %id, by = %caller.by);
     request.extensions_mut().insert(caller.clone());
 
@@ -175,6 +187,9 @@ pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Ne
     let seconds = started.elapsed().as_secs_f64();
     gate.outcomes
         .count(&gate.context.metrics, (&call, &code), seconds);
+    if let Some(hop) = hop {
+        hop.end(&code);
+    }
     tracing::debug!(parent: &span, %code, seconds, "request answered");
     response
 }
@@ -316,72 +331,4 @@ fn refused(call: &Call, failure: Failure) -> Response {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_grpc_timeout_is_digits_and_a_unit() {
-        assert_eq!(timeout_of("250m"), Some(Duration::from_millis(250)));
-        assert_eq!(timeout_of("3S"), Some(Duration::from_secs(3)));
-        for text in ["", "S", "-1S", "123456789S", "5x", "5é"] {
-            assert_eq!(timeout_of(text), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_request_id_that_is_none_is_refused_instead_of_having_repeats_carried_out_anew() {
-        let with = |id: &'static str| {
-            let mut headers = HeaderMap::new();
-            headers.insert(REQUEST_ID, HeaderValue::from_static(id));
-            request_id_of(&headers)
-        };
-        let id = "0123456789abcdef0123456789abcdef";
-        assert_eq!(with(id).unwrap().simple().to_string(), id);
-        assert!(!with("").unwrap().is_nil());
-        assert_eq!(
-            with("order-17").unwrap_err().to_string(),
-            "covey-request-id is invalid: \"order-17\" is no UUID; leave it out, or give each request one of its own"
-        );
-    }
-
-    #[test]
-    fn a_request_without_metadata_is_anonymous_and_gets_an_id_and_a_deadline() {
-        let now = Instant::now();
-        let caller = caller_of(&HeaderMap::new(), Uuid::new_v4(), Streams::default(), now);
-        assert_eq!(
-            (&*caller.by, caller.deadline),
-            ("anonymous", now + DEADLINE_DEFAULT)
-        );
-        assert_ne!(caller.request_id, 0);
-    }
-
-    #[test]
-    fn a_caller_without_grpc_says_in_milliseconds_how_long_it_waits() {
-        let now = Instant::now();
-        let mut headers = HeaderMap::new();
-        headers.insert(TIMEOUT_HEADER, HeaderValue::from_static("200"));
-        let caller = caller_of(&headers, Uuid::new_v4(), Streams::default(), now);
-        assert_eq!(caller.deadline, now + Duration::from_millis(190));
-    }
-
-    #[test]
-    fn a_stream_without_a_deadline_is_not_cut_after_that_of_a_request() {
-        let now = Instant::now();
-        for (method, request, reply) in [
-            ("covey.v1.Registry/UploadArtifact", true, false),
-            ("covey.v1.Registry/DownloadArtifact", false, true),
-            ("covey.v1.Training/WatchJob", false, true),
-            ("covey.v1.Cluster/VerifyGroup", false, true),
-        ] {
-            let streams = METHODS[method];
-            assert_eq!(streams, Streams { request, reply }, "{method}");
-            let caller = caller_of(&HeaderMap::new(), Uuid::new_v4(), streams, now);
-            assert_eq!(caller.deadline, now + DEADLINE_MAX, "{method}");
-            let mut headers = HeaderMap::new();
-            headers.insert("grpc-timeout", HeaderValue::from_static("5S"));
-            let caller = caller_of(&headers, Uuid::new_v4(), streams, now);
-            let heard_in_time = Duration::from_secs(5) - ANSWER_EARLIER_MAX;
-            assert_eq!(caller.deadline, now + heard_in_time, "{method}");
-        }
-    }
-}
+mod tests;

@@ -2,9 +2,12 @@
 
 use std::pin::Pin;
 
+use std::sync::Arc;
+
 use covey_proto::v1;
 use covey_proto::v1::monitoring_server::Monitoring;
 use covey_state::Timestamp;
+use covey_state::access::{Object, ObjectKind};
 use covey_state::monitor::Monitor;
 use covey_state::pipeline::Pipeline;
 use futures::{Stream, TryStreamExt};
@@ -15,7 +18,7 @@ use super::masked;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
-use crate::{drift, export, pipelines, serving};
+use crate::{drift, export, pipelines, programs, serving};
 
 /// The implementation of the service.
 pub(crate) struct MonitoringApi {
@@ -142,7 +145,19 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::ApplyPipelineRequest>,
     ) -> Result<Response<v1::Pipeline>, Status> {
         let caller = Caller::of(&request);
-        let pipeline = Pipeline::from(request.into_inner().pipeline.unwrap_or_default());
+        let guard = request.extensions().get::<Arc<Guard>>().cloned();
+        let pipeline = request.into_inner().pipeline.unwrap_or_default();
+        let mut pipeline = Pipeline::try_from(pipeline).map_err(Failure::from)?;
+        if let Some(program) = &mut pipeline.run {
+            let guard =
+                guard.ok_or_else(|| Failure::invalid("pipeline.run", "nobody is known to send it"))?;
+            programs::admit(
+                &self.context,
+                &guard.visitor().principal,
+                &Object::all(ObjectKind::Job),
+                program,
+            )?;
+        }
         let pipeline = pipelines::apply(&self.context, &caller, pipeline).await?;
         Ok(Response::new(pipeline.into()))
     }

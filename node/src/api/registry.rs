@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use covey_proto::v1;
 use covey_proto::v1::registry_server::Registry;
 use covey_state::Timestamp;
-use covey_state::registry::{Artifact, Model, ModelVersion, VersionSpec};
+use covey_state::registry::{Artifact, Model, ModelVersion, ProtectionCommand, ProtectionStep, VersionSpec};
 use futures::stream::{BoxStream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -164,6 +164,36 @@ impl Registry for RegistryApi {
         }
         registry::set_alias(&self.context, &caller, change).await?;
         Ok(Response::new(v1::SetAliasReply {}))
+    }
+
+    async fn protect_alias(
+        &self,
+        request: Request<v1::ProtectAliasRequest>,
+    ) -> Result<Response<v1::ProtectAliasReply>, Status> {
+        let caller = Caller::of(&request);
+        let v1::ProtectAliasRequest { model, alias, lift } = request.into_inner();
+        let step = if lift {
+            ProtectionStep::Unprotect
+        } else {
+            ProtectionStep::Protect
+        };
+        registry::protect(&self.context, &caller, ProtectionCommand { model, alias, step }).await?;
+        Ok(Response::new(v1::ProtectAliasReply {}))
+    }
+
+    async fn approve_alias(
+        &self,
+        request: Request<v1::ApproveAliasRequest>,
+    ) -> Result<Response<v1::ApproveAliasReply>, Status> {
+        let caller = Caller::of(&request);
+        let v1::ApproveAliasRequest {
+            model,
+            alias,
+            version,
+        } = request.into_inner();
+        let step = ProtectionStep::Approve((version > 0).then_some(version));
+        registry::protect(&self.context, &caller, ProtectionCommand { model, alias, step }).await?;
+        Ok(Response::new(v1::ApproveAliasReply {}))
     }
 
     async fn alias_history(

@@ -8,7 +8,6 @@ use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_state::job::BatchPrediction;
 use covey_state::registry::Artifact;
-use covey_state::topology::NodeState;
 use covey_state::{Command, NodeId, Record};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -281,7 +280,7 @@ fn is_final(error: &Failure) -> bool {
 fn nodes(context: &Context) -> Vec<NodeId> {
     let catalog = context.control.current();
     let active = catalog.nodes.values();
-    let active = active.filter(|node| node.state == NodeState::Active);
+    let active = active.filter(|node| node.takes_data());
     let mut active: Vec<NodeId> = active.map(|node| node.id).collect();
     active.sort_by_key(|node| *node != context.groups.node());
     active

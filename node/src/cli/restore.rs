@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
-use covey_cli::backup::Backup;
+use covey_cli::backup::Moment;
 use covey_cli::backup::sealed::KeyFile;
 use covey_cli::error::CliError;
 use covey_cli::output::{Card, Output, remark};
+use covey_files::{moment_of_text, moment_text};
+use covey_state::Timestamp;
 
 use crate::config::{Config, Options};
 use crate::run;
@@ -14,12 +16,16 @@ use crate::run;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     covey restore /backups/fraud --data-dir new                                the newest backup in the folder\n  \
-    covey restore /backups/fraud/2026-12-20T21-40-16Z --data-dir new\n\n\
+    covey restore /backups/fraud/2026-12-20T21-40-16Z --data-dir new\n  \
+    covey restore /backups/fraud --as-of 2026-12-20T14:05:00Z --data-dir new   just before a mistake\n\n\
     The node of this directory then has everything alone; others join it as they join any cluster. It has a new id, so nodes of the\n\
     former cluster cannot take part. Stop that cluster first if clients could still write to it.")]
 pub(super) struct Restore {
     /// A backup, or a folder with backups; also s3://BUCKET/PREFIX
     backup: PathBuf,
+    /// Restore the cluster as it was at this time, between two backups of the folder
+    #[arg(long, value_name = "TIME", value_parser = moment_of_text)]
+    as_of: Option<Timestamp>,
     #[command(flatten)]
     key: KeyFile,
     #[command(flatten)]
@@ -28,17 +34,21 @@ pub(super) struct Restore {
 
 impl Restore {
     pub(super) async fn run(self, output: Output) -> Result<(), CliError> {
-        let backup = Backup::open(&self.backup)?.with_keys(self.key.read()?)?;
+        let moment = match self.as_of {
+            Some(at) => Moment::between(&self.backup, at, self.key.read()?)?,
+            None => Moment::of_backup(&self.backup, self.key.read()?)?,
+        };
         let config = Config::resolve(self.options)?;
         let data_dir = config.data_dir.display().to_string();
-        let identity = run::restore(&config, &backup).await.map_err(|error| {
+        let identity = run::restore(&config, &moment).await.map_err(|error| {
             CliError::refused(
                 format!("{error:#}"),
                 "mend what the error names and repeat the command, or choose another --data-dir",
             )
         })?;
         Card::default()
-            .with("backup", backup.name.clone())
+            .with("backup", moment.base.name.clone())
+            .with("as of", moment.at.map(|at| moment_text(at.micros())))
             .with("cluster", identity.cluster_id.to_string())
             .with("node", identity.node_id.to_string())
             .with("data dir", data_dir.clone())

@@ -37,6 +37,10 @@ pub struct Options {
     /// Zone label; voters of a group are spread over zones [default: a]
     #[arg(long, env = "COVEY_ZONE")]
     pub zone: Option<String>,
+    /// Join as a node that only serves models: it holds no data, reads features from the others, and is removed when it has been silent
+    /// for --dead-after
+    #[arg(long, env = "COVEY_SERVE_ONLY", value_parser = BoolishValueParser::new())]
+    pub serve_only: bool,
     /// Memory that the node may use, divided among caches, queues and requests [default: three quarters of its control group's
     /// limit, or half of the machine's]
     #[arg(long, env = "COVEY_MEMORY", value_name = "BYTES")]
@@ -126,6 +130,12 @@ pub struct Options {
     /// on loopback
     #[arg(long, env = "COVEY_WITHOUT_AUTHENTICATION", value_parser = BoolishValueParser::new())]
     pub without_authentication: bool,
+    /// Collector that takes traces by OTLP over gRPC without TLS, such as http://127.0.0.1:4317
+    #[arg(long, env = "COVEY_OTLP_ENDPOINT", value_name = "URL")]
+    pub otlp_endpoint: Option<String>,
+    /// Trace one of so many requests that do not say by `traceparent` whether they are traced; 0 for none [default: 100]
+    #[arg(long, env = "COVEY_TRACE_ONE_IN", value_name = "REQUESTS")]
+    pub trace_one_in: Option<u32>,
     /// How log lines look [default: text]
     #[arg(long, env = "COVEY_LOG_FORMAT", value_enum)]
     pub log_format: Option<LogFormat>,
@@ -194,6 +204,9 @@ impl Options {
             peer_advertise: self.peer_advertise.or(file.peer_advertise),
             region: self.region.or(file.region),
             zone: self.zone.or(file.zone),
+            serve_only: self.serve_only || file.serve_only,
+            otlp_endpoint: self.otlp_endpoint.or(file.otlp_endpoint),
+            trace_one_in: self.trace_one_in.or(file.trace_one_in),
             memory: self.memory.or(file.memory),
             snapshot_every: self.snapshot_every.or(file.snapshot_every),
             dead_after: self.dead_after.or(file.dead_after),

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use covey_tls::Webhook;
 use serde::Deserialize;
 
+use super::mail::Mail;
 use crate::error::{Failure, chain};
 
 /// The shortest secret that signs alerts.
@@ -32,11 +33,20 @@ pub struct Receivers(Arc<BTreeMap<String, Receiver>>);
 #[derive(Clone, PartialEq, Eq)]
 pub struct Receiver {
     /// The address.
-    pub webhook: Webhook,
+    pub way: Way,
     /// The form of an alert.
     pub format: AlertFormat,
     /// What alerts are signed with, if anything.
     pub secret: Option<String>,
+}
+
+/// How alerts get to a receiver.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Way {
+    /// As documents over HTTP.
+    Webhook(Webhook),
+    /// As mail.
+    Mail(Box<Mail>),
 }
 
 /// The form of an alert.
@@ -50,6 +60,8 @@ pub enum AlertFormat {
     Alertmanager,
     /// A message for Slack, or for others that take its incoming webhooks.
     Slack,
+    /// A mail in plain text.
+    Email,
 }
 
 #[derive(Deserialize)]
@@ -60,11 +72,46 @@ struct Written {
     format: AlertFormat,
     secret: Option<String>,
     ca: Option<PathBuf>,
+    user: Option<String>,
+    from: Option<String>,
+    #[serde(default)]
+    to: Vec<String>,
 }
 
 impl fmt::Debug for Receiver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} as {:?}", self.webhook, self.format)
+        write!(f, "Receiver({:?})", self.format)
+    }
+}
+
+impl Written {
+    /// The error says what the receiver has that is wrong.
+    fn checked(self) -> Result<Receiver, String> {
+        let format = self.format;
+        if format == AlertFormat::Email {
+            let mail = Mail::new(
+                (&self.url, self.ca),
+                (self.user, self.secret),
+                (self.from, self.to),
+            )?;
+            let (way, secret) = (Way::Mail(Box::new(mail)), None);
+            return Ok(Receiver { way, format, secret });
+        }
+        if self.user.is_some() || self.from.is_some() || !self.to.is_empty() {
+            return Err("`user`, `from` or `to` without `format: email`".to_owned());
+        }
+        let webhook = Webhook::new(&self.url, self.ca);
+        let way = Way::Webhook(webhook.map_err(|error| format!("an unusable `url` ({})", chain(&error)))?);
+        let secret = self.secret;
+        if secret
+            .as_ref()
+            .is_some_and(|secret| secret.len() < SECRET_BYTES_MIN)
+        {
+            return Err(format!(
+                "a `secret` of less than {SECRET_BYTES_MIN} characters (`openssl rand -hex 32` makes a good one)"
+            ));
+        }
+        Ok(Receiver { way, format, secret })
     }
 }
 
@@ -84,28 +131,14 @@ impl Receivers {
     fn parse(text: &str) -> Result<Self, String> {
         // The message of the parser quotes the text, and there are secrets in it.
         let written: BTreeMap<String, Written> = serde_saphyr::from_str(text).map_err(|_| {
-            "is not valid: it has names of receivers, and for each `url`, and maybe `format` (webhook, alertmanager or slack), `secret` and \
-             `ca`"
+            "is not valid: it has names of receivers, and for each `url`, and maybe `format` (webhook, alertmanager, slack or email), \
+             `secret` and `ca`; for email also `from`, `to` and `user`"
                 .to_owned()
         })?;
         let receivers = written.into_iter().map(|(name, written)| {
-            let webhook = Webhook::new(&written.url, written.ca).map_err(|error| {
-                format!("has an unusable `url` at receiver `{name}`: {}", chain(&error))
-            })?;
-            if written
-                .secret
-                .as_ref()
-                .is_some_and(|secret| secret.len() < SECRET_BYTES_MIN)
-            {
-                return Err(format!(
-                    "has a `secret` at receiver `{name}` of less than {SECRET_BYTES_MIN} characters; `openssl rand -hex 32` makes a good one"
-                ));
-            }
-            let receiver = Receiver {
-                webhook,
-                format: written.format,
-                secret: written.secret,
-            };
+            let receiver = written
+                .checked()
+                .map_err(|what| format!("has {what} at receiver `{name}`"))?;
             Ok((name, receiver))
         });
         Ok(Self(Arc::new(receivers.collect::<Result<_, String>>()?)))
@@ -144,6 +177,14 @@ mod tests {
         for (text, part) in [
             ("a:\n  url: ftp://x\n", "receiver `a`"),
             ("a:\n  url: http://x\n  secret: short\n", "openssl"),
+            (
+                "a:\n  url: smtp://ada:secret-place@x\n  format: email\n",
+                "smtp://HOST:PORT",
+            ),
+            (
+                "a:\n  url: smtp://x\n  format: email\n  from: a@x.org\n  to: [b]\n",
+                "`b`",
+            ),
             ("a:\n  uri: http://secret-place\n", "for each `url`"),
         ] {
             let refused = Receivers::parse(text).unwrap_err();

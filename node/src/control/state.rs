@@ -45,6 +45,15 @@ pub struct ControlState {
 }
 
 impl ControlState {
+    /// The groups that have been made, the control group among them.
+    pub fn made(&self) -> impl Iterator<Item = GroupId> {
+        let made = self
+            .placements
+            .iter()
+            .filter(|(_, placement)| placement.is_made());
+        made.map(|(group, _)| *group)
+    }
+
     /// Reads the copy from a consistent view of group 0 that has applied `index`.
     pub fn read(view: &dyn StateReader, index: u64) -> Result<Self, Fault> {
         let mut copy = Self {

@@ -50,7 +50,7 @@ fn behind(facts: &Facts) -> Option<Finding> {
 fn too_few_nodes(facts: &Facts) -> Option<Finding> {
     let nodes = facts.nodes.iter();
     let active = nodes
-        .filter(|(node, _)| node.state() == NodeState::Active)
+        .filter(|(node, _)| node.state() == NodeState::Active && !node.serves_only)
         .count();
     let wanted = usize::try_from(facts.replication_factor).unwrap_or(usize::MAX);
     if active >= wanted {

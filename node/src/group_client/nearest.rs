@@ -102,6 +102,7 @@ mod tests {
             state: NodeState::Active,
             joined_at: Timestamp::default(),
             certificate: None,
+            serves_only: false,
         }
     }
 

@@ -44,6 +44,7 @@ pub fn spec_of(config: &Config) -> NodeSpec {
         region: config.region.clone(),
         zone: config.zone.clone(),
         binary: env!("CARGO_PKG_VERSION").to_owned(),
+        serves_only: config.serve_only,
     }
 }
 

@@ -3,7 +3,9 @@
 use covey_proto::node::v1 as node_v1;
 
 use crate::context::Context;
-use crate::memory::{memory_there_is, open_files_of_this_process, opened_by_this_process};
+use crate::memory::{
+    memory_there_is, open_files_of_this_process, opened_by_this_process, resident_of_this_process,
+};
 
 /// The machine of this node.
 pub(super) fn of_this_node(context: &Context) -> node_v1::Machine {
@@ -16,6 +18,7 @@ pub(super) fn of_this_node(context: &Context) -> node_v1::Machine {
         open_files_max: open_files_of_this_process().into(),
         memory_bytes: context.config.memory.0,
         memory_of_machine_bytes: memory_there_is().0,
+        memory_used_bytes: resident_of_this_process().unwrap_or(0),
         settings: context.config.same_everywhere(),
     }
 }

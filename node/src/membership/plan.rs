@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use covey_cluster::crash_point;
 use covey_state::placement::{Demand, Problem, place};
-use covey_state::topology::Placement;
+use covey_state::topology::{NodeState, Placement};
 use covey_state::{Command, GroupId, Rejection};
 use tokio::time::timeout;
 
@@ -44,11 +44,36 @@ impl Membership {
         }
     }
 
+    /// Takes the next step with each dead node that only served: it leaves, and is removed when it follows the control group no more.
+    async fn let_go(&self, copy: &ControlState, observed: &Observed) -> Result<(), Failure> {
+        let control = copy.placements.get(&GroupId::CONTROL);
+        for node in copy.nodes.values().filter(|node| node.serves_only) {
+            let follows = control.is_some_and(|placement| placement.holds(node.id));
+            let next = match node.state {
+                _ if !observed.dead.contains(&node.id) => continue,
+                NodeState::Active | NodeState::Draining => NodeState::Decommissioning,
+                NodeState::Decommissioning if !follows => NodeState::Removed,
+                NodeState::Decommissioning | NodeState::Removed => continue,
+            };
+            tracing::info!(node = %node.id, state = %next, "a node that only served is dead");
+            let (caller, command) = (
+                Caller::internal("placement"),
+                Command::SetNodeState(node.id, next),
+            );
+            self.context
+                .groups
+                .ask_unique(&caller, GroupId::CONTROL, command)
+                .await?;
+        }
+        Ok(())
+    }
+
     async fn place(&self, observed: &Observed, solved: &mut Option<Solved>) -> Result<(), Failure> {
         let copy = self.context.control.current();
         let Some(problem) = problem(&copy, observed) else {
             return Ok(());
         };
+        self.let_go(&copy, observed).await?;
         let before = copy.placements.clone();
         let known = solved
             .as_ref()

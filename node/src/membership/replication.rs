@@ -57,7 +57,9 @@ pub async fn set_factor(
 /// Refuses while the planner might keep a replica that is of no use. It keeps none on nodes that are dead or leave.
 fn check_sound(problem: &Problem, reports: &Reports) -> Result<(), Failure> {
     let mut staying = problem.nodes.iter().filter(|node| {
-        matches!(node.state, NodeState::Active | NodeState::Draining) && !problem.dead.contains(&node.id)
+        matches!(node.state, NodeState::Active | NodeState::Draining)
+            && !node.serves_only
+            && !problem.dead.contains(&node.id)
     });
     if let Some(node) = staying.find(|node| !reports.has(node.id)) {
         let hint = "start it, or wait until `covey status` calls it dead; then lower the replication factor";

@@ -43,7 +43,7 @@ pub fn opened_by_this_process() -> u64 {
 }
 
 /// The resident memory of this process.
-pub(super) fn resident_of_this_process() -> Option<u64> {
+pub fn resident_of_this_process() -> Option<u64> {
     kibibytes(&read("/proc/self/status"), "VmRSS:")
 }
 

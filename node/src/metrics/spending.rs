@@ -96,6 +96,11 @@ impl Account {
         self.nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
+    /// The time of threads that was counted, in microseconds.
+    pub fn worked_micros(&self) -> u64 {
+        self.nanos.load(Ordering::Relaxed) / 1_000
+    }
+
     /// Counts bytes that went in or out.
     pub fn moved(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);

@@ -76,6 +76,7 @@ pub(super) mod tests {
             cooldown_micros: 0,
             text_parameters: BTreeMap::new(),
             schedule: None,
+            run: None,
         }
     }
 

@@ -16,7 +16,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::{Failure, chain};
 use crate::registry::{self, AliasChange};
-use crate::{features, training};
+use crate::{features, programs, training};
 
 /// How often the state of a running training job is checked.
 const JOB_LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -133,21 +133,11 @@ impl Running {
         let dataset =
             features::dataset::build(&self.context, &caller, sets.training, &|_| false, |_, _| {}).await?;
         let job = format!("{}-{}", pipeline.name, run.number);
-        let spec = JobSpec {
-            dataset: pipeline.dataset.clone(),
-            dataset_version: dataset.version,
-            algorithm: pipeline.algorithm.clone(),
-            parameters: pipeline.parameters.clone(),
-            seed: pipeline.seed,
-            exclude: pipeline.exclude.clone(),
-            model: pipeline.model.clone(),
-            alias: None,
-            batch: None,
-            text_parameters: pipeline.text_parameters.clone(),
-            search: None,
-            run: None,
+        let (caller, spec) = (self.caller(run, "job"), job_of(pipeline, dataset.version));
+        match spec.is_training() {
+            true => training::submit(&self.context, &caller, &job, spec).await?,
+            false => programs::enter(&self.context, &caller, (&job, spec), true).await?,
         };
-        training::submit(&self.context, &self.caller(run, "job"), &job, spec).await?;
         Ok(Step::Enter(Stage::Training {
             dataset_version: dataset.version,
             job,
@@ -156,9 +146,22 @@ impl Running {
 
     /// Waits for the training job, and builds the hold-out set.
     async fn train(&self, run: &PipelineRun, job: &str) -> Result<Step, Failure> {
-        let Job { state, .. } = training::job(&self.context, &Caller::internal("pipeline"), job).await?;
+        let Job { state, epoch, .. } =
+            training::job(&self.context, &Caller::internal("pipeline"), job).await?;
         let candidate = match state {
             JobState::Pending | JobState::Running => return Ok(Step::Wait),
+            JobState::Succeeded { version: 0 } => {
+                let (model, by) = (&run.pipeline.model, programs::token_name(job, epoch));
+                let versions =
+                    registry::versions(&self.context, &Caller::internal("pipeline"), model).await?;
+                let own = versions.iter().filter(|version| version.created_by == by);
+                let Some(newest) = own.map(|version| version.number).max() else {
+                    return Ok(failed(&format!(
+                        "job `{job}` has registered no version of `{model}`"
+                    )));
+                };
+                newest
+            }
             JobState::Succeeded { version } => version,
             JobState::Failed { reason } => return Ok(failed(&format!("job `{job}` failed: {reason}"))),
             JobState::Cancelled => return Ok(failed(&format!("job `{job}` was cancelled"))),
@@ -283,6 +286,42 @@ impl Running {
             &format!("pipeline {} run {} {part}", run.pipeline.name, run.number),
             "pipeline",
         )
+    }
+}
+
+/// The job that trains the candidate on this version of the pipeline's dataset.
+fn job_of(pipeline: &Pipeline, dataset_version: u64) -> JobSpec {
+    let training = JobSpec {
+        dataset: pipeline.dataset.clone(),
+        dataset_version,
+        algorithm: pipeline.algorithm.clone(),
+        parameters: pipeline.parameters.clone(),
+        seed: pipeline.seed,
+        exclude: pipeline.exclude.clone(),
+        model: pipeline.model.clone(),
+        alias: None,
+        batch: None,
+        text_parameters: pipeline.text_parameters.clone(),
+        search: None,
+        run: None,
+    };
+    let Some(mut program) = pipeline.run.clone() else {
+        return training;
+    };
+    let dataset = format!("{}@{dataset_version}", training.dataset);
+    let given = [
+        ("COVEY_DATASET", dataset),
+        ("COVEY_MODEL", pipeline.model.clone()),
+    ];
+    program
+        .environment
+        .extend(given.map(|(name, value)| (name.to_owned(), value)));
+    JobSpec {
+        dataset: String::new(),
+        dataset_version: 0,
+        model: String::new(),
+        run: Some(program),
+        ..training
     }
 }
 

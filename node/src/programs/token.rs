@@ -21,7 +21,8 @@ const SPARE_MICROS: i64 = MINUTE;
 /// The digits of the digest of a job's id that stand in the names of its tokens. An id may be longer than a name.
 const DIGITS: usize = 32;
 
-fn name(job: &str, epoch: u64) -> String {
+/// The name of the token of a job's attempt, and so of whoever makes the program's requests.
+pub(crate) fn name(job: &str, epoch: u64) -> String {
     let digits = Digest::of(job.as_bytes()).to_string();
     format!("job-{}-{epoch}", &digits[..DIGITS])
 }

@@ -1,7 +1,8 @@
 //! Restores a backup into an empty data directory, whose node is then the first one of a new cluster with the same content.
 //!
 //! 1. A marker says that the directory is not complete. Without its end, the next attempt begins anew and `covey start` refuses.
-//! 2. The files of the artifact store and the states of all groups are written, each verified against the backup.
+//! 2. The files of the artifact store and the states of all groups are written, each verified against the backup, and the logs in it bring
+//!    the states to one moment.
 //! 3. The control group describes a cluster with a new id, in which this node holds every group alone; the logs begin after the states.
 //! 4. The identity is written, and the marker removed.
 //!
@@ -13,8 +14,9 @@ use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
-use covey_cli::backup::{Backup, Group, GroupFile};
+use covey_cli::backup::{Backup, Group, GroupFile, Moment};
 use covey_cluster::Peer;
+use covey_cluster::replay::replay;
 use covey_cluster::restore::begin_again;
 use covey_state::second_life;
 use covey_state::{ClusterVersion, Digest, GroupId, Key, Record, StateReader as _};
@@ -26,18 +28,19 @@ use uuid::Uuid;
 use super::encryption;
 use super::node::Opened;
 use crate::config::Config;
+use crate::control::ControlState;
 use crate::identity::{DataDir, Identity};
 use crate::membership::spec_of;
 use crate::metrics::Metrics;
 
 /// What a restore writes, besides the identity.
-const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
+pub(super) const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
 /// Where the files of a group wait to become part of the state, in a directory that the next start sweeps.
-const STAGING: &str = "snapshots/restored";
+pub(super) const STAGING: &str = "snapshots/restored";
 
 /// Restores a backup into the data directory of `config`, and returns the identity of its node.
-pub async fn restore(config: &Config, backup: &Backup) -> anyhow::Result<Identity> {
-    let version = ClusterVersion::new(backup.manifest.cluster_version);
+pub async fn restore(config: &Config, moment: &Moment) -> anyhow::Result<Identity> {
+    let version = ClusterVersion::new(moment.base.manifest.cluster_version);
     if version > ClusterVersion::CURRENT {
         bail!(
             "the backup is of a cluster at version {version}, and this binary understands versions up to {}: use a newer release",
@@ -57,8 +60,8 @@ pub async fn restore(config: &Config, backup: &Backup) -> anyhow::Result<Identit
     }
     let encryption = encryption::unlock(config, &data).await?;
     let stores = Opened::open(config, &Metrics::new()?, &encryption).await?;
-    let (config, backup) = (config.clone(), backup.clone());
-    let restored = tokio::task::spawn_blocking(move || fill(&config, &backup, &stores, &encryption));
+    let (config, moment) = (config.clone(), moment.clone());
+    let restored = tokio::task::spawn_blocking(move || fill(&config, &moment, &stores, &encryption));
     let identity = restored.await??;
     data.end_restore(&identity)?;
     Ok(identity)
@@ -66,16 +69,24 @@ pub async fn restore(config: &Config, backup: &Backup) -> anyhow::Result<Identit
 
 fn fill(
     config: &Config,
-    backup: &Backup,
+    moment: &Moment,
     stores: &Opened,
     encryption: &Encryption,
 ) -> anyhow::Result<Identity> {
-    for (sha256, bytes) in &backup.manifest.files {
-        put_file(
-            (&stores.artifacts, backup),
-            &backup.stored_file(sha256),
-            (sha256, *bytes),
-        )?;
+    let (backup, mut there) = (&moment.base, BTreeSet::new());
+    for from in [backup].into_iter().chain(&moment.next) {
+        for (sha256, bytes) in from
+            .manifest
+            .files
+            .iter()
+            .filter(|(sha256, _)| there.insert(*sha256))
+        {
+            put_file(
+                (&stores.artifacts, from),
+                &from.stored_file(sha256),
+                (sha256, *bytes),
+            )?;
+        }
     }
     for (group, held) in &backup.manifest.groups {
         let staging = config.store_path(STAGING);
@@ -85,8 +96,29 @@ fn fill(
         installed.with_context(|| format!("cannot restore group {group}"))?;
         fs::remove_dir_all(&staging).with_context(|| format!("cannot remove `{}`", staging.display()))?;
     }
-    let held = backup.manifest.groups.keys().copied().map(GroupId::new);
-    alone(config, stores, &held.collect(), encryption.is_on())
+    let mut held: BTreeSet<GroupId> = backup.manifest.groups.keys().copied().map(GroupId::new).collect();
+    if let Some(at) = moment.at {
+        let advance = |group: GroupId| {
+            for page in moment.log(group.get()) {
+                if !replay(&stores.statedb.group(group), &page?.entries, at)? {
+                    break;
+                }
+            }
+            anyhow::Ok(())
+        };
+        advance(GroupId::CONTROL).context("cannot apply the log of the control group")?;
+        held.extend(made(stores)?);
+        for group in held.iter().filter(|group| **group != GroupId::CONTROL) {
+            advance(*group).with_context(|| format!("cannot apply the log of group {group}"))?;
+        }
+    }
+    alone(config, stores, &held, encryption.is_on())
+}
+
+/// The groups that have been made, as the control group in these stores has it.
+pub(super) fn made(stores: &Opened) -> anyhow::Result<BTreeSet<GroupId>> {
+    let control = stores.statedb.group(GroupId::CONTROL).read();
+    Ok(ControlState::read(&control, 0)?.made().collect())
 }
 
 /// Makes this node the only one of a cluster with a new id, and the only member of the groups in these stores, which have to be all that
@@ -127,7 +159,9 @@ pub(super) fn alone(
     let (mut changes, both) = (Some(life.changes), (&stores.raftdb, &stores.statedb));
     for group in held {
         let of_group = changes.take_if(|_| *group == GroupId::CONTROL);
-        begin_again(both, *group, &me, of_group.unwrap_or_default())?;
+        let mut of_group = of_group.unwrap_or_default();
+        of_group.extend(second_life::without_fence(&stores.statedb.group(*group).read())?);
+        begin_again(both, *group, &me, of_group)?;
     }
     stores.statedb.flush().context("cannot write the states")?;
     Ok(identity)
@@ -142,9 +176,7 @@ fn stage(
     fs::create_dir_all(staging).with_context(|| format!("cannot make `{}`", staging.display()))?;
     let mut files = Vec::with_capacity(held.files.len());
     for file in &held.files {
-        if file.name.is_empty() || file.name.starts_with('.') || file.name.contains(['/', '\\']) {
-            bail!("`{}` is no name of a file", file.name);
-        }
+        check_name(&file.name)?;
         let source = backup.read_of_group(group, file);
         let source = source.with_context(|| format!("cannot read `{}`", file.name))?;
         copy(source, &staging.join(&file.name), (file, encryption))?;
@@ -162,6 +194,14 @@ fn stage(
         applied: Some(applied.into()),
         files,
     })
+}
+
+/// Refuses a name that would lead out of the directory for the files of a group.
+pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
+    if name.is_empty() || name.starts_with('.') || name.contains(['/', '\\']) {
+        bail!("`{name}` is no name of a file");
+    }
+    Ok(())
 }
 
 fn copy(

@@ -4,6 +4,7 @@ use covey_proto::inference::grpc_inference_service_server::GrpcInferenceServiceS
 use covey_proto::v1::access_server::AccessServer;
 use covey_proto::v1::alerting_server::AlertingServer;
 use covey_proto::v1::audit_server::AuditServer;
+use covey_proto::v1::definitions_server::DefinitionsServer;
 use covey_proto::v1::monitoring_server::MonitoringServer;
 use covey_proto::v1::registry_server::RegistryServer;
 use covey_proto::v1::serving_server::ServingServer;
@@ -16,6 +17,7 @@ use crate::access::{Observed, keep_written};
 use crate::api::access::AccessApi;
 use crate::api::alerting::AlertingApi;
 use crate::api::cluster::ClusterApi;
+use crate::api::definitions::DefinitionsApi;
 use crate::api::features::FeaturesApi;
 use crate::api::flight::FlightApi;
 use crate::api::inference::InferenceApi;
@@ -133,6 +135,9 @@ pub(super) async fn public_routes(context: &Context, gate: Gate) -> anyhow::Resu
         .add_service(FeaturesApi::server(context.clone()))
         .add_service(FlightApi::server(context.clone()))
         .add_service(SourcesServer::new(SourcesApi::new(context.clone())))
+        .add_service(sized!(DefinitionsServer::new(DefinitionsApi::new(
+            context.clone()
+        ))))
         .add_service(sized!(RegistryServer::new(RegistryApi::new(context.clone()))))
         .add_service(sized!(TrainingServer::new(TrainingApi::new(context.clone()))))
         .add_service(sized!(ServingServer::new(ServingApi::new(context.clone()))))

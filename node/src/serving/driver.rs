@@ -8,19 +8,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
-use covey_state::topology::NodeState;
+use covey_state::topology::{Node, NodeState};
 use covey_state::{Command, GroupId, NodeId, Rejection};
 use futures::future::join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::{Instant, timeout};
 
 use super::Reports;
-use super::place::{self, Eligible};
+use super::place::{self, Burden, Eligible};
 use super::scaling::Loads;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::control::ControlState;
 use crate::error::{Failure, chain};
+use crate::memory::resident_of_this_process;
 
 /// How often the driver checks whether the nodes respond, and whether placements must change.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -29,16 +30,19 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// A node that has not responded for this long loses its replicas.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
+/// A node is short of memory when it uses more than so many tenths of what it was given.
+const MEMORY_TENTHS_MAX: u64 = 9;
+
 /// The actor type.
 pub(super) struct Driver;
 
 /// The message that triggers a check of all placements.
 pub(super) struct Look;
 
-/// The state of the actor: the time of each node's last response. Empty while this node does not lead the control group.
+/// The state of the actor: each node's last response. Empty while this node does not lead the control group.
 pub(super) struct Heard {
     context: Context,
-    at: BTreeMap<NodeId, Instant>,
+    at: BTreeMap<NodeId, (Instant, Burden)>,
     loads: Loads,
 }
 
@@ -114,19 +118,23 @@ impl Heard {
         let now = Instant::now();
         for (node, answer) in &answers {
             // A node that is seen for the first time counts as having just responded.
-            let last = self.at.entry(*node).or_insert(now);
-            if answer.is_some() {
-                *last = now;
+            let last = self.at.entry(*node).or_insert((now, Burden::default()));
+            if let Some(report) = answer {
+                *last = (now, burden(report, &catalog.nodes[node]));
             }
         }
-        answers.into_iter().collect()
+        let deployments = |(node, answer): (NodeId, Option<node_v1::ReportReply>)| {
+            (node, answer.map(|report| report.deployments))
+        };
+        answers.into_iter().map(deployments).collect()
     }
 
-    fn living(&self, catalog: &ControlState) -> Vec<NodeId> {
-        let now = Instant::now();
-        active(catalog)
-            .filter(|node| self.at.get(node).is_some_and(|at| now < *at + LOST_AFTER))
-            .collect()
+    fn living(&self, catalog: &ControlState) -> Eligible {
+        let lives = |node| {
+            let (at, burden) = self.at.get(&node)?;
+            (at.elapsed() < LOST_AFTER).then_some((node, *burden))
+        };
+        active(catalog).filter_map(lives).collect()
     }
 
     async fn propose(&self, name: &str, command: Command) {
@@ -141,15 +149,38 @@ impl Heard {
 }
 
 /// The report of a node; `None` if it does not respond.
-async fn answer_of(context: &Context, node: NodeId) -> Option<Vec<node_v1::DeploymentReplicas>> {
+async fn answer_of(context: &Context, node: NodeId) -> Option<node_v1::ReportReply> {
     if node == context.groups.node() {
-        return Some(super::report(context).await.unwrap_or_default());
+        let machine = node_v1::Machine {
+            memory_bytes: context.config.memory.0,
+            memory_used_bytes: resident_of_this_process().unwrap_or(0),
+            ..node_v1::Machine::default()
+        };
+        return Some(node_v1::ReportReply {
+            deployments: super::report(context).await.unwrap_or_default(),
+            machine: Some(machine),
+            ..node_v1::ReportReply::default()
+        });
     }
     let mut peer = context.peers.node_peer(node).ok()?;
     let mut request = tonic::Request::new(node_v1::ReportRequest {});
     request.set_timeout(ANSWER_WITHIN);
     let answer = timeout(ANSWER_WITHIN, peer.report(request)).await.ok()?.ok()?;
-    Some(answer.into_inner().deployments)
+    Some(answer.into_inner())
+}
+
+/// The burden of a node by its report, but for its replicas.
+fn burden(report: &node_v1::ReportReply, node: &Node) -> Burden {
+    let is_short = |machine: &node_v1::Machine| {
+        machine.memory_used_bytes > machine.memory_bytes / 10 * MEMORY_TENTHS_MAX
+    };
+    let loads = report.deployments.iter().flat_map(|deployment| &deployment.load);
+    Burden {
+        is_short_of_memory: report.machine.as_ref().is_some_and(is_short),
+        holds_data: !node.serves_only,
+        in_flight: loads.map(|load| load.in_flight).sum(),
+        replicas: 0,
+    }
 }
 
 fn active(catalog: &ControlState) -> impl Iterator<Item = NodeId> {
@@ -161,19 +192,19 @@ fn active(catalog: &ControlState) -> impl Iterator<Item = NodeId> {
 }
 
 /// The placements that should change: the deployment's name, the revision on which the change is based, and the new nodes.
-fn wanted(catalog: &ControlState, living: &[NodeId]) -> Vec<(String, u64, Vec<NodeId>)> {
-    let mut loads: Eligible = living.iter().map(|node| (*node, 0)).collect();
+fn wanted(catalog: &ControlState, living: &Eligible) -> Vec<(String, u64, Vec<NodeId>)> {
+    let mut loads = living.clone();
     for node in catalog.deployments.values().flat_map(|record| &record.placement) {
-        loads.entry(*node).and_modify(|load| *load += 1);
+        loads.entry(*node).and_modify(|load| load.replicas += 1);
     }
     let mut changes = Vec::new();
     for (name, record) in &catalog.deployments {
         for node in &record.placement {
-            loads.entry(*node).and_modify(|load| *load -= 1);
+            loads.entry(*node).and_modify(|load| load.replicas -= 1);
         }
         let placement = place::place(record.replicas() as usize, &loads, &record.placement);
         for node in &placement {
-            loads.entry(*node).and_modify(|load| *load += 1);
+            loads.entry(*node).and_modify(|load| load.replicas += 1);
         }
         // If no node responds, removing the replicas would have no benefit.
         let is_meant = !placement.is_empty() || record.replicas() == 0;
@@ -225,10 +256,10 @@ mod tests {
             deployments,
             ..ControlState::default()
         };
-        let living = [NodeId::new(1), NodeId::new(2)];
+        let living = [1, 2].map(|node| (NodeId::new(node), Burden::default())).into();
         let changes = wanted(&catalog, &living);
         assert_eq!(changes[0], ("b".to_owned(), 3, vec![NodeId::new(2)]));
         assert_eq!((changes.len(), changes[1].0.as_str()), (2, "c"));
-        assert_eq!(wanted(&catalog, &[]), []);
+        assert_eq!(wanted(&catalog, &Eligible::new()), []);
     }
 }

@@ -1,14 +1,27 @@
 //! Computes the placement of replicas from the eligible nodes and the current placement. Pure.
 //!
 //! Required properties, in this order: replicas run only on eligible nodes; the numbers of replicas on two nodes differ by at
-//! most one; existing replicas stay where they are; new replicas go to the nodes with the fewest replicas of all deployments.
+//! most one; existing replicas stay where they are; new replicas go to the nodes with the least [`Burden`].
 
 use std::collections::BTreeMap;
 
 use covey_state::NodeId;
 
-/// The nodes that can run replicas, each with its number of replicas of other deployments.
-pub(super) type Eligible = BTreeMap<NodeId, usize>;
+/// The nodes that can run replicas.
+pub(super) type Eligible = BTreeMap<NodeId, Burden>;
+
+/// What speaks against one more replica on a node, the weightiest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) struct Burden {
+    /// It uses nearly all the memory that it was given.
+    pub(super) is_short_of_memory: bool,
+    /// It has groups to look after, unlike a node that only serves.
+    pub(super) holds_data: bool,
+    /// Requests that wait for its replicas or are being answered.
+    pub(super) in_flight: u64,
+    /// Its replicas of other deployments.
+    pub(super) replicas: usize,
+}
 
 /// The placement of a deployment with this number of replicas: one entry for each replica, in ascending order. Empty if no node
 /// is eligible.
@@ -62,7 +75,10 @@ mod tests {
     }
 
     fn eligible(ids: &[u64]) -> Eligible {
-        nodes(ids).into_iter().map(|node| (node, 0)).collect()
+        nodes(ids)
+            .into_iter()
+            .map(|node| (node, Burden::default()))
+            .collect()
     }
 
     #[test]
@@ -102,9 +118,18 @@ mod tests {
     }
 
     #[test]
-    fn new_replicas_go_where_the_fewest_others_are() {
-        let busy: Eligible = [(NodeId::new(1), 4), (NodeId::new(2), 1), (NodeId::new(3), 2)].into();
-        assert_eq!(place(2, &busy, &[]), nodes(&[2, 3]));
+    fn new_replicas_go_where_there_is_memory_little_load_and_few_others() {
+        let burden = |(is_short_of_memory, in_flight, replicas)| Burden {
+            is_short_of_memory,
+            holds_data: true,
+            in_flight,
+            replicas,
+        };
+        let burdens = [(true, 0, 0), (false, 9, 1), (false, 0, 4), (false, 0, 2)].map(burden);
+        let busy: Eligible = nodes(&[1, 2, 3, 4]).into_iter().zip(burdens).collect();
+        assert_eq!(place(1, &busy, &[]), nodes(&[4]));
+        assert_eq!(place(2, &busy, &[]), nodes(&[3, 4]));
+        assert_eq!(place(3, &busy, &[]), nodes(&[2, 3, 4]));
     }
 
     #[test]

@@ -38,6 +38,7 @@ struct Counts {
     answered: u64,
     queue_micros: u64,
     latency_micros: u64,
+    busy_micros: u64,
     in_flight: u64,
     is_missed: bool,
     /// Replicas that can answer.
@@ -106,6 +107,8 @@ pub(super) fn reported(local: &ServedDeployment) -> Reported {
             counted.success.unwrap_or_default(),
             counted.queue.unwrap_or_default(),
         );
+        // Both versions are of one model, and have one account.
+        all.busy_micros = loaded.account.worked_micros();
         all.versions.push(number);
         all.answered += success.count;
         all.queue_micros += queue.ns / 1_000;
@@ -147,7 +150,7 @@ impl Seen {
         while self.counts.get(1).is_some_and(|(at, _)| *at <= begins) {
             self.counts.pop_front();
         }
-        let (_, before) = self.counts.front().filter(|(at, _)| *at <= begins)?;
+        let (since, before) = self.counts.front().filter(|(at, _)| *at <= begins)?;
         let in_flight = self
             .counts
             .iter()
@@ -158,6 +161,8 @@ impl Seen {
             queue_micros: counts.queue_micros.saturating_sub(before.queue_micros),
             latency_micros: counts.latency_micros.saturating_sub(before.latency_micros),
             in_flight: in_flight.div_ceil(self.counts.len() as u64),
+            processors: counts.busy_micros.saturating_sub(before.busy_micros) * 1_000
+                / now.micros().abs_diff(since.micros()),
             is_missed: counts.is_missed,
         })
     }
@@ -178,11 +183,13 @@ fn counted(name: &str, reports: &Reports) -> Counts {
             latency_micros,
             in_flight,
             missed,
+            busy_micros,
         } = found.load.clone().unwrap_or_default();
         all.of.push((*node, versions));
         all.answered += answered;
         all.queue_micros += queue_micros;
         all.latency_micros += latency_micros;
+        all.busy_micros += busy_micros;
         all.in_flight += in_flight;
         all.is_missed |= missed;
         all.ready += found

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use covey_ml::training::task::Partial;
 use covey_proto::node::v1 as node_v1;
 use covey_state::NodeId;
-use covey_state::topology::NodeState;
 use futures::future::join_all;
 use tokio::time::timeout;
 
@@ -94,7 +93,7 @@ pub(super) fn workers(context: &Context, passed_over: &[NodeId]) -> Vec<NodeId> 
     let mut active: Vec<NodeId> = catalog
         .nodes
         .values()
-        .filter(|node| node.state == NodeState::Active)
+        .filter(|node| node.takes_data())
         .map(|node| node.id)
         .collect();
     active.sort_by_key(|node| *node != context.groups.node());

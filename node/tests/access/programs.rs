@@ -136,11 +136,14 @@ async fn a_command_runs_within_its_limits_with_a_token_that_ends_with_it() {
             .any(|line| line.contains("first") && line.contains("unchanged")),
         "{again}"
     );
+    others_get_no_more_than_their_rights(&nodes, admin).await;
+}
 
-    let engineer = client(&nodes, 0, &good_token(&admin, "bob", "engineer").await);
+async fn others_get_no_more_than_their_rights(nodes: &Nodes, admin: Client) {
+    let engineer = client(nodes, 0, &good_token(&admin, "bob", "engineer").await);
     let refused = submit(&engineer, "b", shell("true")).await.unwrap_err();
     assert!(refused.message().contains("may not run job/b"), "{refused}");
-    let runner = client(&nodes, 0, &good_token(&admin, "eve", "runner").await);
+    let runner = client(nodes, 0, &good_token(&admin, "eve", "runner").await);
     let as_admin = v1::Program {
         role: "admin".to_owned(),
         ..shell("true")
@@ -246,4 +249,98 @@ async fn a_program_begins_again_elsewhere_when_its_node_dies_and_ends_when_it_is
     until_gone(&process).await;
     let log = admin.training().get_job_log(named("long")).await.unwrap();
     assert!(log.into_inner().text.starts_with("covey: attempt 1 on "));
+}
+
+const PIPELINE: &str = "\
+kind: Pipeline
+name: own
+model: sales
+alias: champion
+dataset: sales
+run: {command: [sh, train.sh], files: [train.sh, model.txt], resources: {memory: 4GiB}, environment: {COVEY: BINARY}}
+holdout: 5d
+gate: {metric: auc}
+cooldown: 0s
+";
+
+const SALES: &str = "\
+kind: Entity
+name: sale
+join_keys: [{name: id, type: int64}]
+---
+kind: FeatureView
+name: sales
+entity: sale
+columns: [{name: amount, type: float64}, {name: returned, type: bool}]
+---
+kind: FeatureService
+name: sales
+request: [{name: amount, type: float64}]
+";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pipeline_gates_and_promotes_what_its_program_has_registered() {
+    let (nodes, admin) = guarded_with(1, &[ALLOW]).await;
+    let folder = tempfile::tempdir().unwrap();
+    let (ada, bob) = (
+        good_token(&admin, "ada", "admin").await,
+        good_token(&admin, "bob", "engineer").await,
+    );
+    let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
+    let covey = |token: &str, line: &str| {
+        let mut command = Command::new(COVEY);
+        command
+            .args(line.split(' '))
+            .current_dir(folder.path())
+            .env("COVEY_TOKEN", token);
+        let output = command
+            .env("COVEY_ENDPOINT", format!("http://{}", nodes.node(0).api()))
+            .output()
+            .unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let sale = |id: u32| {
+        format!(
+            "{id},2024-01-{:02}T00:00:00Z,{},{}\n",
+            id / 20 + 1,
+            id % 20,
+            id % 20 > 9
+        )
+    };
+    write(
+        "sales.csv",
+        &format!(
+            "id,event_time,amount,returned\n{}",
+            (0..400).map(sale).collect::<String>()
+        ),
+    );
+    write("sales.yaml", SALES);
+    write("own.yaml", &PIPELINE.replace("BINARY", COVEY));
+    let script = "$COVEY dataset download $COVEY_DATASET && $COVEY model import $COVEY_MODEL --file model.txt --service sales";
+    write("train.sh", script);
+    for line in [
+        "apply -f sales.yaml",
+        "feature push sales --file sales.csv",
+        "dataset build sales --service sales --spine-view sales --label returned --from 2024-01-01 --until 2024-02-01",
+        "train --dataset sales --algorithm gradient_boosting --set n_estimators=3 --model made --wait",
+        "model export made --format lightgbm --to model.txt",
+        "apply -f own.yaml",
+    ] {
+        let said = covey(&ada, line);
+        assert!(!said.contains("error:"), "{line}: {said}");
+    }
+    assert!(covey(&bob, "apply -f own.yaml").contains("may not run job/*"));
+    assert!(covey(&ada, "apply -f own.yaml --dry-run").contains("unchanged"));
+    let start = "pipeline start own --as-of 2024-01-21 --wait 2m";
+    let said = covey(&bob, start);
+    assert!(
+        said.contains("promoted"),
+        "{said}{}",
+        covey(&ada, "job logs own-1")
+    );
+
+    write("train.sh", "true");
+    covey(&ada, "apply -f own.yaml");
+    let said = covey(&ada, start);
+    assert!(said.contains("has registered no version"), "{said}");
 }

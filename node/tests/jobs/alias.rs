@@ -3,7 +3,7 @@
 use crate::merchant_ids::with_orders;
 use crate::terminal::Terminal;
 
-async fn deployed() -> Terminal {
+pub(crate) async fn deployed() -> Terminal {
     let terminal = with_orders().await;
     for (model, seed) in [("returns", 1), ("returns", 2)] {
         terminal.json(&format!(
@@ -15,7 +15,7 @@ async fn deployed() -> Terminal {
     terminal
 }
 
-const ASK: &str = "predict returns --row merchant=m3 amount=20";
+pub(crate) const ASK: &str = "predict returns --row merchant=m3 amount=20";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_alias_that_is_served_goes_by_force_only_and_the_predictions_go_on_after_a_restart_too() {
@@ -64,4 +64,20 @@ async fn an_alias_that_nobody_serves_goes_without_force() {
     terminal.json("model alias set returns canary --remove");
     let said = terminal.refused("model alias set returns canary --remove");
     assert!(said.contains("does not exist"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_protected_alias_moves_when_one_person_approves_and_another_one_sets_it() {
+    let terminal = deployed().await;
+    terminal.json("model alias protect returns champion");
+    let set = "model alias set returns champion 1 --user";
+    assert!(terminal.refused(&format!("{set} bob")).contains("is protected"));
+    terminal.json("model alias approve returns champion 1 --user eve");
+    assert_eq!(terminal.json("model alias protected")[0]["approved_by"], "eve");
+    terminal.refused(&format!("{set} eve"));
+    terminal.json(&format!("{set} bob"));
+    let history = terminal.json("model alias history returns champion");
+    assert_eq!(history[2]["reason"], "approved by eve");
+    terminal.json("model alias protect returns champion --lift");
+    terminal.json("model alias set returns champion 2");
 }

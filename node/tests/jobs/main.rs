@@ -12,7 +12,10 @@ mod calm_weeks;
 mod cancelled;
 mod champion;
 mod classes;
+mod dry_run;
 mod merchant_ids;
 #[path = "../support/nodes.rs"]
 mod nodes;
+mod operating;
+mod serving_node;
 mod terminal;

@@ -10,6 +10,8 @@ use crate::nodes::{Node, Nodes, until};
 /// A cluster of a single node, and a folder for files.
 pub(crate) struct Terminal {
     pub(crate) nodes: Nodes,
+    /// The position of the node that is asked.
+    pub(crate) at: usize,
     folder: tempfile::TempDir,
 }
 
@@ -18,6 +20,7 @@ impl Terminal {
     pub(crate) async fn begin() -> Self {
         Self {
             nodes: Nodes::start(1, 2).await,
+            at: 0,
             folder: tempfile::tempdir().unwrap(),
         }
     }
@@ -35,7 +38,7 @@ impl Terminal {
     }
 
     fn run(&self, line: &str) -> Output {
-        let endpoint = format!("http://{}", self.nodes.node(0).api());
+        let endpoint = format!("http://{}", self.nodes.node(self.at).api());
         Command::new(env!("CARGO_BIN_EXE_covey"))
             .args(line.split_whitespace())
             .args(["--endpoint", &endpoint, "--output", "json", "--timeout", "120s"])

@@ -24,6 +24,7 @@ mod receiver;
 mod repository;
 mod rollouts;
 mod scaling;
+mod traces;
 mod world;
 
 // The receiver of alerts waits by the `until` of this name.

@@ -79,16 +79,16 @@ async fn deciding(cluster: &Cluster) -> usize {
     .await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_worse_version_goes_back_and_a_good_one_takes_over_although_the_deciding_node_dies() {
-    let mut cluster = learnt(3, 3).await;
+/// Three nodes whose deployment takes new versions step by step.
+async fn with_rollout(rollout: v1::Rollout) -> Cluster {
+    let cluster = learnt(3, 3).await;
     let mut client = cluster.serving(0);
     let listed = client
         .list_deployments(v1::ListDeploymentsRequest::default())
         .await;
     let spec = listed.unwrap().into_inner().deployments.remove(0).spec.unwrap();
     let spec = v1::DeploymentSpec {
-        rollout: Some(stepwise()),
+        rollout: Some(rollout),
         ..spec
     };
     let declared = v1::ApplyDeploymentRequest { spec: Some(spec) };
@@ -97,7 +97,38 @@ async fn a_worse_version_goes_back_and_a_good_one_takes_over_although_the_decidi
         shown(&cluster, 0).await.filter(|status| status.stable == 1)
     })
     .await;
+    cluster
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worse_version_goes_back_although_the_node_that_began_its_rollout_dies() {
+    let mut cluster = with_rollout(stepwise()).await;
+    let worse = world::train(&cluster, "worse", 0.000_01, "champion").await;
+    until("the first step to begin", async || {
+        shown(&cluster, 0).await.filter(|status| status.step == 1)
+    })
+    .await;
+    let leader = deciding(&cluster).await;
+    cluster.kill(leader).await;
+    let left: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
+    let (some, answered) = (&trips(0..1, 0.0)[..30], Answered::default());
+    let status = until("the worse version to go back", async || {
+        ask(&cluster, &left, some, &answered).await;
+        shown(&cluster, left[0])
+            .await
+            .filter(|status| status.refused == worse)
+    })
+    .await;
+    assert!(
+        status.history.last().unwrap().reason.contains("differ by"),
+        "{status:?}"
+    );
+    assert!(answered.borrow().values().all(|versions| *versions == [1]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worse_version_goes_back_and_a_good_one_takes_over_although_the_deciding_node_dies() {
+    let mut cluster = with_rollout(stepwise()).await;
     let (some, answered) = (&trips(0..1, 0.0)[..30], Answered::default());
     // So much regularization leaves hardly anything of the model.
     let worse = world::train(&cluster, "worse", 0.000_01, "champion").await;
@@ -145,5 +176,32 @@ async fn a_worse_version_goes_back_and_a_good_one_takes_over_although_the_decidi
     assert_eq!(
         wrong, None,
         "an entity that the new version answers stays with it"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_that_takes_longer_than_it_may_goes_back() {
+    let limits = Limits {
+        requests_min: 20,
+        latency_micros: Some(1),
+        ..Limits::default()
+    };
+    let limits = Some(limits);
+    let cluster = with_rollout(v1::Rollout { limits, ..stepwise() }).await;
+    let slow = world::train(&cluster, "slow", 2.0, "champion").await;
+    let status = until("the slow version to go back", async || {
+        ask(
+            &cluster,
+            &[0, 1, 2],
+            &trips(0..1, 0.0)[..30],
+            &Answered::default(),
+        )
+        .await;
+        shown(&cluster, 0).await.filter(|status| status.refused == slow)
+    })
+    .await;
+    assert_eq!(
+        (status.stable, status.history.last().unwrap().to.as_str()),
+        (1, "rolled_back")
     );
 }

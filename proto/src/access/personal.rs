@@ -24,6 +24,7 @@ pub const ANSWERS: &[(&str, Personal)] = &[
         Elsewhere("a sealed certificate"),
     ),
     ("covey.v1.Cluster/BackupGroup", WHOLE),
+    ("covey.v1.Cluster/ReadLog", WHOLE),
     ("covey.v1.Features/GetCatalog", DECLARED),
     ("covey.v1.Features/GetOnlineFeatures", Masked),
     ("covey.v1.Features/ListDeadLetters", Masked),

@@ -78,6 +78,15 @@ pub(super) fn rows() -> impl Iterator<Item = &'static Row> {
     tables.into_iter().flatten()
 }
 
+/// What copying a group needs: it holds all data, and what tokens are checked with.
+const COPYING: &[Right] = &[
+    all(Alter, Cluster),
+    all(Read, View),
+    all(Read, Artifact),
+    all(Read, Audit),
+    all(Alter, Access),
+];
+
 /// The calls of Covey's own API without experiments, and those of the Open Inference Protocol. Laid out by hand.
 #[rustfmt::skip]
 const ROWS: &[Row] = &[
@@ -108,13 +117,21 @@ const ROWS: &[Row] = &[
     ]),
     row("covey.v1.Cluster/Examine", &[all(Describe, Cluster)]),
     row("covey.v1.Cluster/GetEvidence", &[all(Alter, Cluster)]),
-    // It holds all data, and what tokens are checked with.
-    row("covey.v1.Cluster/BackupGroup", &[
-        all(Alter, Cluster),
-        all(Read, View),
-        all(Read, Artifact),
-        all(Read, Audit),
-        all(Alter, Access),
+    row("covey.v1.Cluster/BackupGroup", COPYING),
+    row("covey.v1.Cluster/ReadLog", COPYING),
+    row("covey.v1.Cluster/SetFence", &[all(Alter, Cluster)]),
+
+    // Its refusals tell of whatever is declared.
+    row("covey.v1.Definitions/CheckDefinitions", &[
+        all(Describe, Cluster),
+        all(Describe, Namespace),
+        all(Describe, Entity),
+        all(Describe, View),
+        all(Describe, Service),
+        all(Describe, Pipeline),
+        all(Describe, Deployment),
+        all(Describe, Access).when("roles"),
+        all(Describe, Access).when("bindings"),
     ]),
     row("covey.v1.Admin/GetNode", &[all(Describe, Cluster)]),
     row("covey.v1.Admin/TakeSnapshot", &[all(Alter, Cluster)]),
@@ -194,6 +211,9 @@ const ROWS: &[Row] = &[
     row("covey.v1.Registry/ListModels", &[all(Describe, Model)]),
     row("covey.v1.Registry/ListVersions", &[to(Describe, Model, "model")]),
     row("covey.v1.Registry/SetAlias", &[to(Alter, Model, "model")]),
+    // Whoever could lift the protection would need no second person.
+    row("covey.v1.Registry/ProtectAlias", &[to(Alter, Model, "model"), all(Alter, Access)]),
+    row("covey.v1.Registry/ApproveAlias", &[to(Alter, Model, "model")]),
     row("covey.v1.Registry/AliasHistory", &[to(Describe, Model, "model")]),
     row("covey.v1.Registry/UploadArtifact", &[all(Write, Artifact)]),
     row("covey.v1.Registry/DownloadArtifact", &[all(Read, Artifact)]),
@@ -263,6 +283,7 @@ const ROWS: &[Row] = &[
         // A run builds the dataset, registers a version and moves the alias.
         to(Write, Dataset, "pipeline.dataset"),
         to(Alter, Model, "pipeline.model"),
+        all(Run, Job).when("pipeline.run"),
     ]),
     row("covey.v1.Monitoring/ListPipelines", &[all(Describe, Pipeline)]),
     row("covey.v1.Monitoring/StartPipeline", &[to(Write, Pipeline, "name")]),

@@ -61,6 +61,7 @@ impl From<Node> for v1::Node {
             disk_bytes: 0,
             disk_free_bytes: 0,
             disk_full: false,
+            serves_only: node.serves_only,
         }
     }
 }
@@ -153,6 +154,7 @@ impl From<v1::JoinRequest> for NodeSpec {
             binary: request.binary,
             // What a request says of itself proves nothing; the connection does.
             certificate: None,
+            serves_only: request.serves_only,
         }
     }
 }
@@ -165,6 +167,7 @@ impl From<NodeSpec> for v1::JoinRequest {
             region: spec.region,
             zone: spec.zone,
             binary: spec.binary,
+            serves_only: spec.serves_only,
         }
     }
 }

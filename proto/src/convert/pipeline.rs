@@ -2,13 +2,18 @@
 
 use covey_state::Timestamp;
 use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
+use covey_state::program::Program;
 use covey_state::schedule::Schedule;
 
+use super::InvalidField;
 use crate::v1;
 
-impl From<v1::Pipeline> for Pipeline {
-    fn from(pipeline: v1::Pipeline) -> Self {
-        Self {
+impl TryFrom<v1::Pipeline> for Pipeline {
+    type Error = InvalidField;
+
+    fn try_from(pipeline: v1::Pipeline) -> Result<Self, InvalidField> {
+        Ok(Self {
+            run: pipeline.run.map(Program::try_from).transpose()?.map(Box::new),
             name: pipeline.name,
             model: pipeline.model,
             alias: pipeline.alias,
@@ -28,7 +33,7 @@ impl From<v1::Pipeline> for Pipeline {
                 time_zone: or_utc(schedule.time_zone),
                 since: Timestamp::default(),
             }),
-        }
+        })
     }
 }
 
@@ -68,6 +73,7 @@ impl From<Pipeline> for v1::Pipeline {
             cooldown_micros: pipeline.cooldown_micros,
             text_parameters: pipeline.text_parameters,
             schedule: pipeline.schedule.map(v1::pipeline::Schedule::from),
+            run: pipeline.run.map(|program| (*program).into()),
         }
     }
 }
@@ -160,6 +166,7 @@ mod tests {
                 time_zone: "UTC".to_owned(),
                 since: Timestamp::default(),
             }),
+            run: None,
         }
     }
 
@@ -167,7 +174,10 @@ mod tests {
     fn pipelines_survive_the_way_to_the_wire_and_back() {
         for lookback in [None, Some(60)] {
             let pipeline = pipeline(lookback);
-            assert_eq!(Pipeline::from(v1::Pipeline::from(pipeline.clone())), pipeline);
+            assert_eq!(
+                Pipeline::try_from(v1::Pipeline::from(pipeline.clone())),
+                Ok(pipeline)
+            );
         }
     }
 

@@ -37,7 +37,15 @@ impl From<Artifact> for v1::Artifact {
 /// The newest version as far as the model knows; its aliases are separate records, which the caller adds.
 impl From<Model> for v1::Model {
     fn from(model: Model) -> Self {
+        let protected = model.protected.into_iter().map(|(alias, protection)| {
+            let waiting = protection.approval.map(|approval| v1::model::Approval {
+                by: approval.by,
+                version: approval.version.unwrap_or(0),
+            });
+            (alias, waiting.unwrap_or_default())
+        });
         Self {
+            protected: protected.collect(),
             name: model.name,
             description: model.description,
             created_at_micros: model.created_at.micros(),

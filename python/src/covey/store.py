@@ -112,7 +112,7 @@ def push(
 
 
 def _replace(view: str, table: pa.Table) -> Plan[Pushed]:
-    """Loads the rows, and switches the view over if all of them are in. A load that breaks off ends by itself."""
+    """Loads the rows, and switches the view over if all are in. A load that breaks off ends by itself."""
     stays = f"view `{view}` keeps the rows that it had"
     if table.num_rows == 0:
         raise InvalidError(f"there are no rows; {stays}", "give at least one")

@@ -124,6 +124,7 @@ impl Membership {
             },
             joined_at: Timestamp::from_micros(0),
             certificate: None,
+            serves_only: false,
         }
     }
 

@@ -13,7 +13,7 @@ pub(super) enum Stance {
     Open,
     /// It keeps its replicas, takes no more and leads nothing: draining or silent.
     Keeps,
-    /// It gives its replicas up where others can take them: decommissioning or dead.
+    /// It gives its replicas up where others can take them: decommissioning or dead. One that only serves never gets any.
     Leaves,
 }
 
@@ -31,6 +31,7 @@ impl<'a> Fleet<'a> {
             let silent = problem.silent.contains(&node.id);
             let stance = match node.state {
                 NodeState::Removed => continue,
+                NodeState::Active | NodeState::Draining if node.serves_only => Stance::Leaves,
                 NodeState::Decommissioning => Stance::Leaves,
                 NodeState::Active | NodeState::Draining if problem.dead.contains(&node.id) => Stance::Leaves,
                 NodeState::Active if !silent => Stance::Open,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::id::NodeId;
 use crate::namespace::{Policy, REGION_SHARE_MAX, REGION_VOTERS, ZONE_VOTERS};
-use crate::topology::{Node, NodeState};
+use crate::topology::Node;
 
 /// How well voters satisfy a policy; larger is better. Only scores of equally many voters can be compared.
 pub type Score = [usize; 4];
@@ -35,7 +35,7 @@ pub fn score<'a>(policy: &Policy, voters: impl Iterator<Item = &'a Node>) -> Sco
 pub fn feasible<'a>(policy: &Policy, nodes: impl Iterator<Item = &'a Node>) -> Result<(), String> {
     let mut zones: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for node in nodes.filter(|node| node.state == NodeState::Active) {
+    for node in nodes.filter(|node| node.takes_data()) {
         zones.entry(&node.region).or_default().insert(&node.zone);
         *counts.entry(&node.region).or_default() += 1;
     }

@@ -264,13 +264,11 @@ fn digests(
 
 /// The key of the record that a command of a user is about, if there is one.
 fn place(command: &Command, answer: &Answer) -> Option<Key> {
-    let numbered = |key: &dyn Fn(u64) -> Key| match answer {
-        Answer::Number(number) => Some(key(*number)),
-        _ => None,
-    };
+    let numbered = |key: &dyn Fn(u64) -> Key| number_of(answer).map(key);
     Some(match command {
         Command::InitCluster { .. } | Command::RegisterNode(_) | Command::RaiseVersion => Key::Cluster,
         Command::SetReplicationFactor(_) => Key::Cluster,
+        Command::Protect(command) => Key::Model(command.model.clone()),
         Command::UpdateNode(node, _) | Command::SetNodeState(node, _) => Key::Node(*node),
         Command::SetPlacement { group, .. } | Command::FoundGroup { group, .. } => Key::Placement(*group),
         Command::PutNamespace { name, .. } => Key::Namespace(name.clone()),
@@ -310,11 +308,7 @@ fn place(command: &Command, answer: &Answer) -> Option<Key> {
         Command::Alert(command) => Key::AlertRule(command.rule().clone()),
         Command::Source(command) => Key::Source(command.name().clone()),
         Command::Load(command) => Key::View(command.view()?.clone()),
-        Command::Track(TrackingCommand::CreateExperiment { .. }) => return numbered(&Key::Experiment),
-        Command::Track(TrackingCommand::ChangeExperiment(id, _)) => Key::Experiment(*id),
-        Command::Track(
-            TrackingCommand::CreateRun(RunSpec { id, .. }) | TrackingCommand::ChangeRun(id, _),
-        ) => Key::Run(id.clone(), RunPart::Head),
+        Command::Track(command) => return place_of_tracking(command, answer),
         Command::Note(change) => Key::Notes(change.model.clone(), change.version),
         Command::Erase(Erasure::Dataset { name, version }) => Key::Dataset(name.clone(), *version),
         Command::Erase(Erasure::Job { id }) => Key::Job(id.clone()),
@@ -324,6 +318,7 @@ fn place(command: &Command, answer: &Answer) -> Option<Key> {
         | Command::ReportDrift { .. }
         | Command::RecordLabels { .. }
         | Command::Observe(_)
+        | Command::Fence(_)
         | Command::Erase(
             Erasure::Rows { .. }
             | Erasure::DeadLetters { .. }
@@ -331,6 +326,23 @@ fn place(command: &Command, answer: &Answer) -> Option<Key> {
             | Erasure::Outcomes { .. },
         ) => return None,
     })
+}
+
+const fn number_of(answer: &Answer) -> Option<u64> {
+    match answer {
+        Answer::Number(number) => Some(*number),
+        _ => None,
+    }
+}
+
+fn place_of_tracking(command: &TrackingCommand, answer: &Answer) -> Option<Key> {
+    match command {
+        TrackingCommand::CreateExperiment { .. } => number_of(answer).map(Key::Experiment),
+        TrackingCommand::ChangeExperiment(id, _) => Some(Key::Experiment(*id)),
+        TrackingCommand::CreateRun(RunSpec { id, .. }) | TrackingCommand::ChangeRun(id, _) => {
+            Some(Key::Run(id.clone(), RunPart::Head))
+        }
+    }
 }
 
 fn place_of_access(command: &AccessCommand) -> Option<Key> {

@@ -50,6 +50,10 @@ pub(super) struct Draft<'a> {
     pub(super) version: ClusterVersion,
     /// The user who sent the request.
     pub(super) by: &'a str,
+    /// Whether a client has sent the request, and not a driver of a node.
+    pub(super) is_of_client: bool,
+    /// Whether the group is fenced after this decision, if it says so.
+    pub(super) fence: Option<bool>,
     /// The first change is that of the clock, so that the storage layer learns the cluster version before it encodes the others.
     changes: Vec<Change>,
     /// The earliest deletion that this decision has scheduled.
@@ -67,6 +71,8 @@ impl<'a> Draft<'a> {
             now: clock.now,
             version: clock.version,
             by,
+            is_of_client: false,
+            fence: None,
             changes: vec![Change::Put(Key::Clock, clock.into())],
             next_due: Timestamp::MAX,
             erases: false,
@@ -197,6 +203,7 @@ impl<'a> Draft<'a> {
             } else {
                 clock.erased
             },
+            is_fenced: self.fence.unwrap_or(clock.is_fenced),
             ..clock
         };
         self.changes[0] = Change::Put(Key::Clock, clock.into());

@@ -8,6 +8,7 @@ mod program;
 
 use std::collections::BTreeMap;
 
+pub(super) use self::program::check_program;
 use crate::answer::Answer;
 use crate::due::{Due, FINISHED_WORK_KEPT_MICROS};
 use crate::id::NodeId;

@@ -16,7 +16,7 @@ use crate::plan::{placement, topology};
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::slot::{SLOTS, Span};
-use crate::topology::{Cluster, NodeState, Placement};
+use crate::topology::{Cluster, Placement};
 
 /// The namespace that a cluster is made with.
 pub(super) fn put_default(draft: &mut Draft<'_>, groups: u64) {
@@ -92,9 +92,7 @@ fn begin(draft: &mut Draft<'_>, cluster: Cluster, policy: &Policy, groups: u64) 
     }
     let fit = |region: &str| policy.home().is_none_or(|home| home == region);
     let nodes = topology::nodes(draft)?;
-    let makers = nodes
-        .iter()
-        .filter(|node| node.state == NodeState::Active && fit(&node.region));
+    let makers = nodes.iter().filter(|node| node.takes_data() && fit(&node.region));
     let makers: Vec<NodeId> = makers.map(|node| node.id).collect();
     if makers.is_empty() {
         return Err(wrong_state(

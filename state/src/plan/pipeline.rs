@@ -14,7 +14,8 @@ use crate::plan::field::{
     check_finite, check_name, check_text, check_token, conflict, ensure, invalid, within, wrong_state,
 };
 use crate::plan::registry::{check_numbers, check_texts};
-use crate::plan::topology;
+use crate::plan::{job, topology};
+use crate::program::Network;
 use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::schedule::Cron;
@@ -217,7 +218,19 @@ fn check(pipeline: &Pipeline) -> Result<(), Rejection> {
     check_name("model", &pipeline.model)?;
     check_name("alias", &pipeline.alias)?;
     check_name("dataset", &pipeline.dataset)?;
-    check_token("algorithm", &pipeline.algorithm)?;
+    if let Some(program) = &pipeline.run {
+        let has_no_settings = pipeline.parameters.is_empty() && pipeline.text_parameters.is_empty();
+        let is_alone = pipeline.algorithm.is_empty() && has_no_settings && pipeline.exclude.is_empty();
+        ensure(is_alone, "run", || {
+            "a pipeline with a program has no `algorithm`, `parameters` or `exclude`".to_owned()
+        })?;
+        ensure(program.network == Network::Host, "run.network", || {
+            "with `none` the program could not register its model".to_owned()
+        })?;
+        job::check_program(program)?;
+    } else {
+        check_token("algorithm", &pipeline.algorithm)?;
+    }
     check_numbers("parameters", &pipeline.parameters)?;
     check_texts("parameters", &pipeline.text_parameters)?;
     within(

@@ -26,7 +26,7 @@ pub(super) fn set(draft: &mut Draft<'_>, group: GroupId, expected: u64, placemen
         let (name, found) = (group.to_string(), known.revision.to_string());
         return Err(conflict("placement", &name, expected.to_string(), found).into());
     }
-    check_sound(draft, placement)?;
+    check_sound(draft, group, placement)?;
     if !known.is_made() {
         ensure(placement.voters.len() == 1, "placement.voters", || {
             format!("group {group} has not been made yet, so only the node that is to make it votes")
@@ -78,7 +78,7 @@ fn existing(draft: &Draft<'_>, group: GroupId) -> Result<Placement, Stop> {
     draft.need(&Key::Placement(group), "group", &group.to_string())
 }
 
-fn check_sound(draft: &Draft<'_>, placement: &Placement) -> Result<(), Stop> {
+fn check_sound(draft: &Draft<'_>, group: GroupId, placement: &Placement) -> Result<(), Stop> {
     ensure(placement.voters.len() % 2 == 1, "placement.voters", || {
         format!("{} voters are not an odd number", placement.voters.len())
     })?;
@@ -92,7 +92,11 @@ fn check_sound(draft: &Draft<'_>, placement: &Placement) -> Result<(), Stop> {
         })?;
     }
     for node in placement.members() {
-        topology::present(draft, node)?;
+        let only_follows = group == GroupId::CONTROL && !placement.voters.contains(&node);
+        if topology::present(draft, node)?.serves_only && !only_follows {
+            let hint = "choose a node that holds data";
+            return Err(wrong_state("node", &node.to_string(), "there only to serve models", hint).into());
+        }
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use crate::plan::draft::{Decided, Draft};
 use crate::plan::field::{
     check_finite, check_name, check_text, check_token, conflict, ensure, invalid, within,
 };
+use crate::plan::protection;
 use crate::registry::{AliasMove, Artifact, Model, ModelVersion, VersionSpec};
 use crate::rejection::Rejection;
 
@@ -38,6 +39,7 @@ pub(super) fn create_model(draft: &mut Draft<'_>, name: &str, description: &str)
             description,
             next_version: 1,
             created_at,
+            protected: BTreeMap::new(),
         },
     );
     Ok(Answer::Done)
@@ -69,7 +71,7 @@ pub(super) fn set_alias(
     expected: Option<Option<u64>>,
     reason: &str,
 ) -> Decided {
-    draft.need::<Model>(&Key::Model(model.to_owned()), "model", model)?;
+    let known: Model = draft.need(&Key::Model(model.to_owned()), "model", model)?;
     check_name("alias", alias)?;
     check_text("reason", reason)?;
     if let Some(number) = version {
@@ -94,12 +96,17 @@ pub(super) fn set_alias(
             .into()),
         };
     }
+    let reason = match protection::spend(draft, (known, alias), version)? {
+        Some(by) if reason.is_empty() => format!("approved by {by}"),
+        Some(by) => format!("approved by {by}: {reason}"),
+        None => reason.to_owned(),
+    };
     let moved = AliasMove {
         version,
         previous: current,
         at: draft.now,
         by: draft.by.to_owned(),
-        reason: reason.to_owned(),
+        reason,
     };
     let index = draft.position.index;
     draft.put(

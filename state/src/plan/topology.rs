@@ -128,10 +128,7 @@ pub(super) fn set_factor(draft: &mut Draft<'_>, factor: u32) -> Decided {
         return Ok(Answer::Done);
     }
     let nodes = nodes(draft)?;
-    let active = nodes
-        .iter()
-        .filter(|node| node.state == NodeState::Active)
-        .count();
+    let active = nodes.iter().filter(|node| node.takes_data()).count();
     if factor > cluster.replication_factor && active < factor as usize {
         let state = format!("too small for replication factor {factor}, with {active} active node(s)");
         let hint = format!("add {} first with `covey node add`", factor as usize - active);
@@ -188,6 +185,7 @@ pub(super) fn update(draft: &mut Draft<'_>, id: NodeId, spec: &NodeSpec) -> Deci
     let updated = Node {
         state: node.state,
         joined_at: node.joined_at,
+        serves_only: node.serves_only,
         certificate: node.certificate.clone().or_else(|| spec.certificate.clone()),
         ..joined(draft, id, spec)
     };
@@ -249,6 +247,7 @@ fn joined(draft: &Draft<'_>, id: NodeId, spec: &NodeSpec) -> Node {
         state: NodeState::Active,
         joined_at: draft.now,
         certificate: spec.certificate.clone(),
+        serves_only: spec.serves_only,
     }
 }
 
@@ -307,7 +306,7 @@ fn check_can_do_without(draft: &Draft<'_>, leaving: &Node) -> Result<(), Stop> {
     let staying = |state| matches!(state, NodeState::Active | NodeState::Draining);
     let with: Vec<Node> = nodes(draft)?
         .into_iter()
-        .filter(|node| staying(node.state))
+        .filter(|node| staying(node.state) && !node.serves_only)
         .collect();
     let without: Vec<Node> = with
         .iter()

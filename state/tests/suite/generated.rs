@@ -3,6 +3,7 @@
 
 pub(crate) mod access;
 mod erasure;
+mod pipelines;
 mod rollouts;
 pub(crate) mod tracking;
 
@@ -15,7 +16,7 @@ use covey_state::catalog::Removable;
 use covey_state::id::{GroupId, NodeId};
 use covey_state::monitor::{Alert, DriftReport, FeatureCounts, FlushSource, LoggedPrediction, WindowCounts};
 use covey_state::namespace::Policy;
-use covey_state::pipeline::Stage;
+use covey_state::registry::ProtectionStep;
 use covey_state::row::IncomingRow;
 use covey_state::served::ServedBatch;
 use covey_state::topology::{NodeState, Placement};
@@ -94,6 +95,8 @@ fn known_at(version: ClusterVersion, mut command: Command) -> Command {
             | Command::Source(_)
             | Command::Load(_)
             | Command::SetReplicationFactor(_)
+            | Command::Fence(_)
+            | Command::Protect(_)
             | Command::Observe(_)
             | Command::Erase(_)
             | Command::Track(_)
@@ -127,7 +130,7 @@ fn command() -> impl Strategy<Value = Command> {
         3 => registry(),
         3 => job(),
         3 => drift(),
-        2 => pipeline(),
+        2 => pipelines::command(),
         3 => access::access(),
         1 => crate::alerts::changes(),
         1 => crate::loads::steps(),
@@ -175,7 +178,12 @@ fn topology() -> impl Strategy<Value = Command> {
     );
     prop_oneof![
         1 => Just(samples::init()),
-        1 => (1u32..4).prop_map(Command::SetReplicationFactor),
+        // A fence would keep the rest of a log from being tried.
+        1 => prop_oneof![
+            (1u32..4).prop_map(Command::SetReplicationFactor),
+            Just(Command::Fence(false)),
+            Just(crate::protection::step(ProtectionStep::Protect)),
+        ],
         2 => (1u64..5).prop_map(|number| Command::RegisterNode(samples::node(number))),
         1 => (1u64..5, 1u64..5).prop_map(|(id, spec)| Command::UpdateNode(NodeId::new(id), samples::node(spec))),
         3 => (1u64..5, select(states)).prop_map(|(id, state)| Command::SetNodeState(NodeId::new(id), state)),
@@ -361,36 +369,6 @@ fn drift() -> impl Strategy<Value = Command> {
             deployment: deployment(),
             window_micros: HOUR,
             labels,
-        }),
-    ]
-}
-
-fn pipeline() -> impl Strategy<Value = Command> {
-    let stage = prop_oneof![
-        Just(Stage::Dataset),
-        Just(Stage::Training {
-            dataset_version: 1,
-            job: "job-1".to_owned()
-        }),
-        Just(Stage::Gate {
-            dataset_version: 1,
-            candidate: 2
-        }),
-        Just(Stage::Kept {
-            candidate: 2,
-            evidence: (0.5, 0.75)
-        }),
-        Just(Stage::Failed {
-            reason: "no data".to_owned()
-        }),
-    ];
-    prop_oneof![
-        2 => (0i64..300).prop_map(samples::start_pipeline),
-        3 => (1u64..4, 0u8..4, stage).prop_map(|(number, from, stage)| Command::AdvancePipeline {
-            name: "retrain".to_owned(),
-            number,
-            from,
-            stage,
         }),
     ]
 }

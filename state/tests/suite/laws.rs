@@ -135,6 +135,6 @@ fn generated_logs_reach_most_answers() {
             }
         }
     }
-    assert_eq!(accepted.len(), 42, "accepted commands: {accepted:?}");
+    assert_eq!(accepted.len(), 47, "accepted commands: {accepted:?}");
     assert!(too_old > 50, "{too_old} requests were too old");
 }

@@ -34,6 +34,7 @@ pub(crate) fn node(number: u64) -> NodeSpec {
         zone: format!("eu-{}", number % 3),
         binary: "0.2.0".to_owned(),
         certificate: None,
+        serves_only: false,
     }
 }
 
@@ -327,6 +328,7 @@ pub(crate) fn pipeline() -> Pipeline {
         cooldown_micros: HOUR,
         text_parameters: BTreeMap::new(),
         schedule: None,
+        run: None,
     }
 }
 

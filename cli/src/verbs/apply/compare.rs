@@ -52,6 +52,7 @@ impl Change {
             (_, Some(there)) if there == wanted => Self::Keep,
             (_, Some(Object::Namespace(there))) if is_same(wanted, there) => Self::Keep,
             (_, Some(Object::Training(_, there))) if is_same_job(wanted, there) => Self::Keep,
+            (_, Some(Object::Pipeline(there))) if is_same_pipeline(wanted, there) => Self::Keep,
             (_, Some(_)) => Self::Update,
         }
     }
@@ -83,6 +84,13 @@ fn is_same_job(wanted: &Object, there: &v1::JobSpec) -> bool {
         ..there.clone()
     };
     *wanted == newest
+}
+
+/// Whether a pipeline is declared as defined. A program without a role matches any role.
+fn is_same_pipeline(wanted: &Object, there: &v1::Pipeline) -> bool {
+    let mut there = there.clone();
+    there.run.iter_mut().for_each(|program| program.role.clear());
+    *wanted == Object::Pipeline(there)
 }
 
 /// The change for each object, in the order of the objects.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use covey_client::Client;
 
-use super::create;
+use super::{Past, create};
 use crate::backup::sealed::{KeyFile, Keys};
 use crate::backup::{Backup, shelf};
 use crate::error::CliError;
@@ -33,7 +33,7 @@ impl Replacement {
 
     /// Makes the new backup, deletes the earlier ones of its cluster, and says what became of each.
     pub(in crate::verbs) async fn carry_out(self, client: &Client) -> Result<(), CliError> {
-        let name = create(client, &self.folder, &self.keys).await?;
+        let name = create(client, (&self.folder, &self.keys), Past::LeftOut).await?;
         let new = Backup::open(&self.folder.join(&name))?.with_keys(self.keys)?;
         if let Some(fault) = new.faults(&|_| {}).first() {
             let what = format!("the new backup `{name}` is damaged, so the earlier ones stay: {fault}");

@@ -22,9 +22,10 @@ pub(super) fn read(text: &str) -> Result<v1::Scaling, CliError> {
         "queue_ms" => Target::QueueMicros(micros(number).map_err(wrong)?),
         "latency_ms" => Target::LatencyMicros(micros(number).map_err(wrong)?),
         "in_flight" => Target::InFlight(number),
+        "processor" => Target::Processor(number),
         other => {
             return Err(wrong(format!(
-                "`{other}` is neither queue_ms, latency_ms nor in_flight"
+                "`{other}` is neither queue_ms, latency_ms, in_flight nor processor"
             )));
         }
     };
@@ -46,6 +47,7 @@ pub(super) fn shown(card: Card, scaling: Option<&v1::Scaling>, scaled: Option<&v
         Some(Target::QueueMicros(micros)) => format!("{} in the queue", time(*micros)),
         Some(Target::LatencyMicros(micros)) => format!("{} for an answer", time(*micros)),
         Some(Target::InFlight(requests)) => format!("{requests} in flight"),
+        Some(Target::Processor(share)) => format!("{share} of a processor"),
         None => String::new(),
     };
     let card = card

@@ -35,7 +35,7 @@ export const models = {
           'In training',
           table(running, {
             job: ({ id }) => h('code', id),
-            algorithm: ({ spec }) => spec.algorithm || 'batch prediction',
+            algorithm: ({ spec }) => spec.algorithm || (spec.run ? 'program' : 'batch prediction'),
             'training set': ({ spec }) => spec.dataset,
             submitted: ({ submittedAtMicros }) => ago(submittedAtMicros),
             loss: ({ losses }) => spark(list(losses).map(number).filter(Boolean)),

@@ -83,9 +83,15 @@ pub(super) async fn assemble(
     let mut sizes: VecDeque<u64> = partitions.iter().copied().collect();
     let mut complete = Vec::new();
     while file.rows < total {
-        let next = table.partitions(&mut examples, &mut sizes);
         let written = file.write(ctx, complete, destination, |rows| progress(rows, total));
-        (complete, ()) = try_join(next, written).await?;
+        complete = if table.has_room() {
+            try_join(table.partitions(&mut examples, &mut sizes), written)
+                .await?
+                .0
+        } else {
+            written.await?;
+            table.partitions(&mut examples, &mut sizes).await?
+        };
     }
     if let Some(writer) = file.writer {
         destination.push(writer.finish()?).await?;
@@ -143,6 +149,8 @@ struct Table<'a> {
     slice_rows: u64,
     /// The most memory that a joined row has taken, on average over a slice; `None` before the first one.
     row_bytes: Option<u64>,
+    /// The rows of the largest partition.
+    partition_rows: u64,
     memory: Lease,
     /// The reserved memory for a slice and for what is joined, both without texts.
     reserved: (u64, u64),
@@ -167,6 +175,7 @@ impl<'a> Table<'a> {
             joined: VecDeque::new(),
             slice_rows: reserved / row_bytes,
             row_bytes: None,
+            partition_rows: 0,
             memory,
             reserved: (reserved, 0),
         })
@@ -174,12 +183,27 @@ impl<'a> Table<'a> {
 
     /// Adjusts the reserved memory to the number of all rows, and of those in the largest partition.
     fn reserve(&mut self, total: u64, partition: u64) -> Result<(), Failure> {
+        self.partition_rows = partition;
+        self.limit_slices(total);
+        self.memory.settle(BUILDING, self.reserved.0 + self.reserved.1)
+    }
+
+    /// Has no slice be longer than so many rows, and works out what has to be reserved then.
+    fn limit_slices(&mut self, rows: u64) {
         let columns = self.fixed.plan.names.len() + OTHER_COLUMNS;
-        let slice = self.slice_rows.min(total);
-        let vectors = slice * memory::of_table(1, columns);
-        let written = partition.max(slice) * columns as u64 * WRITTEN_BYTES * WRITTEN_COPIES;
-        self.reserved = (vectors, written);
-        self.memory.settle(BUILDING, vectors + written)
+        self.slice_rows = self.slice_rows.min(rows);
+        let waiting = self.partition_rows.max(self.slice_rows);
+        self.reserved = (
+            self.slice_rows * memory::of_table(1, columns),
+            waiting * columns as u64 * WRITTEN_BYTES * WRITTEN_COPIES,
+        );
+    }
+
+    /// Whether the rows so far were short enough to join some while others are written. Long texts go one partition after the other.
+    fn has_room(&self) -> bool {
+        let (vectors, written) = self.reserved;
+        self.row_bytes
+            .is_some_and(|bytes| WRITTEN_COPIES * bytes * self.partition_rows <= vectors + written)
     }
 
     /// The next partitions, whose sizes it takes from the front: at least one, unless there is none left.
@@ -188,6 +212,7 @@ impl<'a> Table<'a> {
         examples: &mut ExampleSource,
         sizes: &mut VecDeque<u64>,
     ) -> Result<Vec<RecordBatch>, Failure> {
+        let copies = WRITTEN_COPIES - u64::from(!self.has_room());
         while let Some(missing) = sizes.front().map(|size| size.saturating_sub(self.waiting()))
             && missing > 0
         {
@@ -199,11 +224,14 @@ impl<'a> Table<'a> {
             let row_bytes = batch.get_array_memory_size().div_ceil(batch.num_rows());
             self.row_bytes = self.row_bytes.max(Some(row_bytes as u64));
             self.joined.push_back(batch);
+            if !self.has_room() {
+                self.limit_slices(self.partition_rows);
+            }
             // Texts may need more than was reserved.
             let (vectors, written) = self.reserved;
             let joined: usize = self.joined.iter().map(RecordBatch::get_array_memory_size).sum();
             self.memory
-                .settle(BUILDING, vectors + written.max(WRITTEN_COPIES * joined as u64))?;
+                .settle(BUILDING, vectors + written.max(copies * joined as u64))?;
         }
         let mut partitions = Vec::new();
         while let Some(size) = sizes.pop_front_if(|size| *size <= self.waiting()) {
@@ -222,6 +250,7 @@ impl<'a> Table<'a> {
         let (vectors, _) = self.reserved;
         let fitting = self
             .row_bytes
+            .filter(|_| self.has_room())
             .map_or(0, |bytes| vectors / (WRITTEN_COPIES * bytes).max(1));
         usize::try_from(missing.max(fitting).min(self.slice_rows)).unwrap_or(usize::MAX)
     }

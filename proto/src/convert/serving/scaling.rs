@@ -7,7 +7,7 @@ use crate::convert::{InvalidField, all, required};
 use crate::v1;
 use crate::v1::scaling as wire;
 
-/// Requests in flight are counted in thousandths.
+/// Requests in flight and processors are counted in thousandths.
 const THOUSAND: f64 = 1_000.0;
 
 impl TryFrom<v1::Scaling> for Scaling {
@@ -18,6 +18,7 @@ impl TryFrom<v1::Scaling> for Scaling {
             wire::Target::QueueMicros(micros) => Aim::Queue(micros),
             wire::Target::LatencyMicros(micros) => Aim::Latency(micros),
             wire::Target::InFlight(requests) => Aim::InFlight(millionths("in_flight", requests)? / 1_000),
+            wire::Target::Processor(share) => Aim::Processor(millionths("processor", share)? / 1_000),
         };
         Ok(Self {
             min: scaling.min,
@@ -34,6 +35,7 @@ impl From<Scaling> for v1::Scaling {
             Aim::Queue(micros) => wire::Target::QueueMicros(micros),
             Aim::Latency(micros) => wire::Target::LatencyMicros(micros),
             Aim::InFlight(thousandths) => wire::Target::InFlight(decimal_of(thousandths, THOUSAND)),
+            Aim::Processor(thousandths) => wire::Target::Processor(decimal_of(thousandths, THOUSAND)),
         };
         Self {
             min: scaling.min,

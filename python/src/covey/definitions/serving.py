@@ -98,7 +98,8 @@ class Scaling:
     """As many replicas as the load needs, from `min` to `max`.
 
     The target is one of `queue_ms`, how long requests wait for a replica, `latency_ms`, how long they take,
-    and `in_flight`, how many a replica has. Fewer must be enough for the time `calm` before there are fewer.
+    `in_flight`, how many a replica has, and `processor`, the share of one that it keeps busy. Fewer must be
+    enough for the time `calm` before there are fewer.
     """
 
     max: int
@@ -106,14 +107,15 @@ class Scaling:
     queue_ms: float | None = None
     latency_ms: float | None = None
     in_flight: float | None = None
+    processor: float | None = None
     calm: Length | None = None
 
     def wire(self) -> serving.Scaling:
         """The message that describes it."""
-        if [self.queue_ms, self.latency_ms, self.in_flight].count(None) != 2:
+        if [self.queue_ms, self.latency_ms, self.in_flight, self.processor].count(None) != 3:
             raise InvalidError(
                 "replicas that follow the load have one target",
-                "give `queue_ms`, `latency_ms` or `in_flight`",
+                "give `queue_ms`, `latency_ms`, `in_flight` or `processor`",
             )
         return serving.Scaling(
             min=self.min,
@@ -121,6 +123,7 @@ class Scaling:
             queue_micros=None if self.queue_ms is None else round(self.queue_ms * 1_000),
             latency_micros=None if self.latency_ms is None else round(self.latency_ms * 1_000),
             in_flight=self.in_flight,
+            processor=self.processor,
             calm_micros=None if self.calm is None else micros_of("calm", self.calm),
         )
 

@@ -52,7 +52,8 @@ pub(super) fn check(scaling: &Scaling) -> Result<(), Rejection> {
     ensure(scaling.min <= scaling.max, "scaling.min", || {
         format!("{} is above the {} of `max`", scaling.min, scaling.max)
     })?;
-    let (Aim::Queue(wanted) | Aim::InFlight(wanted) | Aim::Latency(wanted)) = scaling.aim;
+    let (Aim::Queue(wanted) | Aim::InFlight(wanted) | Aim::Latency(wanted) | Aim::Processor(wanted)) =
+        scaling.aim;
     ensure(wanted > 0, "scaling.target", || "it is not above zero".to_owned())?;
     ensure(scaling.calm_micros >= 0, "scaling.calm_micros", || {
         format!("{} is below zero", scaling.calm_micros)

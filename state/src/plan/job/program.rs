@@ -22,6 +22,10 @@ pub(super) fn check(spec: &JobSpec, program: &Program) -> Result<(), Rejection> 
     ensure(has_no_names && has_no_settings && has_no_work, "run", || {
         "a job with a program has none of the fields of a training or a batch prediction".to_owned()
     })?;
+    check_program(program)
+}
+
+pub(in crate::plan) fn check_program(program: &Program) -> Result<(), Rejection> {
     check_name("run.role", &program.role)?;
     check_start(program)?;
     check_parts(program)?;

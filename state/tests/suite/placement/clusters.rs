@@ -22,6 +22,7 @@ pub(crate) fn node(id: u64, state: NodeState, region: u8, zone: u8) -> Node {
         state,
         joined_at: Timestamp::default(),
         certificate: None,
+        serves_only: false,
     }
 }
 

@@ -1,4 +1,4 @@
-//! A cluster of which nothing is left comes back from its backup.
+//! A cluster of which nothing is left comes back from its backup, or lives on in its mirror.
 
 #![allow(
     clippy::unwrap_used,
@@ -6,10 +6,13 @@
 )]
 
 #[allow(dead_code, reason = "the feature store's own tests use the rest")]
-#[path = "features/definitions.rs"]
+#[path = "../features/definitions.rs"]
 mod definitions;
-#[path = "support/nodes.rs"]
+mod mirror;
+mod moments;
+#[path = "../support/nodes.rs"]
 mod nodes;
+mod writer;
 
 use std::fs;
 use std::path::Path;
@@ -38,6 +41,17 @@ fn covey(arguments: &[&str]) -> Output {
 fn printed(output: &Output) -> String {
     let both = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     both.concat()
+}
+
+/// Runs a command that has to succeed, and returns its output.
+fn succeeds(arguments: &[&str]) -> Vec<u8> {
+    let output = covey(arguments);
+    assert!(output.status.success(), "{arguments:?}: {}", printed(&output));
+    output.stdout
+}
+
+fn json(arguments: &[&str]) -> serde_json::Value {
+    serde_json::from_slice(&succeeds(&[&["--output", "json"], arguments].concat())).unwrap()
 }
 
 /// The wind at every airport, with its windows; `None` while a node that has just started does not know the catalog.

@@ -1,0 +1,85 @@
+//! Chooses what is restored: the copies of one backup, and the logs that bring them to one moment.
+//!
+//! Invariant: the copies hold nothing of after that moment, and the logs everything that was acknowledged before it.
+
+use std::io::{self, Read as _};
+use std::path::Path;
+
+use covey_files::moment_text;
+use covey_proto::v1;
+use covey_state::{Digest, Timestamp};
+use prost::Message as _;
+
+use super::sealed::Keys;
+use super::{Backup, Piece};
+use crate::error::CliError;
+
+/// A moment to which a cluster can be restored.
+#[derive(Debug, Clone)]
+pub struct Moment {
+    /// The backup whose copies of the groups are taken.
+    pub base: Backup,
+    /// The next backup, if its logs are needed.
+    pub next: Option<Backup>,
+    /// The moment; `None` for a backup without a cut, whose groups are each of their own.
+    pub at: Option<Timestamp>,
+}
+
+impl Moment {
+    /// The cut of the backup at `path`, or of the newest one in that folder.
+    pub fn of_backup(path: &Path, keys: Keys) -> Result<Self, CliError> {
+        let base = Backup::open(path)?.with_keys(keys)?;
+        let at = base.manifest.cut_micros.map(Timestamp::from_micros);
+        Ok(Self { base, next: None, at })
+    }
+
+    /// A moment between two backups in the folder `root`.
+    pub fn between(root: &Path, at: Timestamp, keys: Keys) -> Result<Self, CliError> {
+        let all = Backup::all(root)?;
+        let spans = all.iter().filter_map(|next| {
+            let base = all
+                .iter()
+                .find(|base| next.manifest.continues.as_ref() == Some(&base.name))?;
+            Some((base.manifest.cut_micros?..=next.manifest.cut_micros?, base, next))
+        });
+        let Some((_, base, next)) = spans.rev().find(|(span, ..)| span.contains(&at.micros())) else {
+            let (at, root) = (moment_text(at.micros()), root.display());
+            return Err(CliError::refused(
+                format!("no two backups in `{root}` have the logs for {at} between them"),
+                "`covey backup list` shows from when until when each restores; for a moment after the newest one, make another backup",
+            ));
+        };
+        Ok(Self {
+            base: base.clone().with_keys(keys.clone())?,
+            next: Some(next.clone().with_keys(keys)?),
+            at: Some(at),
+        })
+    }
+
+    /// The pages of a group's log from its copy on, each verified.
+    pub fn log(&self, group: u64) -> impl Iterator<Item = io::Result<v1::LogPage>> {
+        let backup = self.next.as_ref().unwrap_or(&self.base);
+        let held = backup.manifest.groups.get(&group);
+        let before = held
+            .filter(|_| self.next.is_some())
+            .into_iter()
+            .flat_map(|held| &held.log_before);
+        let pages = before.chain(held.into_iter().flat_map(|held| &held.log_after));
+        pages.map(move |page| backup.page(page))
+    }
+}
+
+impl Backup {
+    fn page(&self, page: &Piece) -> io::Result<v1::LogPage> {
+        let (path, mut content) = (self.stored_file(&page.sha256), Vec::new());
+        self.read(&path)?.take(page.bytes + 1).read_to_end(&mut content)?;
+        let found = Digest::of(&content).to_string();
+        if found != page.sha256 {
+            return Err(io::Error::other(format!(
+                "`{}` is damaged: it hashes to {found}",
+                path.display()
+            )));
+        }
+        v1::LogPage::decode(content.as_slice()).map_err(io::Error::other)
+    }
+}

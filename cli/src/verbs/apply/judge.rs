@@ -1,0 +1,63 @@
+//! Has the cluster judge the definitions of a dry run.
+
+use covey_client::Client;
+use covey_proto::v1;
+use tonic::Code;
+
+use crate::definition::Object;
+use crate::error::CliError;
+use crate::output::remark;
+
+/// Fails if the cluster would refuse some of the objects, which must be sorted by kind, and names each with its reason.
+pub(super) async fn judge(client: &Client, objects: &[Object]) -> Result<(), CliError> {
+    let mut request = v1::CheckDefinitionsRequest::default();
+    let judged: Vec<&Object> = objects
+        .iter()
+        .filter(|object| add(&mut request, object))
+        .collect();
+    let refusals = match client.definitions().check_definitions(request).await {
+        Err(status) if [Code::Unimplemented, Code::PermissionDenied].contains(&status.code()) => {
+            remark(&format!(
+                "the cluster has not judged the definitions: {}",
+                status.message()
+            ));
+            return Ok(());
+        }
+        reply => reply?.into_inner().refusals,
+    };
+    let refused = judged
+        .iter()
+        .zip(refusals)
+        .filter(|(_, reason)| !reason.is_empty());
+    let refused =
+        refused.map(|(object, reason)| format!("\n  {} `{}`: {reason}", object.kind().name(), object.name()));
+    match refused.collect::<String>() {
+        none if none.is_empty() => Ok(()),
+        some => Err(CliError::refused(
+            format!("the cluster would refuse:{some}"),
+            "nothing has changed; correct the definitions, beginning with the first",
+        )),
+    }
+}
+
+/// Adds an object to the request, and returns whether it is of a kind that can be judged without data.
+fn add(request: &mut v1::CheckDefinitionsRequest, object: &Object) -> bool {
+    match object {
+        Object::Namespace(namespace) => request.namespaces.push(namespace.clone()),
+        Object::Entity(entity) => request.entities.push(entity.clone()),
+        Object::FeatureView(view) => request.views.push(view.clone()),
+        Object::FeatureService(service) => request.services.push(service.clone()),
+        Object::Pipeline(pipeline) => request.pipelines.push(pipeline.clone()),
+        Object::Deployment(spec) => request.deployments.push(spec.clone()),
+        Object::Monitor(monitor) => request.monitors.push(monitor.clone()),
+        Object::AlertRule(rule) => request.alert_rules.push(rule.clone()),
+        Object::Role(role) => request.roles.push(role.clone()),
+        Object::RoleBinding(binding) => request.bindings.push(binding.clone()),
+        Object::Source(_)
+        | Object::Model(_)
+        | Object::Dataset(_)
+        | Object::Training(..)
+        | Object::BatchPrediction(_) => return false,
+    }
+    true
+}

@@ -1,0 +1,122 @@
+//! Adds the logs to the copies of a backup: those after them, which bring all groups to one moment, and those since the backup before.
+//!
+//! Invariant: a backup claims a cut, or to continue another one, only if it has that part of the log of every group.
+
+use covey_client::Client;
+use covey_proto::v1;
+use prost::Message as _;
+use tonic::Code;
+
+use super::Taken;
+use crate::backup::{Backup, Piece};
+use crate::error::CliError;
+
+/// How far a log is read.
+#[derive(Clone, Copy)]
+enum End {
+    /// Until it has the entry with this index.
+    Index(u64),
+    /// Until it has everything that was acknowledged before this time, in microseconds.
+    Time(i64),
+}
+
+impl Taken<'_> {
+    /// Stores the logs after the copies, and returns the moment to which they lead; `None` if one of them cannot be had.
+    pub(super) async fn cut(&mut self, client: &Client) -> Result<Option<i64>, CliError> {
+        // No entry is asked for: only the time of the cluster, and its groups.
+        let now = match client
+            .cluster()
+            .read_log(v1::ReadLogRequest {
+                group: 0,
+                first: u64::MAX,
+            })
+            .await
+        {
+            Err(status) if status.code() == Code::Unimplemented => return Ok(None),
+            reply => reply?.into_inner(),
+        };
+        if !now.groups.iter().all(|group| self.groups.contains_key(group)) {
+            return Ok(None);
+        }
+        let mut groups = self.groups.clone();
+        for (group, held) in &mut groups {
+            let end = End::Time(now.complete_until_micros);
+            let Some(pages) = self.log(client, (*group, held.index + 1), end).await? else {
+                return Ok(None);
+            };
+            held.log_after = pages;
+        }
+        self.groups = groups;
+        Ok(Some(now.complete_until_micros))
+    }
+
+    /// Stores the logs between the copies of an earlier backup and these. Returns false if one of them does not reach back so far.
+    pub(super) async fn continue_from(
+        &mut self,
+        client: &Client,
+        earlier: &Backup,
+    ) -> Result<bool, CliError> {
+        let mut groups = self.groups.clone();
+        for (group, held) in &mut groups {
+            let first = earlier
+                .manifest
+                .groups
+                .get(group)
+                .map_or(0, |known| known.index + 1);
+            let Some(pages) = self.log(client, (*group, first), End::Index(held.index)).await? else {
+                return Ok(false);
+            };
+            held.log_before = pages;
+        }
+        self.groups = groups;
+        Ok(true)
+    }
+
+    /// Stores the pages of a group's log from an index on; `None` if it does not reach back so far.
+    async fn log(
+        &mut self,
+        client: &Client,
+        (group, mut first): (u64, u64),
+        end: End,
+    ) -> Result<Option<Vec<Piece>>, CliError> {
+        let mut pages = Vec::new();
+        loop {
+            let page = match client
+                .cluster()
+                .read_log(v1::ReadLogRequest { group, first })
+                .await
+            {
+                Err(status) if status.code() == Code::Unimplemented => return Ok(None),
+                Err(status) => {
+                    return Err(CliError::from(status).during(&format!("reading the log of g{group}")));
+                }
+                Ok(page) => page.into_inner(),
+            };
+            if page.cut {
+                return Ok(None);
+            }
+            first += page.entries.len() as u64;
+            let is_last = match end {
+                End::Index(index) => first > index,
+                End::Time(micros) => page.complete_until_micros > micros,
+            };
+            self.artifacts
+                .extend(page.files.into_iter().map(|file| (file.sha256.clone(), file)));
+            if !page.entries.is_empty() {
+                let entries = page.entries;
+                let (piece, new) = self.shelf.put(
+                    &v1::LogPage {
+                        entries,
+                        ..v1::LogPage::default()
+                    }
+                    .encode_to_vec(),
+                )?;
+                *self.added.entry(group).or_default() += new;
+                pages.push(piece);
+            }
+            if is_last || !page.more {
+                return Ok(Some(pages));
+            }
+        }
+    }
+}

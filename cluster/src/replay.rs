@@ -1,0 +1,128 @@
+//! The committed entries of a group outside its replicas: read from a host, and applied to a state on which no host works. So a mirror
+//! follows a cluster, and a backup comes to a moment (ADR 0044).
+//!
+//! Invariant: the state is then the one that every replica had at the same index.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use covey_state::{GroupId, Request, Timestamp};
+use covey_storage::{Error as StorageError, GroupState};
+use openraft::EntryPayload;
+
+use crate::codec;
+use crate::consensus::{self, Entry};
+use crate::error::Error;
+use crate::host::Host;
+use crate::machine::{LogPosition, StateMachine as _};
+use crate::plan_machine::PlanMachine;
+
+impl Host {
+    /// The first entries of a range that is applied here, in their stored form: at least one, and no more once they reach `bytes_max`.
+    /// `None` if the log does not reach back so far. It waits for the disk.
+    ///
+    /// # Errors
+    /// When the log cannot be read.
+    pub fn log(
+        &self,
+        group: GroupId,
+        applied: Range<u64>,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<Bytes>>, Error> {
+        if applied.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        let log = self.inner.stores.raftdb.group(group);
+        let bounds = log.bounds().map_err(Error::storage("read the log", group))?;
+        // A log that ends earlier has been overtaken by a snapshot, and its entries may never have been committed.
+        if bounds.last.is_none_or(|last| last.index + 1 < applied.end) {
+            return Ok(None);
+        }
+        let first = applied.start;
+        let entries = match log.read(applied, bytes_max) {
+            Err(StorageError::Purged { .. }) => return Ok(None),
+            read => read.map_err(Error::storage("read the log", group))?,
+        };
+        let is_there = entries.first().is_some_and(|entry| entry.index == first);
+        Ok(is_there.then(|| entries.into_iter().map(|entry| entry.bytes).collect()))
+    }
+}
+
+/// The request in a stored entry; `None` for one that only concerns consensus.
+///
+/// # Errors
+/// When the entry cannot be decoded.
+pub fn request_of(stored: &Bytes) -> Result<Option<Request>, Error> {
+    let entry = codec::load_entry(stored)?;
+    let request = content(&entry).map(|bytes| Request::decode(bytes)).transpose();
+    request.map_err(|error| Error::decode("entry", error))
+}
+
+/// The index of the entry that a state needs next; `None` if it is empty.
+///
+/// # Errors
+/// When the state cannot be read.
+pub fn next_index(state: &GroupState) -> Result<Option<u64>, Error> {
+    let applied = state
+        .applied()
+        .map_err(Error::storage("read the position", state.id()))?;
+    Ok(codec::load_applied(applied.as_ref())?
+        .0
+        .map(|last| last.index + 1))
+}
+
+/// Applies stored entries in one batch, up to the first one that was proposed after `until`. Those that the state has are left out. Returns
+/// whether it has come to their end.
+///
+/// # Errors
+/// When an entry is missing, damaged or of a newer release, or the state cannot be read or written. Nothing is applied then.
+pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result<bool, Error> {
+    let group = state.id();
+    let applied = state
+        .applied()
+        .map_err(Error::storage("read the position", group))?;
+    let (before, membership) = codec::load_applied(applied.as_ref())?;
+    let (mut batch, mut last, mut is_whole) = (state.batch(), before, true);
+    for stored in entries {
+        let entry = codec::load_entry(stored)?;
+        let (id, next) = (entry.log_id, last.map_or(0, |last| last.index + 1));
+        if id.index < next {
+            continue;
+        }
+        if id.index > next {
+            return Err(Error::decode(
+                "log",
+                format!("entry {next} of {group} is missing"),
+            ));
+        }
+        if let Some(request) = content(&entry) {
+            if Request::time_of(request).map_err(|error| Error::decode("entry", error))? > until {
+                is_whole = false;
+                break;
+            }
+            let position = LogPosition {
+                group,
+                term: id.leader_id.term,
+                index: id.index,
+            };
+            let decided = PlanMachine.apply(position, request, &mut batch);
+            decided.map_err(Error::storage("apply an entry", group))?;
+        }
+        last = Some(id);
+    }
+    if last != before {
+        // The members stay as they were: whoever makes a cluster of the state gives it new ones.
+        let written = batch.commit(codec::store_applied(last.as_ref(), &membership));
+        written.map_err(Error::storage("write the state", group))?;
+    }
+    Ok(is_whole)
+}
+
+fn content(entry: &Entry) -> Option<&Bytes> {
+    match &entry.payload {
+        EntryPayload::Normal(consensus::Request::Entry(bytes)) => Some(bytes),
+        EntryPayload::Normal(consensus::Request::Mark)
+        | EntryPayload::Blank
+        | EntryPayload::Membership(_) => None,
+    }
+}

@@ -1,0 +1,69 @@
+//! Tests of what the first stage reads from headers.
+
+use super::*;
+
+#[test]
+fn a_grpc_timeout_is_digits_and_a_unit() {
+    assert_eq!(timeout_of("250m"), Some(Duration::from_millis(250)));
+    assert_eq!(timeout_of("3S"), Some(Duration::from_secs(3)));
+    for text in ["", "S", "-1S", "123456789S", "5x", "5é"] {
+        assert_eq!(timeout_of(text), None, "{text}");
+    }
+}
+
+#[test]
+fn a_request_id_that_is_none_is_refused_instead_of_having_repeats_carried_out_anew() {
+    let with = |id: &'static str| {
+        let mut headers = HeaderMap::new();
+        headers.insert(REQUEST_ID, HeaderValue::from_static(id));
+        request_id_of(&headers)
+    };
+    let id = "0123456789abcdef0123456789abcdef";
+    assert_eq!(with(id).unwrap().simple().to_string(), id);
+    assert!(!with("").unwrap().is_nil());
+    assert_eq!(
+        with("order-17").unwrap_err().to_string(),
+        "covey-request-id is invalid: \"order-17\" is no UUID; leave it out, or give each request one of its own"
+    );
+}
+
+#[test]
+fn a_request_without_metadata_is_anonymous_and_gets_an_id_and_a_deadline() {
+    let now = Instant::now();
+    let caller = caller_of(&HeaderMap::new(), Uuid::new_v4(), Streams::default(), now);
+    assert_eq!(
+        (&*caller.by, caller.deadline),
+        ("anonymous", now + DEADLINE_DEFAULT)
+    );
+    assert_ne!(caller.request_id, 0);
+}
+
+#[test]
+fn a_caller_without_grpc_says_in_milliseconds_how_long_it_waits() {
+    let now = Instant::now();
+    let mut headers = HeaderMap::new();
+    headers.insert(TIMEOUT_HEADER, HeaderValue::from_static("200"));
+    let caller = caller_of(&headers, Uuid::new_v4(), Streams::default(), now);
+    assert_eq!(caller.deadline, now + Duration::from_millis(190));
+}
+
+#[test]
+fn a_stream_without_a_deadline_is_not_cut_after_that_of_a_request() {
+    let now = Instant::now();
+    for (method, request, reply) in [
+        ("covey.v1.Registry/UploadArtifact", true, false),
+        ("covey.v1.Registry/DownloadArtifact", false, true),
+        ("covey.v1.Training/WatchJob", false, true),
+        ("covey.v1.Cluster/VerifyGroup", false, true),
+    ] {
+        let streams = METHODS[method];
+        assert_eq!(streams, Streams { request, reply }, "{method}");
+        let caller = caller_of(&HeaderMap::new(), Uuid::new_v4(), streams, now);
+        assert_eq!(caller.deadline, now + DEADLINE_MAX, "{method}");
+        let mut headers = HeaderMap::new();
+        headers.insert("grpc-timeout", HeaderValue::from_static("5S"));
+        let caller = caller_of(&headers, Uuid::new_v4(), streams, now);
+        let heard_in_time = Duration::from_secs(5) - ANSWER_EARLIER_MAX;
+        assert_eq!(caller.deadline, now + heard_in_time, "{method}");
+    }
+}

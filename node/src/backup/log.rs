@@ -1,0 +1,153 @@
+//! Hands out the log of a group, by which a copy of it follows, and fences the cluster when such a copy takes over (ADR 0044).
+//!
+//! Invariant: only applied entries are handed out, and a page says truly until when nothing acknowledged is missing.
+
+use covey_cluster::Consistency;
+use covey_cluster::replay::request_of;
+use covey_proto::v1;
+use covey_state::{Command, GroupId, Timestamp};
+use futures::future::try_join_all;
+use uuid::Uuid;
+
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::control::ControlState;
+use crate::error::Failure;
+
+/// The bytes of entries from which on a page is full.
+const PAGE_BYTES: usize = 2 << 20;
+
+/// A page of a group's log from this node, or else from the nearest one that has the group.
+pub(crate) async fn read(
+    context: &Context,
+    caller: &Caller,
+    request: v1::ReadLogRequest,
+) -> Result<v1::LogPage, Failure> {
+    let group = GroupId::new(request.group);
+    if !context.control.current().placements.contains_key(&group) {
+        return Err(Failure::not_found("group", group.to_string()));
+    }
+    let mut obstacle = match read_here(context, caller, request).await {
+        Err(failure) => failure,
+        page => return page,
+    };
+    for node in context.groups.nearest(group, Consistency::Linearizable) {
+        let asked = async {
+            let reply = context
+                .peers
+                .transfer_peer(node)?
+                .read_log(caller.request(request))
+                .await;
+            reply.map_err(|status| Failure::from_peer(node, status))
+        };
+        match asked.await {
+            Ok(page) => return Ok(page.into_inner()),
+            Err(failure) => obstacle = failure,
+        }
+    }
+    Err(obstacle)
+}
+
+/// A page of the log of the replica on this node.
+pub(crate) async fn read_here(
+    context: &Context,
+    caller: &Caller,
+    request: v1::ReadLogRequest,
+) -> Result<v1::LogPage, Failure> {
+    let (group, host, asked_at) = (
+        GroupId::new(request.group),
+        context.groups.host().clone(),
+        context.clock.now(),
+    );
+    let point = host
+        .read(group, Consistency::Linearizable, caller.deadline)
+        .await?;
+    let mut page = v1::LogPage::default();
+    if group == GroupId::CONTROL {
+        page.groups = made(context, caller, point.index)
+            .await?
+            .into_iter()
+            .map(GroupId::get)
+            .collect();
+    }
+    page.cluster_id = id_of(context)?;
+    let fill = move || {
+        let Some(entries) = host.log(group, request.first..point.index + 1, PAGE_BYTES)? else {
+            return Ok(v1::LogPage { cut: true, ..page });
+        };
+        let mut latest = Timestamp::MIN;
+        for entry in &entries {
+            if let Some(request) = request_of(entry)? {
+                latest = latest.max(request.at);
+                page.files.extend(
+                    request
+                        .command
+                        .files()
+                        .into_iter()
+                        .cloned()
+                        .map(v1::Artifact::from),
+                );
+            }
+        }
+        // An entry is acknowledged after all before it in the log were proposed.
+        let more = request.first + entries.len() as u64 <= point.index;
+        let complete_until_micros = if more { latest.min(asked_at) } else { asked_at }.micros();
+        Ok::<_, Failure>(v1::LogPage {
+            entries,
+            more,
+            complete_until_micros,
+            ..page
+        })
+    };
+    let filled = tokio::task::spawn_blocking(fill).await;
+    filled.map_err(|error| Failure::internal("reading a log", error))?
+}
+
+/// Fences every group, or lifts the fences. The control group comes first, so that no group is made meanwhile.
+pub(crate) async fn fence(
+    context: &Context,
+    caller: &Caller,
+    request: v1::SetFenceRequest,
+) -> Result<(), Failure> {
+    let (meant, id) = (&request.cluster_id, id_of(context)?);
+    if !meant.is_empty() && *meant != id {
+        return Err(Failure::invalid(
+            "cluster_id",
+            format!("`{meant}` is not this cluster, which is {id}"),
+        ));
+    }
+    let ask = |group| {
+        context
+            .groups
+            .ask_unique(caller, group, Command::Fence(request.fenced))
+    };
+    let index = ask(GroupId::CONTROL).await?.position.index;
+    let others = made(context, caller, index)
+        .await?
+        .into_iter()
+        .filter(|group| *group != GroupId::CONTROL);
+    try_join_all(others.map(ask)).await?;
+    tracing::warn!(fenced = request.fenced, by = %caller.by, "the fence of the cluster is set");
+    Ok(())
+}
+
+/// The groups that have been made, at least those up to this entry of the control group.
+async fn made(context: &Context, caller: &Caller, index: u64) -> Result<Vec<GroupId>, Failure> {
+    let has_come = |copy: &ControlState| copy.index >= index;
+    Ok(context
+        .control
+        .wait_for(has_come, caller.deadline)
+        .await?
+        .made()
+        .collect())
+}
+
+fn id_of(context: &Context) -> Result<String, Failure> {
+    let id = context
+        .control
+        .current()
+        .cluster
+        .as_ref()
+        .map(|cluster| Uuid::from_u128(cluster.id));
+    Ok(id.ok_or_else(|| Failure::unavailable("the catalog"))?.to_string())
+}

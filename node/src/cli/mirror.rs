@@ -1,0 +1,153 @@
+//! `covey mirror`: follows a cluster from elsewhere, and takes over from it.
+
+use std::path::Path;
+
+use covey_cli::access::Access;
+use covey_cli::error::CliError;
+use covey_cli::output::{Card, Output, remark};
+use covey_files::moment_text;
+use covey_proto::v1;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::config::{Config, Options};
+use crate::run::mirror::{Mirror, Standing};
+
+/// Verbs of `covey mirror`.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum MirrorVerb {
+    /// Keep a copy of everything that a cluster holds in a data directory, a second or two behind, until told to stop
+    #[command(after_help = "Examples:\n  covey mirror follow --data-dir mirror --context production")]
+    Follow {
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Show as of when a mirror has everything, and its lag in seconds
+    #[command(after_help = "Examples:\n  covey mirror status --data-dir mirror --output json")]
+    Status {
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Fence the cluster, take its last writes, and make the mirror the first node of a new cluster
+    #[command(after_help = "Examples:\n  \
+        covey mirror promote --data-dir mirror --context production\n  \
+        covey mirror promote --data-dir mirror --accept-loss           the cluster is lost\n\n\
+        Stop `covey mirror follow` first.")]
+    Promote {
+        /// Go on if the cluster cannot be fenced, without what it has acknowledged since the mirror last heard of it
+        #[arg(long)]
+        accept_loss: bool,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Have a cluster refuse all writes, because its mirror has taken over; reads and predictions go on
+    #[command(
+        after_help = "Examples:\n  covey mirror fence --context production\n  covey mirror fence --lift"
+    )]
+    Fence {
+        /// Have it take writes again
+        #[arg(long)]
+        lift: bool,
+    },
+}
+
+impl MirrorVerb {
+    pub(super) async fn run(self, access: &Access) -> Result<(), CliError> {
+        match self {
+            Self::Follow { options } => follow(Config::resolve(options)?, access).await,
+            Self::Status { options } => status(&options.with_file()?.data_dir(), access.output),
+            Self::Promote { accept_loss, options } => {
+                promote(Config::resolve(options)?, access, accept_loss).await
+            }
+            Self::Fence { lift } => {
+                let (fenced, cluster_id) = (!lift, String::new());
+                access
+                    .connect()
+                    .await?
+                    .cluster()
+                    .set_fence(v1::SetFenceRequest { fenced, cluster_id })
+                    .await?;
+                remark(if lift {
+                    "the cluster takes writes"
+                } else {
+                    "the cluster is fenced"
+                });
+                Ok(())
+            }
+        }
+    }
+}
+
+async fn follow(config: Config, access: &Access) -> Result<(), CliError> {
+    let source = access.connect().await?;
+    let mut mirror = Mirror::open(config).await.map_err(failed)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(|error| failed(error.into()))?;
+    tokio::select! {
+        ended = mirror.follow(&source) => ended.map_err(failed),
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
+fn standing(data_dir: &Path) -> Result<Standing, CliError> {
+    Standing::read(data_dir).map_err(failed)?.ok_or_else(|| {
+        let what = format!("`{}` is no mirror", data_dir.display());
+        CliError::refused(what, "name the --data-dir of `covey mirror follow`")
+    })
+}
+
+fn status(data_dir: &Path, output: Output) -> Result<(), CliError> {
+    let Standing {
+        cluster_id,
+        as_of_micros,
+        ..
+    } = standing(data_dir)?;
+    let now = jiff::Timestamp::now().as_microsecond();
+    let lag = as_of_micros.map(|micros| (now.saturating_sub(micros) / 1_000) as f64 / 1e3);
+    Card::default()
+        .with("cluster", cluster_id)
+        .with("as of", as_of_micros.map(moment_text))
+        .with("lag seconds", lag)
+        .print(output);
+    Ok(())
+}
+
+async fn promote(config: Config, access: &Access, accept_loss: bool) -> Result<(), CliError> {
+    let data_dir = config.data_dir.display().to_string();
+    standing(&config.data_dir)?;
+    let mut mirror = Mirror::open(config).await.map_err(failed)?;
+    let caught_up = match access.connect().await {
+        Ok(source) => mirror.catch_up(&source).await.map_err(failed),
+        Err(unreached) => Err(unreached),
+    };
+    let is_complete = match caught_up {
+        Ok(()) => true,
+        Err(error) if accept_loss => {
+            remark(&format!(
+                "{}; should that cluster come back, run `covey mirror fence` with it at once",
+                error.what()
+            ));
+            false
+        }
+        Err(error) => {
+            let next = "repeat the command; if the cluster is lost, add --accept-loss, which gives up the lag of `covey mirror status`";
+            return Err(error.and_next(next));
+        }
+    };
+    let (identity, as_of) = mirror.promote().map_err(failed)?;
+    Card::default()
+        .with("cluster", identity.cluster_id.to_string())
+        .with("node", identity.node_id.to_string())
+        .with("as of", moment_text(as_of.micros()))
+        .with("complete", is_complete)
+        .print(access.output);
+    remark(&format!(
+        "next: covey start --data-dir {data_dir}, with the same options"
+    ));
+    Ok(())
+}
+
+fn failed(error: anyhow::Error) -> CliError {
+    CliError::refused(
+        format!("{error:#}"),
+        "mend what the error names, and repeat the command",
+    )
+}

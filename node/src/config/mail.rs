@@ -1,0 +1,174 @@
+//! Receivers of alerts that are mailboxes, and the server that takes the mail for them.
+//!
+//! Invariant: a server on another machine has to prove its name by TLS before it gets a password or a mail.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use axum::http::Uri;
+use lettre::message::Mailbox;
+use lettre::message::header::ContentType;
+use lettre::transport::smtp::authentication::Credentials;
+use lettre::transport::smtp::client::{Certificate, CertificateStore, Tls, TlsParameters};
+use lettre::transport::smtp::{SUBMISSION_PORT, SUBMISSIONS_PORT};
+use lettre::{Message, SmtpTransport, Transport as _};
+
+use crate::error::BoxError;
+
+/// Who gets mail from whom, and through which server.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Mail {
+    host: String,
+    port: u16,
+    /// TLS from the first byte on, and not by STARTTLS.
+    is_wrapped: bool,
+    ca: Option<PathBuf>,
+    login: Option<Credentials>,
+    from: Mailbox,
+    to: Vec<Mailbox>,
+}
+
+impl Mail {
+    /// Checks what an operator has written. The error says what is wrong, without the address of the server or the password.
+    pub(super) fn new(
+        (url, ca): (&str, Option<PathBuf>),
+        login: (Option<String>, Option<String>),
+        (from, to): (Option<String>, Vec<String>),
+    ) -> Result<Self, String> {
+        let is_smtp =
+            |address: &Uri| matches!(address.scheme_str(), Some("smtp" | "smtps")) && !url.contains('@');
+        let address = url.parse::<Uri>().ok().filter(is_smtp);
+        let address = address.ok_or("a `url` that is neither smtp://HOST:PORT nor smtps://HOST:PORT")?;
+        let is_wrapped = address.scheme_str() == Some("smtps");
+        let login = match login {
+            (Some(user), Some(secret)) => Some(Credentials::new(user, secret)),
+            (None, None) => None,
+            _ => return Err("only one of `user` and `secret`".to_owned()),
+        };
+        let from = from
+            .filter(|_| !to.is_empty())
+            .ok_or("not both `from` and `to`")?;
+        let mailbox = |text: &String| {
+            text.parse()
+                .map_err(|_| format!("`{text}`, which is no address,"))
+        };
+        Ok(Self {
+            host: address
+                .host()
+                .unwrap_or_default()
+                .trim_matches(['[', ']'])
+                .to_owned(),
+            port: address.port_u16().unwrap_or(if is_wrapped {
+                SUBMISSIONS_PORT
+            } else {
+                SUBMISSION_PORT
+            }),
+            is_wrapped,
+            ca,
+            login,
+            from: mailbox(&from)?,
+            to: to.iter().map(mailbox).collect::<Result<_, _>>()?,
+        })
+    }
+
+    /// Hands a plain text to the server, each of whose answers may take so long. It blocks.
+    pub fn send(&self, (subject, text): (String, String), patience: Duration) -> Result<(), BoxError> {
+        let head = Message::builder().from(self.from.clone()).subject(subject);
+        let head = self.to.iter().fold(head, |head, to| head.to(to.clone()));
+        let message = head.header(ContentType::TEXT_PLAIN).body(text)?;
+        let mut server = SmtpTransport::builder_dangerous(&self.host)
+            .port(self.port)
+            .tls(self.tls()?);
+        if let Some(login) = &self.login {
+            server = server.credentials(login.clone());
+        }
+        server.timeout(Some(patience)).build().send(&message)?;
+        Ok(())
+    }
+
+    fn tls(&self) -> Result<Tls, BoxError> {
+        if !self.is_wrapped
+            && self.ca.is_none()
+            && self.host.parse::<IpAddr>().is_ok_and(|host| host.is_loopback())
+        {
+            return Ok(Tls::None);
+        }
+        let mut believed = TlsParameters::builder(self.host.clone());
+        if let Some(ca) = &self.ca {
+            let authority = Certificate::from_pem(&std::fs::read(ca)?)?;
+            believed = believed
+                .certificate_store(CertificateStore::None)
+                .add_root_certificate(authority);
+        }
+        let believed = believed.build()?;
+        Ok(if self.is_wrapped {
+            Tls::Wrapper(believed)
+        } else {
+            Tls::Required(believed)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::net::TcpListener;
+
+    use super::*;
+
+    /// Sends a mail to a server on this machine that knows no TLS. Returns whether that has worked, and what the server was told.
+    fn sent_to(host: &str) -> (bool, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("smtp://{host}:{}", listener.local_addr().unwrap().port());
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let (mut told, mut is_data) = (String::new(), false);
+            stream.write_all(b"220 here\r\n").unwrap();
+            for line in BufReader::new(stream.try_clone().unwrap())
+                .lines()
+                .map_while(Result::ok)
+            {
+                told += &format!("{line}\n");
+                let answer = match line.as_str() {
+                    "DATA" => "354 go on\r\n",
+                    text if is_data && text != "." => continue,
+                    _ => "250 ok\r\n",
+                };
+                is_data = line == "DATA";
+                drop(stream.write_all(answer.as_bytes()));
+            }
+            told
+        });
+        let boxes = (
+            Some("covey@example.org".to_owned()),
+            vec!["oncall@example.org".to_owned()],
+        );
+        let mail = Mail::new((&url, None), (None, None), boxes).unwrap();
+        let letter = (
+            "full\r\nBcc: other@example.org".to_owned(),
+            "A disk is full.".to_owned(),
+        );
+        let has_worked = mail.send(letter, Duration::from_secs(30)).is_ok();
+        (has_worked, server.join().unwrap())
+    }
+
+    #[test]
+    fn a_mail_goes_to_its_mailboxes_whatever_its_subject_says() {
+        let (has_worked, told) = sent_to("127.0.0.1");
+        assert!(
+            has_worked && told.contains("RCPT TO:<oncall@example.org>") && told.contains("A disk is full."),
+            "{told}"
+        );
+        assert!(
+            !told.contains("\nBcc:") && told.matches("RCPT").count() == 1,
+            "{told}"
+        );
+    }
+
+    #[test]
+    fn a_server_with_a_name_gets_nothing_without_tls() {
+        let (has_worked, told) = sent_to("localhost");
+        assert!(!has_worked && !told.contains("MAIL FROM"), "{told}");
+    }
+}

@@ -1,0 +1,232 @@
+//! A mirror: a data directory that follows a cluster by the logs of its groups, until it is promoted to the first node of a new one
+//! (ADR 0044).
+//!
+//! Invariants: a round brings all groups to the same moment; the files that an entry names are here before it is applied; what
+//! [`Standing`] says is durable; nothing of another cluster is applied, and no other cluster is fenced.
+
+mod copy;
+mod erased;
+mod standing;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use covey_client::Client;
+use covey_cluster::replay::{next_index, replay};
+use covey_proto::v1;
+use covey_state::{GroupId, Timestamp};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::node::Opened;
+use super::{encryption, restore, telemetry};
+use crate::config::Config;
+use crate::identity::{DataDir, Identity};
+use crate::metrics::Metrics;
+pub use standing::Standing;
+
+/// How often a mirror that has caught up asks for more.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+/// The groups that are asked at one time.
+const GROUPS_AT_ONCE: usize = 16;
+/// After so many rounds the stores look for rows whose retention has ended.
+const EXPIRE_EVERY: u64 = 600;
+
+/// The open directory of a mirror.
+pub struct Mirror {
+    config: Config,
+    data: DataDir,
+    stores: Opened,
+    standing: Standing,
+}
+
+/// The next page of each group.
+type Pages = BTreeMap<GroupId, v1::LogPage>;
+
+impl Mirror {
+    /// Opens the directory of a mirror, or begins one in an empty directory.
+    pub async fn open(config: Config) -> anyhow::Result<Self> {
+        telemetry::install(&config)?;
+        let data = DataDir::lock(&config.data_dir)?;
+        let standing = match Standing::read(&config.data_dir)? {
+            Some(standing) => standing,
+            None if data.identity()?.is_some()
+                || restore::STORES
+                    .iter()
+                    .any(|store| config.store_path(store).exists()) =>
+            {
+                bail!(
+                    "`{}` has data and is no mirror; nothing was changed",
+                    config.data_dir.display()
+                )
+            }
+            None => Standing::default(),
+        };
+        standing.write(&config.data_dir)?;
+        let encryption = encryption::unlock(&config, &data).await?;
+        let stores = Opened::open(&config, &Metrics::new()?, &encryption).await?;
+        Ok(Self {
+            config,
+            data,
+            stores,
+            standing,
+        })
+    }
+
+    /// Follows a cluster until the future is dropped. What fails is logged, and tried again.
+    pub async fn follow(&mut self, source: &Client) -> anyhow::Result<()> {
+        if self.standing.is_promoted {
+            bail!("its promotion has begun: repeat `covey mirror promote`");
+        }
+        let mut turns = interval(ASK_EVERY);
+        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        for round in 0.. {
+            if round % EXPIRE_EVERY == 0 {
+                self.stores.statedb.let_expire()?;
+            }
+            match self.round(source, false).await {
+                Ok(false) => continue,
+                Ok(true) => {}
+                Err(error) => tracing::warn!(
+                    error = format!("{error:#}"),
+                    "the mirror falls behind; it tries again"
+                ),
+            }
+            turns.tick().await;
+        }
+        Ok(())
+    }
+
+    /// Fences the cluster that is followed, and takes everything that it has acknowledged.
+    pub async fn catch_up(&mut self, source: &Client) -> anyhow::Result<()> {
+        if self.standing.is_promoted {
+            bail!("an earlier promotion was interrupted, and nothing more can be taken from the cluster");
+        }
+        self.check_whole()?;
+        let request = v1::SetFenceRequest {
+            fenced: true,
+            cluster_id: self.standing.cluster_id.clone(),
+        };
+        source
+            .cluster()
+            .set_fence(request)
+            .await
+            .map_err(copy::refused)
+            .context("the cluster is not fenced")?;
+        while !self
+            .round(source, true)
+            .await
+            .context("the cluster is fenced, and its last writes are missing")?
+        {}
+        Ok(())
+    }
+
+    /// Makes the directory that of the only node of a new cluster. Returns its identity, and as of when it has everything.
+    pub fn promote(mut self) -> anyhow::Result<(Identity, Timestamp)> {
+        let as_of = self.check_whole()?;
+        self.standing.is_promoted = true;
+        self.standing.write(&self.config.data_dir)?;
+        let (made, statedb) = (restore::made(&self.stores)?, &self.stores.statedb);
+        for group in statedb
+            .groups()?
+            .into_iter()
+            .filter(|group| !made.contains(group))
+        {
+            // It was copied, and the catalog has not come to its making.
+            statedb.group(group).clear()?;
+        }
+        let identity = restore::alone(&self.config, &self.stores, &made, statedb.encryption().is_on())?;
+        self.data.store(&identity)?;
+        Standing::remove(&self.config.data_dir)?;
+        Ok((identity, as_of))
+    }
+
+    fn check_whole(&self) -> anyhow::Result<Timestamp> {
+        let as_of = self.standing.as_of_micros.map(Timestamp::from_micros);
+        as_of.context("the mirror has never caught up with its cluster")
+    }
+
+    /// Applies the next pages as far as all of them reach, and returns whether they were the last. Nothing is left over then of a cluster
+    /// that is fenced.
+    async fn round(&mut self, source: &Client, is_fenced: bool) -> anyhow::Result<bool> {
+        let pages = self.pages(source).await?;
+        let is_last = pages.values().all(|page| !page.more);
+        let reached = pages.values().map(|page| page.complete_until_micros).min();
+        let reached = Timestamp::from_micros(reached.unwrap_or(i64::MIN));
+        for file in pages.values().flat_map(|page| &page.files) {
+            copy::file(source, &self.stores.artifacts, file).await?;
+        }
+        let until = if is_fenced && is_last {
+            Timestamp::MAX
+        } else {
+            reached
+        };
+        for (group, page) in &pages {
+            replay(&self.stores.statedb.group(*group), &page.entries, until)?;
+        }
+        if pages.values().any(|page| !page.entries.is_empty()) {
+            self.stores.statedb.flush()?;
+        }
+        erased::clean(&self.stores)?;
+        if is_last || self.standing.as_of_micros.is_some() {
+            self.standing.as_of_micros = self.standing.as_of_micros.max(Some(reached.micros()));
+            self.standing.write(&self.config.data_dir)?;
+        }
+        Ok(is_last)
+    }
+
+    /// The next page of every group. A group that is new, or whose log does not reach back far enough, is copied first.
+    async fn pages(&mut self, source: &Client) -> anyhow::Result<Pages> {
+        loop {
+            let (control, catalog) = self.page(source, GroupId::CONTROL).await?;
+            if self.standing.cluster_id.is_empty() {
+                self.standing.cluster_id.clone_from(&catalog.cluster_id);
+                self.standing.write(&self.config.data_dir)?;
+            }
+            let others = catalog
+                .groups
+                .iter()
+                .copied()
+                .map(GroupId::new)
+                .filter(|group| *group != control);
+            let asked = stream::iter(others).map(|group| self.page(source, group));
+            let mut pages: Pages = asked.buffer_unordered(GROUPS_AT_ONCE).try_collect().await?;
+            pages.insert(control, catalog);
+            if pages.values().all(|page| !page.cut) {
+                return Ok(pages);
+            }
+            // The control group comes last, so that it knows everything that the others refer to.
+            for (group, _) in pages.iter().rev().filter(|(_, page)| page.cut) {
+                tracing::info!(%group, "the group is copied");
+                let staging = self.config.store_path(restore::STAGING);
+                let copied = copy::group(source, &self.stores, (*group, &staging));
+                copied
+                    .await
+                    .with_context(|| format!("cannot copy group {group}"))?;
+            }
+        }
+    }
+
+    /// The next page of a group; it counts as cut if the group is not here yet.
+    async fn page(&self, source: &Client, group: GroupId) -> anyhow::Result<(GroupId, v1::LogPage)> {
+        let next = next_index(&self.stores.statedb.group(group))?;
+        let request = v1::ReadLogRequest {
+            group: group.get(),
+            first: next.unwrap_or(u64::MAX),
+        };
+        let page = source.cluster().read_log(request).await.map_err(copy::refused);
+        let mut page = page
+            .with_context(|| format!("cannot read the log of group {group}"))?
+            .into_inner();
+        let followed = &self.standing.cluster_id;
+        if !followed.is_empty() && *followed != page.cluster_id {
+            bail!(
+                "the endpoint is of cluster {}, and the mirror of {followed}",
+                page.cluster_id
+            );
+        }
+        page.cut |= next.is_none();
+        Ok((group, page))
+    }
+}

@@ -1,0 +1,116 @@
+//! Copies a whole group, or a file of the artifact store, from a cluster into the stores of its mirror.
+//!
+//! Invariant: a group replaces its state here only when all of it has come, with the files that it names, and is verified.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use covey_cli::access::patiently;
+use covey_client::Client;
+use covey_proto::v1;
+use covey_proto::v1::backup_part::Part;
+use covey_state::GroupId;
+use covey_state::registry::Artifact;
+use covey_storage::{ArtifactStore, NewFile, SnapshotFile, SnapshotManifest};
+use tonic::Status;
+
+use crate::run::node::Opened;
+use crate::run::restore::check_name;
+
+/// Replaces the state of a group by what the cluster has now, by way of the directory `staging`.
+pub(super) async fn group(
+    source: &Client,
+    stores: &Opened,
+    (group, staging): (GroupId, &Path),
+) -> anyhow::Result<()> {
+    if staging.exists() {
+        fs::remove_dir_all(staging)?;
+    }
+    fs::create_dir_all(staging).with_context(|| format!("cannot make `{}`", staging.display()))?;
+    let request = patiently(v1::BackupGroupRequest { group: group.get() });
+    let mut parts = source
+        .cluster()
+        .backup_group(request)
+        .await
+        .map_err(refused)?
+        .into_inner();
+    let (mut files, mut named, mut open, mut written) = (Vec::new(), Vec::new(), None::<NewFile>, 0);
+    let end = loop {
+        match parts.message().await.map_err(refused)?.and_then(|part| part.part) {
+            Some(Part::File(file)) => {
+                check_name(&file.name)?;
+                let next = stores.statedb.encryption().create(&staging.join(&file.name))?;
+                if let Some(target) = open.replace(next) {
+                    target.sync_all()?;
+                }
+                written = 0;
+                files.push(SnapshotFile {
+                    sha256: file.sha256.parse()?,
+                    name: file.name,
+                    table: file.table,
+                    keys: file.keys,
+                    bytes: file.bytes,
+                });
+            }
+            Some(Part::Data(data)) => {
+                open.as_ref()
+                    .context("bytes came without their file")?
+                    .write_at(written, &data)?;
+                written += data.len() as u64;
+            }
+            Some(Part::Artifact(artifact)) => named.push(artifact),
+            Some(Part::End(end)) => break end,
+            None => bail!("the node ended early"),
+        }
+    };
+    if let Some(target) = open {
+        target.sync_all()?;
+    }
+    for artifact in &named {
+        file(source, &stores.artifacts, artifact).await?;
+    }
+    let applied = Some(end.applied);
+    stores.statedb.group(group).install(
+        &SnapshotManifest {
+            group,
+            applied,
+            files,
+        },
+        staging,
+    )?;
+    stores.statedb.flush()?;
+    Ok(fs::remove_dir_all(staging)?)
+}
+
+/// Fetches the chunks of a file, unless all of them are here.
+pub(super) async fn file(source: &Client, store: &ArtifactStore, file: &v1::Artifact) -> anyhow::Result<()> {
+    let Artifact { name, chunks, .. } = Artifact::try_from(file.clone())?;
+    let is_here = || chunks.iter().all(|chunk| store.contains(*chunk));
+    if is_here() {
+        return Ok(());
+    }
+    let fetched = async {
+        let request = patiently(v1::DownloadArtifactRequest {
+            artifact: Some(file.clone()),
+        });
+        let mut parts = source
+            .registry()
+            .download_artifact(request)
+            .await
+            .map_err(refused)?
+            .into_inner();
+        // Each part is one chunk.
+        while let Some(part) = parts.message().await.map_err(refused)? {
+            store.put(&part.data)?;
+        }
+        ensure!(is_here(), "other chunks came than it names");
+        anyhow::Ok(())
+    };
+    fetched.await.with_context(|| format!("cannot fetch `{name}`"))
+}
+
+/// What a cluster has answered, without the metadata of the answer.
+pub(super) fn refused(status: Status) -> anyhow::Error {
+    anyhow!("{}", status.message())
+}

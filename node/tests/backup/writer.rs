@@ -1,0 +1,123 @@
+//! A client that writes one row after the other, each of another entity, so that they go to all groups in turn.
+
+use std::sync::{Arc, Mutex};
+
+use covey_proto::v1;
+use covey_proto::v1::features_client::FeaturesClient;
+use tokio::task::JoinHandle;
+
+use crate::definitions::{NOON, integer, push, table, text, winds};
+use crate::nodes::{Node, until};
+
+/// The writer, which goes on until a row is refused or it is dropped.
+pub(crate) struct Writer {
+    /// When each row was acknowledged, in microseconds.
+    acknowledged: Arc<Mutex<Vec<i64>>>,
+    task: JoinHandle<()>,
+}
+
+fn name(number: usize) -> String {
+    format!("W{number}")
+}
+
+/// The push of the row with this number. It has the same identity every time.
+pub(crate) fn row(number: usize) -> v1::PushRequest {
+    v1::PushRequest {
+        producer: "writer".to_owned(),
+        sequence: number as u64 + 1,
+        ..push("weather", winds(&[(&name(number), 0, 1.5)]))
+    }
+}
+
+impl Writer {
+    pub(crate) fn start(node: &Node) -> Self {
+        let acknowledged = Arc::<Mutex<Vec<i64>>>::default();
+        let (mut features, noted) = (FeaturesClient::new(node.channel()), Arc::clone(&acknowledged));
+        let task = tokio::spawn(async move {
+            for number in 0.. {
+                match features.push(row(number)).await {
+                    Ok(_) => noted
+                        .lock()
+                        .unwrap()
+                        .push(jiff::Timestamp::now().as_microsecond()),
+                    Err(_) => return,
+                }
+            }
+        });
+        Self { acknowledged, task }
+    }
+
+    /// How many rows were acknowledged before a moment.
+    pub(crate) fn before(&self, micros: i64) -> usize {
+        self.acknowledged
+            .lock()
+            .unwrap()
+            .partition_point(|at| *at < micros)
+    }
+
+    /// Waits for twenty more rows.
+    pub(crate) async fn go_on(&self) {
+        let wanted = self.before(i64::MAX) + 20;
+        until("more rows are written", || async {
+            (self.before(i64::MAX) >= wanted).then_some(())
+        })
+        .await;
+    }
+
+    /// Waits until a row is refused, and returns how many were not.
+    pub(crate) async fn refused(&self) -> usize {
+        until("a row is refused", || async {
+            self.task.is_finished().then(|| self.before(i64::MAX))
+        })
+        .await
+    }
+
+    /// How many of its rows a cluster has. They have to be the first ones, without a gap.
+    pub(crate) async fn found_at(&self, node: &Node) -> usize {
+        let numbers: Vec<usize> = (0..self.before(i64::MAX) + 2).collect();
+        let mut there = Vec::new();
+        for numbers in numbers.chunks(1_000) {
+            let origins = numbers.iter().map(|number| text(&name(*number))).collect();
+            let fresh = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
+            let request = v1::GetOnlineFeaturesRequest {
+                service: "delays".to_owned(),
+                entities: Some(table([
+                    ("origin", origins),
+                    ("hour", vec![integer(12); numbers.len()]),
+                ])),
+                as_of_micros: vec![NOON + 1],
+                consistency: Some(v1::Consistency { kind: Some(fresh) }),
+                packed: false,
+            };
+            let read = || async {
+                FeaturesClient::new(node.channel())
+                    .get_online_features(request.clone())
+                    .await
+                    .ok()
+            };
+            let columns = until("the rows can be read", read)
+                .await
+                .into_inner()
+                .features
+                .unwrap()
+                .columns;
+            let wind = columns
+                .iter()
+                .find(|column| column.name == "weather__wind")
+                .unwrap();
+            there.extend(wind.values.iter().map(|value| value.kind.is_some()));
+        }
+        let found = there.iter().take_while(|is_there| **is_there).count();
+        assert!(
+            !there[found..].contains(&true),
+            "row {found} is missing, and a later one is there"
+        );
+        found
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}

@@ -1,0 +1,98 @@
+//! A request that its client traces has a span at every node that it reaches.
+
+use std::sync::{Arc, Mutex};
+
+use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
+    TraceService, TraceServiceServer,
+};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
+use opentelemetry_proto::tonic::trace::v1::Span;
+use tokio::net::TcpListener;
+use tokio_stream::wrappers::TcpListenerStream;
+use tonic::transport::Server;
+use tonic::{Request, Response, Status};
+
+use crate::cluster::{Cluster, until};
+use crate::world::{inputs, trips};
+use crate::{learn, request};
+
+const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+const CLIENT: &str = "00f067aa0ba902b7";
+
+/// Keeps the spans that come.
+#[derive(Clone, Default)]
+struct Collector(Arc<Mutex<Vec<Span>>>);
+
+#[tonic::async_trait]
+impl TraceService for Collector {
+    async fn export(
+        &self,
+        request: Request<ExportTraceServiceRequest>,
+    ) -> Result<Response<ExportTraceServiceResponse>, Status> {
+        let scopes = request
+            .into_inner()
+            .resource_spans
+            .into_iter()
+            .flat_map(|node| node.scope_spans);
+        self.0
+            .lock()
+            .unwrap()
+            .extend(scopes.flat_map(|scope| scope.spans));
+        Ok(Response::new(ExportTraceServiceResponse::default()))
+    }
+}
+
+fn traced<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    let parent = format!("00-{TRACE}-{CLIENT}-01").parse().unwrap();
+    request.metadata_mut().insert("traceparent", parent);
+    request
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forwarded_prediction_and_the_entry_of_a_write_are_children_of_their_requests_and_nothing_else_is_traced()
+ {
+    let (collector, listener) = (
+        Collector::default(),
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+    );
+    let endpoint: &'static str = format!("http://{}", listener.local_addr().unwrap()).leak();
+    let server = Server::builder().add_service(TraceServiceServer::new(collector.clone()));
+    tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+    let options = vec!["--otlp-endpoint", endpoint, "--trace-one-in", "0"].leak();
+    let cluster = Cluster::start_with_options(2, options).await;
+    learn(&cluster, 1).await;
+    for node in 0..2 {
+        let asked = traced(request(inputs(&trips(0..1, 0.0)[..1]), true));
+        cluster.serving(node).predict(asked).await.unwrap();
+    }
+    let model = covey_proto::v1::CreateModelRequest {
+        name: "other".to_owned(),
+        description: String::new(),
+    };
+    cluster.registry(0).create_model(traced(model)).await.unwrap();
+    let calls = [
+        ("covey.v1.Serving/Predict", "covey.node.v1.NodePeer/Predict"),
+        ("covey.v1.Registry/CreateModel", "commit"),
+    ];
+    for (outer, inner) in calls {
+        until(&format!("{inner} within {outer}"), async || {
+            let spans = collector.0.lock().unwrap();
+            let child = spans.iter().find(|span| span.name == inner)?;
+            let parent = spans.iter().find(|span| span.span_id == child.parent_span_id)?;
+            assert_eq!(
+                (parent.name.as_str(), hex::encode(&parent.parent_span_id).as_str()),
+                (outer, CLIENT)
+            );
+            Some(())
+        })
+        .await;
+    }
+    let spans = collector.0.lock().unwrap();
+    assert!(
+        spans.iter().all(|span| hex::encode(&span.trace_id) == TRACE),
+        "{spans:?}"
+    );
+}

@@ -1,0 +1,38 @@
+"""The job of the manual runs a script with scikit-learn and MLflow that knows nothing of Covey."""
+
+from __future__ import annotations
+
+import re
+
+import environments
+from manual import Reader, block
+
+LIBRARIES = ["mlflow-skinny==3.17.2", "scikit-learn==1.9.1", "skops==0.16.0", "pandas==3.1.2"]
+SCRIPT = """
+import mlflow
+from sklearn.datasets import make_classification
+from sklearn.linear_model import LogisticRegression
+
+rows, labels = make_classification(random_state=1)
+with mlflow.start_run():
+    model = LogisticRegression().fit(rows, labels)
+    mlflow.log_metric("accuracy", model.score(rows, labels))
+    needs = ["scikit-learn"]
+    mlflow.sklearn.log_model(model, name="model", registered_model_name="churn", pip_requirements=needs)
+print("trained")
+"""
+
+
+def test_a_script_logs_its_run_and_its_model_with_the_token_of_its_job(reader: Reader) -> None:
+    reader.environment["PATH"] = f"{environments.kept('job', LIBRARIES).parent}:{reader.environment['PATH']}"
+    ports = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
+    reader.type(f"covey start {ports} --init jobs --allow-job-commands &")
+    made = reader.type("covey token create root --role admin --expires 1d")
+    reader.environment["COVEY_TOKEN"] = re.findall(r"covey_\S+", made)[0]
+    reader.type("covey auth enable")
+    reader.write("train.py", SCRIPT)
+    reader.write("job.yaml", block("docs/jobs.md", "yaml", "kind: Job"))
+    reader.type("covey apply -f job.yaml || { covey job logs churn-7; false; }")
+    assert "trained" in reader.type("covey job logs churn-7")
+    assert len(reader.json("covey model versions churn")) == 1
+    assert "accuracy" in reader.type("covey run list churn --output json")

@@ -1,0 +1,85 @@
+"""Debian's Prometheus takes the rules and dashboard of `deploy/`, and its Alertmanager Covey's alerts."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from manual import ROOT, Reader, free_address
+
+RULE = """
+kind: AlertRule
+name: failing
+watch: errors
+of: covey.v1.Registry/*
+above: 0.5
+send_to: [manager]
+"""
+
+
+@pytest.fixture(scope="module")
+def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The folder with the programs of both packages. They are unpacked, because installing starts them."""
+    if not shutil.which("apt-get"):
+        pytest.skip("the packages are Debian's")
+    folder = tmp_path_factory.mktemp("debian")
+    (folder / "lists" / "partial").mkdir(parents=True)
+    apt = f"apt-get -qq -o Dir::State::Lists={folder}/lists -o Dir::Cache={folder} -o APT::Sandbox::User=root"
+    fetch = f"{apt} update; {apt} download prometheus prometheus-alertmanager"
+    unpack = "for package in *.deb; do dpkg -x $package .; done"
+    subprocess.run(["bash", "-c", f"{fetch} && {unpack}"], cwd=folder, check=True)
+    # No option says where Alertmanager's templates are, so it is made to look below its working directory.
+    manager, templates = folder / "usr/bin/prometheus-alertmanager", b"usr/share/prometheus/alertmanager"
+    manager.write_bytes(manager.read_bytes().replace(b"/" + templates, templates + b"/"))
+    return folder / "usr" / "bin"
+
+
+def test_prometheus_answers_every_query_and_sees_a_node_go(reader: Reader, programs: Path) -> None:
+    reader.type("covey start --api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 --init watched &")
+    address, job = free_address(), {"targets": [reader.here("127.0.0.1:7400")]}
+    settings = {
+        "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+        "rule_files": [str(ROOT / "deploy" / "prometheus-rules.yaml")],
+        "scrape_configs": [{"job_name": "covey", "static_configs": [job]}],
+    }
+    reader.write("prometheus.yml", json.dumps(settings))
+    options = f"--config.file prometheus.yml --storage.tsdb.path series --web.listen-address {address}"
+    reader.type(f"{programs}/prometheus {options} &")
+
+    def query(expression: str) -> str:
+        expression = expression.replace("$instance", ".*").replace("$__rate_interval", "1m")
+        asked = shlex.quote(f"query={expression}")
+        return f"curl -s --noproxy '*' {address}/api/v1/query --data-urlencode {asked} || true"
+
+    reader.until(query("rate(covey_raft_beats_total[5m])"), '"value"')
+    panels = json.loads((ROOT / "deploy" / "grafana-dashboard.json").read_text())["panels"]
+    expressions = [target["expr"] for panel in panels for target in panel.get("targets", [])]
+    answers = [json.loads(reader.type(query(expression))) for expression in expressions]
+    assert [answer for answer in answers if answer["status"] != "success"] == []
+    assert sum(bool(answer["data"]["result"]) for answer in answers) >= len(answers) / 3
+    assert '"value"' not in reader.type(query('ALERTS{alertstate="firing"}'))
+    reader.kill(0)
+    reader.until(query("ALERTS"), "CoveyNodeDown")
+    groups = json.loads(reader.type(f"curl -s --noproxy '*' {address}/api/v1/rules"))["data"]["groups"]
+    assert [rule for group in groups for rule in group["rules"] if rule["health"] == "err"] == []
+
+
+def test_alertmanager_takes_an_alert_of_covey(reader: Reader, programs: Path) -> None:
+    address = free_address()
+    (reader.folder / "usr").symlink_to(programs.parent)
+    reader.write("manager.yml", "{route: {receiver: nobody}, receivers: [{name: nobody}]}")
+    options = f"--config.file manager.yml --storage.path alerts --web.listen-address {address}"
+    reader.type(f"{programs}/prometheus-alertmanager {options} --cluster.listen-address= &")
+    reader.write(
+        "receivers.yaml", f"manager: {{url: 'http://{address}/api/v2/alerts', format: alertmanager}}"
+    )
+    ports = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
+    reader.type(f"covey start {ports} --init watched --alert-receivers receivers.yaml &")
+    reader.write("rule.yaml", RULE)
+    reader.type("covey apply -f rule.yaml")
+    listing = f"curl -s --noproxy '*' {address}/api/v2/alerts"
+    reader.until(f"covey model show none@1; {listing} || true", '"alertname":"failing"')

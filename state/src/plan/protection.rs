@@ -1,0 +1,69 @@
+//! Decides protected aliases, which move only by the word of two people.
+//!
+//! Invariant: a protected alias moves only to where somebody has approved it, by the request of somebody else, and once for each approval.
+
+use crate::answer::Answer;
+use crate::key::Key;
+use crate::plan::draft::{Decided, Draft, Stop};
+use crate::plan::field::{check_name, within, wrong_state};
+use crate::registry::{Approval, Model, ModelVersion, Protection, ProtectionCommand, ProtectionStep};
+
+/// The most protected aliases of a model.
+const PROTECTED_MAX: usize = 100;
+
+/// Protects an alias, sets it free, or notes an approval, which replaces the one before.
+pub(super) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> Decided {
+    let (name, alias) = (&command.model, &command.alias);
+    let mut model: Model = draft.need(&Key::Model(name.clone()), "model", name)?;
+    check_name("alias", alias)?;
+    match command.step {
+        ProtectionStep::Protect => {
+            model.protected.entry(alias.clone()).or_default();
+            within(
+                model.protected.len(),
+                PROTECTED_MAX,
+                "protected aliases of a model",
+            )?;
+        }
+        ProtectionStep::Unprotect => drop(model.protected.remove(alias)),
+        ProtectionStep::Approve(version) => {
+            let Some(protection) = model.protected.get_mut(alias) else {
+                let hint = "it moves without an approval";
+                return Err(wrong_state("alias", &format!("{name}@{alias}"), "not protected", hint).into());
+            };
+            if let Some(number) = version {
+                let place = Key::ModelVersion(name.clone(), number);
+                draft.need::<ModelVersion>(&place, "version", &format!("{name}/{number}"))?;
+            }
+            let by = draft.by.to_owned();
+            protection.approval = Some(Approval { version, by });
+        }
+    }
+    draft.put(Key::Model(name.clone()), model);
+    Ok(Answer::Done)
+}
+
+/// Uses up the approval for a move of an alias, and returns whose it was; `None` if the alias is not protected.
+pub(super) fn spend(
+    draft: &mut Draft<'_>,
+    (mut model, alias): (Model, &str),
+    version: Option<u64>,
+) -> Result<Option<String>, Stop> {
+    let Some(Protection { approval }) = model.protected.get_mut(alias) else {
+        return Ok(None);
+    };
+    // A job or a pipeline is nobody: whoever has started it could approve what it does.
+    let fits = |given: &Approval| given.version == version && given.by != draft.by && draft.is_of_client;
+    let Some(approval) = approval.take().filter(fits) else {
+        let (name, target) = (
+            &model.name,
+            version.map_or_else(|| "--remove".to_owned(), |number| number.to_string()),
+        );
+        let hint = format!(
+            "one person approves the move with `covey model alias approve {name} {alias} {target}`, then another one makes it"
+        );
+        return Err(wrong_state("alias", &format!("{name}@{alias}"), "protected", &hint).into());
+    };
+    draft.put(Key::Model(model.name.clone()), model);
+    Ok(Some(approval.by))
+}
