@@ -72,8 +72,8 @@ pub(crate) struct Replica {
     cut_off: Arc<AtomicU64>,
     metrics: MetricsWatch,
     applied: watch::Receiver<u64>,
-    /// Whether the state includes the admission of this node.
-    belongs: Arc<AtomicBool>,
+    /// The index of the state's membership, if this node is a member in it.
+    member_at: watch::Receiver<Option<u64>>,
     /// Whether its end needs no report any more: it was stopped on purpose, or its fault was reported.
     silent: AtomicBool,
     /// Whether its store was found damaged.
@@ -100,7 +100,7 @@ impl Replica {
     async fn open_stores(inner: &Inner, group: GroupId, damage: &Damage) -> Result<Arc<Self>, Error> {
         let stores = &inner.stores;
         let (snapshots, machine) = open_state(inner, group, damage).await?;
-        let (applied, belongs) = (machine.applied(), machine.belongs());
+        let (applied, member_at) = (machine.applied(), machine.member_at());
         let log = stores.raftdb.group(group);
         // A state that was lost as a whole is restored from the snapshot, if there is one.
         let saved = snapshots.saved().and_then(|saved| saved.meta.last_log_id);
@@ -158,7 +158,7 @@ impl Replica {
             cut_off,
             metrics,
             applied,
-            belongs,
+            member_at,
             silent: AtomicBool::new(false),
             damage: damage.clone(),
         }))
@@ -186,8 +186,10 @@ impl Replica {
     }
 
     /// Whether its state is at least as new as its admission to the group. Before that, the state is empty or long out of date.
+    /// The membership of the state decides and not that of the log, which may be far ahead while the state is at an earlier admission.
     pub(crate) fn is_filled(&self) -> bool {
-        self.belongs.load(Ordering::Acquire) && !self.on_probation()
+        let member_at = *self.member_at.borrow();
+        member_at.is_some() && !self.probation_lasts(member_at)
     }
 
     pub(crate) fn applied_index(&self) -> u64 {

@@ -5,7 +5,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use covey_state::{GroupId, NodeId};
@@ -42,8 +41,8 @@ pub(crate) struct StateStore {
     /// The index of the last entry applied; also 0 before the first one, which only holds the first membership.
     applied: watch::Sender<u64>,
     node: NodeId,
-    /// Whether the state includes the admission of this node.
-    belongs: Arc<AtomicBool>,
+    /// The index of the state's membership, if this node is a member in it.
+    member_at: watch::Sender<Option<u64>>,
     pinned: Arc<PinnedViews>,
     damage: Damage,
     config: Arc<HostConfig>,
@@ -79,11 +78,11 @@ impl StateStore {
             position.last = position.before();
         }
         let applied = watch::Sender::new(position.index());
-        let belongs = Arc::new(AtomicBool::new(position.names(parts.node)));
+        let member_at = watch::Sender::new(position.member_at(parts.node));
         Ok(Self {
             group,
             node: parts.node,
-            belongs,
+            member_at,
             state: parts.state,
             machine: parts.machine,
             snapshots: parts.snapshots,
@@ -107,16 +106,15 @@ impl StateStore {
         self.applied.subscribe()
     }
 
-    /// Whether the state includes the admission of this node. Before that, it is older than the admission, or empty.
-    pub(crate) fn belongs(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.belongs)
+    /// A watch of the index of the state's membership, if this node is a member in it.
+    pub(crate) fn member_at(&self) -> watch::Receiver<Option<u64>> {
+        self.member_at.subscribe()
     }
 
     /// Records the new position of the state.
     fn has_come_to(&mut self, position: Position) {
         self.position = position;
-        self.belongs
-            .store(self.position.names(self.node), Ordering::Release);
+        self.member_at.send_replace(self.position.member_at(self.node));
         self.applied.send_replace(self.position.index());
     }
 
@@ -253,9 +251,10 @@ impl Position {
         }
     }
 
-    /// Whether a node is a member at this position.
-    fn names(&self, node: NodeId) -> bool {
-        self.membership.membership().get_node(&node.get()).is_some()
+    /// The index of the membership at this position, if the node is a member in it.
+    fn member_at(&self, node: NodeId) -> Option<u64> {
+        self.membership.membership().get_node(&node.get())?;
+        Some(self.membership.log_id().as_ref().map_or(0, |id| id.index))
     }
 }
 

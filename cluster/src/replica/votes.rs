@@ -26,8 +26,13 @@ impl Replica {
 
     /// Whether it has a probation, and no membership yet that is newer than its admission.
     pub(crate) fn on_probation(&self) -> bool {
+        self.probation_lasts(newest_membership(&self.metrics))
+    }
+
+    /// Whether it has a probation, and the membership at this index is older than its admission.
+    pub(super) fn probation_lasts(&self, membership: Option<u64>) -> bool {
         let probation = *self.probation.lock().unwrap_or_else(PoisonError::into_inner);
-        probation.is_some_and(|probation| probation.lasts(newest_membership(&self.metrics)))
+        probation.is_some_and(|probation| probation.lasts(membership))
     }
 
     /// Takes over the probation of a leader that admits this replica, unless one from a later term applies.

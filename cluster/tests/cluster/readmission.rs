@@ -1,7 +1,7 @@
 //! A group that moves away from a node and back: the old memberships in its log must have no effect.
 
 use bytes::Bytes;
-use covey_cluster::{Error, HostConfig, Probation, Role, Wipe};
+use covey_cluster::{Consistency, Error, HostConfig, Probation, Role, Wipe};
 use tokio::time::Instant;
 
 use crate::harness::{Cluster, GROUP, TestNode, config, deadline, eventually, ids};
@@ -19,9 +19,8 @@ fn slowly() -> HostConfig {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_the_only_voter_once_does_not_elect_itself_when_it_is_readmitted() {
-    let cluster = Cluster::of(3, slowly()).await;
+/// Founds the group on the second node, moves it to the others and admits that node again. Returns the leader and the probation.
+async fn away_and_back(cluster: &Cluster) -> (&TestNode, Probation) {
     let [first, second, third] = [0, 1, 2].map(|place| &cluster.nodes[place]);
     let founder = vec![second.peer.clone()];
     second.host().bootstrap_group(GROUP, founder).await.unwrap();
@@ -53,7 +52,7 @@ async fn a_replica_that_was_the_only_voter_once_does_not_elect_itself_when_it_is
     leader.put("new", 1).await;
     let before = leader.status();
 
-    // The node is admitted again. Its replica slowly passes through the entries from the time when it was the only voter.
+    // The node is admitted again. Its replica passes through the entries from the time when it was the only voter.
     let probation = Probation {
         term: before.term,
         index: before.last_log_index.unwrap(),
@@ -64,8 +63,37 @@ async fn a_replica_that_was_the_only_voter_once_does_not_elect_itself_when_it_is
         .admit_learner(GROUP, second.peer.clone(), probation)
         .await
         .unwrap();
+    (leader, probation)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_readmitted_replica_does_not_answer_from_the_time_of_its_earlier_membership() {
+    // The log arrives at once and is applied slowly, so the admission is in the log long before it is in the state.
+    let lagging = HostConfig {
+        apply_entries_max: 1,
+        snapshot_every: None,
+        ..config()
+    };
+    let cluster = Cluster::of(3, lagging).await;
+    let (_, probation) = away_and_back(&cluster).await;
+    let (host, until) = (cluster.nodes[1].host(), deadline());
+    let point = loop {
+        match host.read(GROUP, Consistency::Local, until).await {
+            Ok(point) => break point,
+            Err(error) => assert!(Instant::now() < until, "{error}"),
+        }
+        tokio::task::yield_now().await;
+    };
+    assert!(point.index >= probation.index, "{point:?} before {probation:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_was_the_only_voter_once_does_not_elect_itself_when_it_is_readmitted() {
+    let cluster = Cluster::of(3, slowly()).await;
+    let [first, second] = [0, 1].map(|place| &cluster.nodes[place]);
+    let (leader, probation) = away_and_back(&cluster).await;
     eventually("the newcomer has everything", || second.number("new")).await;
-    assert_eq!(leader.status().term, before.term, "somebody campaigned");
+    assert_eq!(leader.status().term, probation.term, "somebody campaigned");
     assert_eq!(second.status().role, Role::Learner);
 
     // From now on it is a member like any other.
