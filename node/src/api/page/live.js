@@ -72,7 +72,7 @@ export class Sum {
    */
   add(counted, sign) {
     this.requests += sign * number(counted.requests);
-    this.failed += sign * number(counted.failed ?? counted.refused);
+    this.failed += sign * (number(counted.failed) + number(counted.refused));
     this.seconds += sign * number(counted.durations?.seconds);
     for (const { secondsMax, requests } of counted.durations?.ranges ?? []) {
       const longest = number(secondsMax);
@@ -96,14 +96,15 @@ export function quantile(ranges, share) {
   return NaN;
 }
 
+/** What operators ask, and what the overview asks by itself. */
+const OF_OPERATORS =
+  /^(covey\.v1\.(Cluster|Access|Audit|Admin|Serving\/ListDeployments|Monitoring\/ListAlerts|Training\/ListJobs)|grpc)\b/;
+
 /**
  * The requests of clients, without those of operators and of this page: they are no work of the cluster.
  * @type {Pick}
  */
-export const ofClients = (node) =>
-  (node.calls ?? []).filter(
-    (/** @type {any} */ { call }) => !/^(covey\.v1\.(Cluster|Access|Audit|Admin|Serving\/ListDeployments)|grpc)\b/.test(call),
-  );
+export const ofClients = (node) => (node.calls ?? []).filter((/** @type {any} */ { call }) => !OF_OPERATORS.test(call));
 
 /**
  * The prediction requests of a deployment.

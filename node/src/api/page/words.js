@@ -36,10 +36,10 @@ export function measure(value) {
 export function bytes(value) {
   let size = number(value);
   for (const unit of ['bytes', 'KiB', 'MiB', 'GiB']) {
-    if (size < 1024) return `${unit === 'bytes' ? size : size.toPrecision(size < 100 ? 2 : 3)} ${unit}`;
+    if (size < 1024) return `${size.toFixed(unit !== 'bytes' && size < 10 ? 1 : 0)} ${unit}`;
     size /= 1024;
   }
-  return `${size.toPrecision(3)} TiB`;
+  return `${measure(size)} TiB`;
 }
 
 /**
