@@ -3,7 +3,7 @@
 # packages and how to get Rust, and fails. If nothing is missing, it changes nothing.
 # With --bench it also checks for etcd and Redis, with which Covey is compared, and for libfaketime, which changes the clock, and
 # installs the other servers and libraries with which Covey is compared; with --jepsen for what the tests need: the tools that inject faults into networks and
-# clocks, and Python for the clients of other servers.
+# clocks, Python for the clients of other servers, and Chromium for the page.
 set -euo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
@@ -22,6 +22,8 @@ any_file() { compgen -G "$1" >/dev/null; }
 has_faketime() { any_file '/usr/lib/*/faketime/libfaketimeMT.so.1'; }
 
 has_venv() { python3 -c 'import ensurepip, venv' >/dev/null 2>&1; }
+
+lacks_browser() { [ "$against" = --jepsen ] && ! { has chromium || has chromium-browser || has google-chrome; }; }
 
 # RocksDB's bindings are generated at build time, which loads libclang and reads the compiler's own headers.
 has_libclang() {
@@ -65,10 +67,12 @@ missing_packages() {
     fi
 }
 
-# ccache is optional: it keeps the compiled RocksDB when the target directory is deleted.
+# ccache is optional: it keeps the compiled RocksDB when the target directory is deleted. So is Chromium: without it, the
+# tests of the page are left out.
 wanted_packages() {
     missing_packages
     has ccache || echo ccache
+    if lacks_browser; then echo chromium; fi
 }
 
 install_packages() {
@@ -146,6 +150,7 @@ main() {
     elif [ -n "$(missing_packages)" ] || ! rust_is_ready; then
         stop_and_name_what_is_missing
     fi
+    if lacks_browser; then say "The tests of the page are left out without Chromium. As root: apt-get install -y chromium"; fi
     if [ "$against" = --bench ]; then
         install_peer mlserver
         install_peer feast
