@@ -3,108 +3,19 @@
 from __future__ import annotations
 
 import hashlib
-import http.client
-import json
-import os
-import shutil
-import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
+from browser import Browser, ask, needs_chromium
 
 import covey
 
-CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
-pytestmark = pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium on this machine")
+pytestmark = needs_chromium
 
 # A name that would run a script if the page made markup of it.
 MARKUP = "<img src=x onerror=alert(1)>"
-
-
-class Browser:
-    """A page in Chromium, steered over a pipe by the DevTools protocol."""
-
-    def __init__(self, folder: Path) -> None:
-        commands, self._commands = os.pipe()
-        self._answers, answers = os.pipe()
-        # Chromium reads commands from descriptor 3 and answers on 4.
-        options = "--headless --no-sandbox --disable-gpu --window-size=1200,900 --remote-debugging-pipe"
-        start = f'exec "$0" {options} --user-data-dir="$1" about:blank 3<&{commands} 4>&{answers}'
-        self._process = subprocess.Popen(
-            ["bash", "-c", start, str(CHROMIUM), str(folder)],
-            pass_fds=(commands, answers),
-            stderr=subprocess.DEVNULL,
-        )
-        os.close(commands)
-        os.close(answers)
-        self._rest, self._number, self._session = b"", 0, ""
-        self.problems: list[str] = []
-        pages = self.call("Target.getTargets")["targetInfos"]
-        page = next(target["targetId"] for target in pages if target["type"] == "page")
-        self._session = self.call("Target.attachToTarget", targetId=page, flatten=True)["sessionId"]
-        for domain in ("Runtime", "Log", "Page"):
-            self.call(f"{domain}.enable")
-
-    def call(self, method: str, **parameters: object) -> dict[str, Any]:
-        """Makes a call of the protocol."""
-        self._number += 1
-        message: dict[str, object] = {"id": self._number, "method": method, "params": parameters}
-        if self._session:
-            message["sessionId"] = self._session
-        os.write(self._commands, json.dumps(message).encode() + b"\0")
-        while True:
-            while b"\0" not in self._rest:
-                read = os.read(self._answers, 1 << 20)
-                assert read, "Chromium has ended"
-                self._rest += read
-            answer, self._rest = self._rest.split(b"\0", 1)
-            found = json.loads(answer)
-            if found.get("id") == self._number:
-                assert "error" not in found, found
-                return dict(found["result"])
-            self._note(found)
-
-    def _note(self, event: dict[str, Any]) -> None:
-        """Keeps what went wrong: exceptions, and what the policy of the page forbade."""
-        if event["method"] == "Runtime.exceptionThrown":
-            self.problems.append(json.dumps(event["params"]))
-        elif event["method"] == "Log.entryAdded":
-            text = event["params"]["entry"]["text"]
-            self.problems += [text] if "Content Security Policy" in text else []
-
-    def run(self, script: str) -> Any:
-        """The value of an expression in the page."""
-        answer = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
-        assert "exceptionDetails" not in answer, answer
-        return answer["result"].get("value")
-
-    def open(self, address: str, shows: str) -> str:
-        """Goes to an address, and returns the page's text as soon as it has this one."""
-        self.call("Page.navigate", url=address)
-        return self.until(shows)
-
-    def until(self, shows: str) -> str:
-        """The text of the page as soon as it has this one."""
-        text = "document.getElementById('content')?.innerText ?? ''"
-        return wait(lambda: found if shows in (found := str(self.run(text))) else None, shows)
-
-    def close(self) -> None:
-        """Ends the browser."""
-        os.close(self._commands)
-        self._process.terminate()
-        self._process.wait(20)
-        os.close(self._answers)
-
-
-def wait(look: Callable[[], str | None], what: str) -> str:
-    """What `look` finds, as soon as it finds something."""
-    deadline = time.monotonic() + 30
-    while (found := look()) is None:
-        assert time.monotonic() < deadline, f"the page does not show {what!r}"
-    return found
 
 
 @pytest.fixture(scope="module")
@@ -112,18 +23,6 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
     browser = Browser(tmp_path_factory.mktemp("browser"))
     yield browser
     browser.close()
-
-
-def ask(address: str, method: str, request: object) -> dict[str, Any]:
-    """Makes a call as the page does."""
-    connection = http.client.HTTPConnection(address.split("/")[2])
-    headers = {"content-type": "application/json"}
-    connection.request("POST", f"/covey.v1.{method}", json.dumps(request), headers)
-    answer = connection.getresponse()
-    found = dict(json.load(answer))
-    connection.close()
-    assert answer.status == 200, found
-    return found
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,395 @@
+"""The page's numbers of drift, latency and usage are those of the API, on two nodes that have predicted.
+
+Counts move while they are read, so the page is compared with the very answers that it has got. Its clock
+stands still until a test lets it refresh.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timezone
+from typing import Any
+
+import numpy as np
+import pytest
+from browser import Browser, ask, needs_chromium, wait
+from manual import Reader
+
+import covey
+
+pytestmark = needs_chromium
+
+# Runs before the page: `answers` has what each call was answered, and `step` goes on to the next refresh.
+STEERING = """{
+  const ask = fetch;
+  let [now, timer] = [Date.now(), null];
+  Date.now = () => now;
+  window.setTimeout = (run, milliseconds) => void (timer = { run, milliseconds });
+  window.step = async () => {
+    const { run, milliseconds } = timer;
+    now += milliseconds;
+    await run();
+    return milliseconds / 1e3;
+  };
+  window.answers = {};
+  window.fetch = async (path, request) => {
+    const response = await ask(path, request);
+    (answers[path] ??= []).push(await response.clone().json());
+    return response;
+  };
+}"""
+
+SECONDS = {"µs": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0}
+BYTES = {"bytes": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30}
+# For each day of February: the version that serves, the number of rows, and how far prices have moved.
+DAYS = {1: (1, 300, 0.0), 2: (1, 400, 6.0), 3: (2, 500, 30.0)}
+
+
+@dataclass(frozen=True)
+class Cluster:
+    """Where its page is, and a client of each node."""
+
+    address: str
+    clients: Sequence[covey.Client]
+
+    def predict(self, requests: int) -> None:
+        """Asks the nodes in turn, for two rows each time."""
+        for number in range(requests):
+            self.clients[number % len(self.clients)].predict("live", {"price": [1, 2], "weight": [3, 4]})
+
+
+def sales(rows: int, moved: float) -> dict[str, Any]:
+    """Rows of which the cheap ones are mostly sold."""
+    random = np.random.default_rng(rows)
+    price, weight = random.normal(50 + moved, 10, rows), random.normal(5, 1, rows)
+    return {"price": price, "weight": weight, "sold": price < random.normal(50 + moved, 10, rows)}
+
+
+def train(client: covey.Client) -> None:
+    """Makes two versions of a model."""
+    columns = [
+        covey.Column("price", "float64"),
+        covey.Column("weight", "float64"),
+        covey.Column("sold", "bool"),
+    ]
+    spine = covey.Spine(view="sales", since="2026-01-01", until="2026-01-02")
+    client.apply(
+        covey.Entity(name="sale", join_keys={"sale": "int64"}),
+        covey.FeatureView(name="sales", entity="sale", columns=columns),
+        covey.FeatureService(name="sales", request={"price": "float64", "weight": "float64"}),
+    )
+    client.push("sales", {"sale": range(1000), **sales(1000, 0)}, event_time="2026-01-01T12:00:00Z")
+    client.apply(covey.Dataset(name="sales", service="sales", spine=spine, label="sold"))
+    for _ in range(2):
+        client.train("sales", algorithm="logistic_regression", model="sales", progress=False)
+
+
+def deploy(cluster: Cluster, name: str, version: int) -> None:
+    """Returns when this version answers on every node."""
+
+    def ready() -> str | None:
+        (found,) = ask(cluster.address, "Serving/ListDeployments", {"name": name})["deployments"]
+        replicas = [(each.get("state"), each.get("version")) for each in found.get("replicas", [])]
+        return name if replicas == [("ready", str(version))] * 2 else None
+
+    spec = covey.Deployment(name=name, model="sales", version=version, replicas=2, log_predictions=True)
+    cluster.clients[0].apply(spec)
+    wait(ready, f"version {version} of {name}")
+
+
+def replay(cluster: Cluster) -> None:
+    """Lets the deployment `past` answer on some days, and tells it what became of that."""
+    for day, (version, count, moved) in DAYS.items():
+        client, rows = cluster.clients[day % 2], sales(count, moved)
+        deploy(cluster, "past", version)
+        client.apply(covey.Monitor(name="past", deployment="past", window="1d"))
+        ids = [f"{day}-{number}" for number in range(count)]
+        client.predict("past", rows, ids=ids, as_of=f"2026-02-0{day}T12:00:00Z")
+        client.drift("past", flush=True)
+        assert client.label("past", ids, rows["sold"]).joined == count
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    reader = Reader(tmp_path_factory.mktemp("cluster"))
+    try:
+        for number, how in enumerate(["--init shown", "--join 127.0.0.1:7400"]):
+            ports = f"--api-listen 127.0.0.1:74{number}0 --peer-listen 127.0.0.1:74{number}1"
+            reader.type(f"covey start --data-dir {number} {ports} {how} &")
+        first, second = (reader.here(f"127.0.0.1:74{number}0") for number in range(2))
+        with covey.connect(first, timeout=60) as one, covey.connect(second, timeout=60) as other:
+            cluster = Cluster(f"http://{first}/", [one, other])
+            train(one)
+            replay(cluster)
+            deploy(cluster, "live", 1)
+            cluster.predict(10)
+            yield cluster
+    finally:
+        reader.stop()
+
+
+class Page:
+    """The page of a cluster, as somebody reads it."""
+
+    def __init__(self, browser: Browser, address: str) -> None:
+        self.browser, self._address = browser, address
+        browser.call("Page.addScriptToEvaluateOnNewDocument", source=STEERING)
+
+    def open(self, section: str, shows: str) -> None:
+        """Loads the page anew, so that it knows no earlier answers."""
+        self.browser.open("about:blank", "")
+        self.browser.open(f"{self._address}#/{section}", shows)
+
+    def step(self) -> float:
+        """Lets the page refresh, and returns the seconds that have passed for it."""
+        return float(self.browser.run("step()"))
+
+    def answers(self, method: str) -> list[Any]:
+        """What the page was answered, the oldest first."""
+        return list(self.browser.run(f"answers['covey.v1.{method}']"))
+
+    def each(self, selector: str, expression: str) -> list[Any]:
+        """What an expression says about `each` element."""
+        return list(
+            self.browser.run(f'[...document.querySelectorAll("{selector}")].map((each) => {expression})')
+        )
+
+    def tiles(self) -> dict[str, str]:
+        """The numbers at the top, by their names."""
+        return dict(self.each(".tile", "[each.children[0].textContent, each.children[1].textContent]"))
+
+    def legend(self, chart: str) -> dict[str, str]:
+        """The values above a chart, by their lines."""
+        pair = "[each.firstChild.textContent, each.lastChild.textContent]"
+        return dict(self.each(f".plot[aria-label='{chart}'] li:not(.at)", pair))
+
+    def table(self, title: str) -> dict[str, dict[str, str]]:
+        """The rows of a table by their first cells, and the cells by their columns."""
+        cells = "[...each.querySelectorAll('tr')].map((row) => [...row.cells].map((cell) => cell.innerText))"
+        head, *rows = dict(self.each(".card", f"[each.querySelector('h2').textContent, {cells}]"))[title]
+        return {row[0].strip(): dict(zip(head, row, strict=True)) for row in rows}
+
+    def point(self, selector: str, place: int = 0) -> None:
+        """Moves the pointer to the middle of an element."""
+        self.each(selector, "each.closest('.plot').scrollIntoView({ block: 'center' })")
+        box = self.each(selector, "each.getBoundingClientRect().toJSON()")[place]
+        middle = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
+        self.browser.call("Input.dispatchMouseEvent", type="mouseMoved", **middle)
+
+
+@pytest.fixture(scope="module")
+def page(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
+    browser = Browser(tmp_path_factory.mktemp("browser"))
+    yield Page(browser, cluster.address)
+    browser.close()
+    assert not browser.problems
+
+
+def says(text: str, value: float) -> bool:
+    """Whether a text is this number: a count in full, sizes and minutes rounded, the rest to three digits."""
+    digits, _, unit = text.replace(",", "").partition(" ")
+    factor = {**SECONDS, **BYTES, "%": 0.01, "": 1}[unit]
+    if unit in BYTES or unit == "min":
+        return abs(float(digits) - value / factor) <= 0.501 * 0.1 ** len(digits.partition(".")[2])
+    if isinstance(value, int):
+        return float(digits) == value
+    return float(digits) * factor == pytest.approx(value, rel=0.051 if "e" in digits else 0.0051)
+
+
+def assert_says(texts: Mapping[str, str], numbers: Mapping[str, float]) -> None:
+    wrong = {name: (texts[name], value) for name, value in numbers.items() if not says(texts[name], value)}
+    assert not wrong
+
+
+def total(records: Sequence[Any], field: str) -> Any:
+    """The sum of a field. The API writes counts as texts, and leaves out what is 0."""
+    values = [record.get(field, 0) for record in records]
+    return sum(int(value) if isinstance(value, str) else value for value in values)
+
+
+def counted(activity: Any, kind: str, name: str) -> list[Any]:
+    """What each node has counted of a `call` or a `deployment`."""
+    return [each for node in activity["nodes"] for each in node.get(f"{kind}s", []) if each[kind] == name]
+
+
+def ranges(records: Sequence[Any]) -> Counter[float]:
+    """The requests by the longest duration of their range."""
+    found: Counter[float] = Counter()
+    for record in records:
+        for each in record.get("durations", {}).get("ranges", []):
+            found[each["secondsMax"]] += int(each["requests"])
+    return found
+
+
+def latencies(requests: Counter[float]) -> dict[str, float]:
+    """The quantiles, if the requests of a range are spread evenly over it."""
+    ends = sorted(requests.elements())
+
+    def quantile(share: float) -> float:
+        rank = share * len(ends)
+        end = ends[int(np.ceil(rank)) - 1]
+        return float(np.interp(rank - ends.index(end), [0, requests[end]], [end / 2, end]))
+
+    return {"p50": quantile(0.5), "p99": quantile(0.99)}
+
+
+def minute(micros: str) -> str:
+    return datetime.fromtimestamp(int(micros) / 1e6, timezone.utc).strftime("%Y-%m-%d %H:%M")
+
+
+def test_each_cell_of_the_heat_map_has_the_colour_and_the_numbers_of_its_window(
+    page: Page, cluster: Cluster
+) -> None:
+    reports = ask(cluster.address, "Monitoring/ListDrift", {"deployment": "past"})["reports"]
+    assert [(int(each["version"]), int(each["rows"])) for each in reports] == [
+        day[:2] for day in DAYS.values()
+    ]
+    page.open("drift/past", "A dot marks")
+    features = page.each("text.name title", "each.textContent")
+    cell = "['y', 'x', 'fill-opacity'].map((name) => Number(each.getAttribute(name)))"
+    cells = page.each("rect.heat", f"[...{cell}, each.nextSibling?.matches('.drifted') ?? false]")
+    tops, lefts = (sorted({each[axis] for each in cells}) for axis in range(2))
+    assert len(cells) == sum(len(report["scores"]) for report in reports)
+    assert {has_dot for *_, has_dot in cells} == {True, False}
+    for place, (top, left, opacity, has_dot) in enumerate(cells):
+        feature, report = features[tops.index(top)], reports[lefts.index(left)]
+        (score,) = (each for each in report["scores"] if each["feature"] == feature)
+        assert opacity == pytest.approx(min(2 * score.get("js", 0), 1), abs=0.001)
+        assert has_dot == score.get("drifted", False)
+        page.point("rect.heat", place)
+        text = page.browser.until(f"{feature}, {minute(report['windowStartMicros'])}: ")
+        told = re.search(
+            r"Shannon (?P<js>\S+), PSI (?P<psi>\S+), (?P<rows>\S+) rows of version (?P<version>\d)", text
+        )
+        assert told
+        both = [{**report, **score}]
+        assert_says(told.groupdict(), {name: total(both, name) for name in told.groupdict()})
+
+
+def test_verdicts_alerts_and_quality_are_those_of_the_api(page: Page, cluster: Cluster) -> None:
+    def listed(method: str, field: str) -> list[Any]:
+        return list(ask(cluster.address, f"Monitoring/{method}", {"deployment": "past"}).get(field, []))
+
+    scores = listed("ListDrift", "reports")[-1]["scores"]
+    page.open("drift", "most drifted feature")
+    row = page.table("Deployments")["past"]
+    assert (row["verdict"], row["drifted features"]) == (
+        "drifted",
+        f"{total(scores, 'drifted')} of {len(scores)}",
+    )
+
+    wait(lambda: "raised" if listed("ListAlerts", "alerts") else None, "an alert")
+    page.open("drift/past", "A dot marks")
+    alerts = page.answers("Monitoring/ListAlerts")[-1]["alerts"]
+    assert {window: (row["features"], row["version"]) for window, row in page.table("Alerts").items()} == {
+        minute(each["windowStartMicros"]): (", ".join(each["features"]), f"sales {each['version']}")
+        for each in alerts
+    }
+    _, middle, last = listed("GetPerformance", "windows")
+    for chart, field in {"AUC": "auc", "Log loss": "logLoss"}.items():
+        assert_says(page.legend(chart), {chart: last[field]})
+        page.point(f".plot[aria-label='{chart}'] svg")
+        assert_says(page.legend(chart), {chart: middle[field]})
+
+
+def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, cluster: Cluster) -> None:
+    page.open("deployments/past", "Traffic by version")
+    assert page.each(".shares li", "[each.firstChild.textContent, each.lastChild.textContent]") == [
+        ["version 2", "500"],
+        ["version 1", "700"],
+    ]
+    assert page.each(".shares .fill", "each.width.baseVal.value") == pytest.approx([500 / 12, 700 / 12])
+
+    page.open("deployments/live", "Traffic by version")
+    cluster.predict(30)
+    seconds = page.step()
+    before, now = (counted(each, "deployment", "live") for each in page.answers("Cluster/GetActivity"))
+    assert len(now) == 2
+    ever = {f"Latency, {name}": value for name, value in latencies(ranges(now)).items()}
+    assert_says(page.tiles(), {"Requests": total(before, "requests") + 30, "Refused": 0, **ever})
+    page.browser.until("p99\n")
+    assert_says(page.legend("Requests per second"), {"requests": 30 / seconds})
+    assert_says(page.legend("Latency"), latencies(ranges(now) - ranges(before)))
+
+    page.open("deployments", "lately")
+    cluster.predict(20)
+    seconds = page.step()
+    before, now = (counted(each, "deployment", "live") for each in page.answers("Cluster/GetActivity"))
+    rows, lately = page.table("Served"), latencies(ranges(now) - ranges(before))
+    assert_says(rows["live"], {"requests per second": 20 / seconds, **lately})
+    assert_says(rows["past"], {"requests per second": 0})
+
+
+def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page, cluster: Cluster) -> None:
+    page.open("", "Needs attention")
+    page.step()
+    cluster.predict(24)
+    seconds = page.step()
+    before, now = (
+        counted(each, "call", "covey.v1.Serving/Predict") for each in page.answers("Cluster/GetActivity")[-2:]
+    )
+    lately = latencies(ranges(now) - ranges(before))
+    numbers = {"Nodes that answer": 2, "Requests per second": 24 / seconds, "Latency, p99": lately["p99"]}
+    assert_says(page.tiles(), numbers)
+    assert_says(page.legend("Latency"), lately)
+    assert_says(page.table("Deployments")["live"], {"requests per second": 24 / seconds})
+    # Some of its calls are made only now and then.
+    while len(page.answers("Training/ListJobs")) < 3:
+        page.step()
+        assert_says(page.tiles(), {"Requests per second": 0})
+
+
+def test_usage_is_the_sum_of_what_the_nodes_tell(page: Page) -> None:
+    page.open("usage", "Callers")
+    (activity,) = page.answers("Cluster/GetActivity")
+    nodes = activity["nodes"]
+    sums = {
+        "Processor time": total(nodes, "processorSeconds"),
+        "Memory": total(nodes, "memoryBytes"),
+        "Stored": total(page.answers("Cluster/ListGroups")[-1]["replicas"], "bytes"),
+        "Requests": total([call for node in nodes for call in node["calls"]], "requests"),
+    }
+    assert_says(page.tiles(), sums)
+    for node, row in zip(nodes, page.table("Nodes").values(), strict=True):
+        running, computing = node["runningSeconds"], node["processorSeconds"]
+        times = {"running for": running, "processor time": computing, "of one core": computing / running}
+        assert_says(row, {**times, "memory": int(node["memoryBytes"])})
+    for name in ("past", "live"):
+        records = counted(activity, "deployment", name)
+        versions = [version for record in records for version in record.get("versions", [])]
+        work = {"rows": total(versions, "rows"), "computed for": total(versions, "computedSeconds")}
+        assert_says(page.table("Models")[name], {"requests": total(records, "requests"), **work})
+
+
+def test_usage_has_the_calls_that_took_longest_and_who_has_asked(page: Page, cluster: Cluster) -> None:
+    with pytest.raises(covey.Error):
+        cluster.clients[1].predict("live", {"price": ["cheap"], "weight": [1]})
+    page.open("usage", "Callers")
+    (activity,) = page.answers("Cluster/GetActivity")
+    names = {call["call"] for node in activity["nodes"] for call in node["calls"]}
+    calls = {name.removeprefix("covey.v1."): counted(activity, "call", name) for name in names}
+    seconds = {name: total([each["durations"] for each in calls[name]], "seconds") for name in calls}
+    rows = page.table("Calls")
+    assert [seconds[name] for name in rows] == sorted(seconds.values(), reverse=True)[:15]
+    for name, row in rows.items():
+        counts = {
+            "requests": total(calls[name], "requests"),
+            "refused or failed": total(calls[name], "failed"),
+        }
+        assert_says(row, {**counts, **latencies(ranges(calls[name])), "together": seconds[name]})
+    records = page.answers("Audit/ListNewestAudit")[-1]["records"]
+    callers = {
+        by: total([each for each in records if each["by"] == by], "times")
+        for by in {each["by"] for each in records}
+    }
+    assert_says({name: row["requests"] for name, row in page.table("Callers").items()}, callers)
+
+
+def test_a_size_just_below_a_round_number_is_written_out(page: Page) -> None:
+    page.open("usage", "Callers")
+    sizes = {1023: "1023 bytes", 1536: "1.5 KiB", 102_300: "100 KiB", 1010 * 2**20: "1010 MiB"}
+    written = page.browser.run(f"import('./page/words.js').then(({{ bytes }}) => {list(sizes)}.map(bytes))")
+    assert written == list(sizes.values())
