@@ -1,7 +1,8 @@
 //! Reads ONNX models: pipelines of scikit-learn, XGBoost or LightGBM that were converted, and small neural networks.
 //!
 //! The reference is ONNX Runtime on a processor with AVX-512, and its answer for a row that stands first in a batch of several: for a
-//! single row, and for later rows of a batch, some of its operators add in another order, and the last bit may differ.
+//! single row, and for later rows of a batch, some of its operators add in another order, and the last bit may differ. Convolutions,
+//! recurrent layers and their like are computed by `tract` (`layer`), and differ in the last digits.
 //!
 //! A graph becomes a list of operators over tensors (`plan`, `operator`). When it is read, it is computed once for invented rows, which
 //! finds its shapes and refuses a graph that contradicts itself.
@@ -15,6 +16,7 @@ mod encoder;
 mod function;
 mod fusion;
 mod indexing;
+mod layer;
 mod layout;
 mod linear;
 mod message;
@@ -110,7 +112,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let plan = checked(Plan::read((graph, false), &versions, &names, &meter), "the graph")?;
 
     let meter = Meter::new(CELLS_MAX, WORK_MAX, true);
-    let fixed = feeds.iter().any(|feed| feed.alone);
+    let fixed = feeds.iter().any(|feed| feed.alone) || graph.nodes.iter().any(layer::is_layer);
     let rows = if fixed { 1 } else { TRIAL_ROWS };
     let inputs: Vec<Tensor> = feeds.iter().map(|feed| feed.invent(rows)).collect();
     let trial = checked(plan.run(&inputs, &meter), "the graph")?;

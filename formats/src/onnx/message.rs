@@ -192,6 +192,10 @@ impl<'a> Node<'a> {
         found.map(|(_, message)| *message)
     }
 
+    pub(super) fn attribute_names(&self) -> impl Iterator<Item = &'a str> {
+        self.attributes.iter().map(|(name, _)| *name)
+    }
+
     pub(super) fn has(&self, name: &str) -> bool {
         self.attribute(name).is_some()
     }

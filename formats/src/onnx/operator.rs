@@ -3,8 +3,8 @@
 use super::message::Node;
 use super::tensor::{Done, Fault, Meter, Tensor, wrong};
 use super::{
-    activation, conversion, elementwise, encoder, indexing, layout, linear, product, reduction, scaling,
-    scan, search, svm, trees,
+    activation, conversion, elementwise, encoder, indexing, layer, layout, linear, product, reduction,
+    scaling, scan, search, svm, trees,
 };
 use crate::error::ImportError;
 
@@ -90,6 +90,7 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
             search::read,
             product::read,
             scan::read,
+            layer::read,
         ]
         .as_slice(),
         "ai.onnx.ml" => &[

@@ -18,8 +18,8 @@ pub(super) struct Feed {
     name: String,
     kind: Kind,
     columns: Range<usize>,
-    /// Whether it has no second dimension.
-    flat: bool,
+    /// The dimensions of one row, whose last changes fastest from column to column.
+    row: Vec<usize>,
     /// Whether it takes one row at a time.
     pub(super) alone: bool,
 }
@@ -51,32 +51,31 @@ pub(super) fn feeds(inputs: &[ValueInfo<'_>]) -> Result<Vec<Feed>> {
             8 => Kind::Text,
             other => return Err(unsupported(input, &format!("the element type {other}"))),
         };
-        let (rows, width) = match input.shape.as_deref() {
-            Some([rows]) => (*rows, 1),
-            Some([rows, Some(width)]) if *width > 0 => (*rows, *width),
-            Some([_, _]) => return Err(unsupported(input, "an open number of columns")),
-            _ => return Err(unsupported(input, "a shape other than rows and columns")),
+        let Some([rows, row @ ..]) = input.shape.as_deref() else {
+            return Err(unsupported(input, "a shape without rows"));
         };
-        let alone = match rows {
+        let size = |size: &Option<i64>| usize::try_from((*size)?).ok().filter(|size| *size > 0);
+        let Some(row) = row.iter().map(size).collect::<Option<Vec<usize>>>() else {
+            return Err(unsupported(input, "an open number of columns"));
+        };
+        let alone = match *rows {
             None | Some(..=0) => false,
             Some(1) => true,
             Some(rows) => return Err(unsupported(input, &format!("a fixed batch of {rows} rows"))),
         };
-        let end = usize::try_from(width)
-            .ok()
-            .and_then(|width| start.checked_add(width));
-        let Some(end) = end.filter(|end| *end <= COLUMNS_MAX) else {
+        let end = start.saturating_add(row.iter().copied().fold(1, usize::saturating_mul));
+        if end > COLUMNS_MAX {
             return Err(ImportError::Limit {
                 what: "input columns",
-                actual: width.unsigned_abs().saturating_add(start as u64),
+                actual: end as u64,
                 limit: COLUMNS_MAX as u64,
             });
-        };
+        }
         feeds.push(Feed {
             name: input.name.to_owned(),
             kind,
             columns: start..end,
-            flat: input.shape.as_ref().is_some_and(|shape| shape.len() == 1),
+            row,
             alone,
         });
         start = end;
@@ -128,11 +127,7 @@ impl Feed {
     }
 
     fn shape(&self, rows: usize) -> Vec<usize> {
-        if self.flat {
-            vec![rows]
-        } else {
-            vec![rows, self.columns.len()]
-        }
+        [&[rows], &self.row[..]].concat()
     }
 
     /// Rows that are made up to find the shapes of a graph: small numbers, and empty texts.

@@ -5,6 +5,7 @@
 #[path = "../hostile/budget.rs"]
 mod budget;
 mod costs;
+mod layers;
 mod message;
 mod trees;
 
@@ -129,14 +130,14 @@ fn shapes_and_types_that_contradict_each_other_are_refused() {
 
 #[test]
 fn what_is_not_computed_is_refused_by_name() {
-    let read = ImportedModel::read(&file(vec![node("LSTM", &["x"], "y")], Vec::new()));
+    let read = ImportedModel::read(&file(vec![node("NonZero", &["x"], "y")], Vec::new()));
     let expected = ImportError::Unsupported {
         format: "ONNX",
-        what: "the operator LSTM".to_owned(),
+        what: "the operator NonZero".to_owned(),
     };
     assert_eq!(read.unwrap_err(), expected);
     let read = ImportedModel::read(&file(
-        vec![node("LSTM", &["x"], "z"), node("Neg", &["x"], "y")],
+        vec![node("NonZero", &["x"], "z"), node("Neg", &["x"], "y")],
         Vec::new(),
     ));
     assert!(read.is_ok(), "no answer needs the operator");

@@ -54,6 +54,8 @@ pub(crate) struct AttributeProto {
     pub(crate) f: Option<f32>,
     #[prost(int64, optional, tag = "3")]
     pub(crate) i: Option<i64>,
+    #[prost(string, optional, tag = "4")]
+    pub(crate) s: Option<String>,
     #[prost(message, optional, tag = "6")]
     pub(crate) g: Option<GraphProto>,
     #[prost(float, repeated, tag = "7")]

@@ -36,11 +36,12 @@ struct Compared {
 type Compare = fn(&Path) -> Vec<Compared>;
 
 /// The libraries, with the names of their folders.
-const LIBRARIES: [(Format, &str, Compare); 4] = [
+const LIBRARIES: [(Format, &str, Compare); 5] = [
     (Format::Xgboost, "XGBoost", xgboost::compare),
     (Format::Lightgbm, "LightGBM", lightgbm::compare),
     (Format::Catboost, "CatBoost", catboost::compare),
     (Format::Onnx, "ONNX Runtime", onnx::compare),
+    (Format::Onnx, "tract beside ONNX Runtime", onnx::compare_layers),
 ];
 
 /// The files of a folder whose name has that ending, in order.

@@ -34,9 +34,29 @@ fn frame(written: &Value) -> Frame {
     Frame::new(columns.collect()).unwrap()
 }
 
-/// Compares the models of a folder.
+/// Compares the models of a folder that Covey's own operators compute.
 pub(crate) fn compare(folder: &Path) -> Vec<Compared> {
-    files(folder, ".onnx").iter().map(|path| one(path)).collect()
+    let own = files(folder, ".onnx")
+        .into_iter()
+        .filter(|path| !has_layers(path));
+    own.map(|path| one(&path)).collect()
+}
+
+/// Compares those with layers that `tract` computes.
+pub(crate) fn compare_layers(folder: &Path) -> Vec<Compared> {
+    let layered = files(folder, ".onnx").into_iter().filter(|path| has_layers(path));
+    layered.map(|path| one(&path)).collect()
+}
+
+fn has_layers(path: &Path) -> bool {
+    path.file_name().unwrap().to_string_lossy().starts_with("layers_")
+}
+
+/// Whether numbers agree to so many digits, or to so many decimal places where they are below 1.
+fn near(actual: &[f64], expected: &[f64], digits: i64) -> bool {
+    let allowed = |expected: f64| expected.abs().max(1.0) / 10_f64.powi(digits as i32);
+    let mut pairs = actual.iter().zip(expected);
+    pairs.all(|(actual, expected)| (actual - expected).abs() <= allowed(*expected))
 }
 
 fn one(path: &Path) -> Compared {
@@ -59,12 +79,29 @@ fn one(path: &Path) -> Compared {
     let answers = answers.unwrap_or_else(|error| panic!("{name}: {error}"));
     let rows = written["answers"].as_array().unwrap().iter();
     let expected: Vec<f64> = rows.flat_map(|row| row.as_array().unwrap()).map(number).collect();
+    let digits = written["digits"].as_i64();
+    let is_near = digits.map(|digits| near(&answers.values, &expected, digits));
     let answers = Largest::of(&answers.values, &expected);
     Compared {
         name,
         rows: frame.rows(),
         margins: None,
-        good: answers.steps <= 1,
+        good: is_near.unwrap_or(answers.steps <= 1),
         answers,
     }
+}
+
+#[test]
+fn a_missing_number_does_not_become_an_answer_in_a_recurrent_layer() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/onnx/layers_lstm.onnx");
+    let model = ImportedModel::read(&fs::read(path).unwrap()).unwrap();
+    let column = |place: usize| {
+        let second = if place == 4 { f64::NAN } else { 0.5 };
+        Column::float(format!("x{place}"), vec![0.5, second, 0.5])
+    };
+    let frame = Frame::new((0..model.inputs.len()).map(column).collect()).unwrap();
+    let answers = model.predict(&frame).unwrap();
+    let rows: Vec<&[f64]> = answers.values.chunks(answers.width).collect();
+    assert!(rows[1].iter().all(|answer| answer.is_nan()), "{rows:?}");
+    assert_eq!(rows[0], rows[2], "nothing is carried over from row to row");
 }

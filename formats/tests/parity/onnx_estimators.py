@@ -90,6 +90,8 @@ class Case:
     about: str
     make: Callable[[], Made]
     small: bool
+    # How many digits of an answer have to be right, where not all of them are.
+    digits: int | None = None
 
 
 CASES: list[Case] = []

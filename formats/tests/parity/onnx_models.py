@@ -28,6 +28,7 @@ from onnx import ModelProto
 
 warnings.filterwarnings("ignore")
 
+import onnx_layers  # noqa: E402, F401
 from onnx_estimators import CASES, Case  # noqa: E402
 
 ROWS = 24
@@ -88,12 +89,17 @@ def columns(case: Case, rows: pd.DataFrame) -> list[dict[str, Any]]:
     return written
 
 
+def row_shape(shape: list[Any]) -> list[int]:
+    """The dimensions of a row of an input."""
+    return shape[1:] if len(shape) > 2 else [-1]
+
+
 def feed(session: onnxruntime.InferenceSession, rows: pd.DataFrame) -> dict[str, NDArray[Any]]:
     """The rows as the inputs of a session: one matrix, or an input for each column."""
     types = {"tensor(float)": np.float32, "tensor(double)": np.float64, "tensor(int64)": np.int64, "tensor(string)": object}
     inputs = session.get_inputs()
     if len(inputs) == 1:
-        return {inputs[0].name: rows.to_numpy().astype(types[inputs[0].type])}
+        return {inputs[0].name: rows.to_numpy().astype(types[inputs[0].type]).reshape(len(rows), *row_shape(inputs[0].shape))}
     return {entry.name: rows[[entry.name]].to_numpy().astype(types[entry.type]) for entry in inputs}
 
 
@@ -112,7 +118,8 @@ def write(case: Case, folder: Path, rows_wanted: int) -> str:
     """Trains, converts, answers and writes one model; a line for the reader."""
     model, rows, own = case.make()
     usual = rows.iloc[:rows_wanted]
-    rows = extremes(usual)
+    # Sums of huge numbers have no right digits where they are added in another order.
+    rows = usual if case.digits else extremes(usual)
     content = model.SerializeToString()
     options = onnxruntime.SessionOptions()
     options.intra_op_num_threads = 1
@@ -138,6 +145,7 @@ def write(case: Case, folder: Path, rows_wanted: int) -> str:
         "names": batch.names,
         "answers": [numbers(row) for row in answers],
         "own_ulps": spread,
+        "digits": case.digits,
         "trained": None if trained is None else [numbers(row) for row in np.asarray(trained).reshape(len(usual), -1)],
     }
     (folder / f"{case.name}.onnx").write_bytes(content)

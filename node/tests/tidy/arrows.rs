@@ -17,7 +17,8 @@ const PREFIX: &str = "covey-";
 const PRODUCT: &str = "covey";
 
 /// Libraries that only these crates may depend on, so that replacing one changes a single place.
-const CONFINED: [(&str, &[&str]); 8] = [
+const CONFINED: [(&str, &[&str]); 9] = [
+    ("tract-onnx", &["formats"]),
     ("openraft", &["cluster"]),
     ("rocksdb", &["storage"]),
     ("ractor", &["node"]),

@@ -1,0 +1,219 @@
+//! The layers of neural networks that `tract` computes: convolutions, pooling, recurrent layers, normalisations and some functions.
+//!
+//! `tract` is given one operator at a time, as a model of its own, so the rest of a graph keeps the arithmetic of ONNX Runtime. Its own
+//! differs from that in the last digits.
+//!
+//! Invariants: `tract` sees only what `allowed` has passed, and sizes that were counted before; a graph with such a layer is computed
+//! row by row, so a row's answer does not depend on its neighbours, and the shapes of the first row hold for all.
+
+mod allowed;
+mod cost;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, OnceLock};
+
+use tract_onnx::pb;
+use tract_onnx::prelude::{
+    self as tract, DatumType, InferenceFact, InferenceModel, InferenceModelExt, IntoRunnable, IntoTValue,
+    TractResult, TypedRunnableModel,
+};
+
+use super::message::Node;
+use super::operator::{Compute, Inputs, Place, unsupported};
+use super::tensor::{Done, Fault, Meter, Tensor, Values, wrong};
+
+pub(super) use allowed::is_layer;
+
+/// The largest whole number among the inputs of a layer, such as what to pad or how often to repeat.
+const WHOLE_MAX: u64 = 1 << 16;
+
+pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> {
+    if !is_layer(node) {
+        return Ok(None);
+    }
+    if place.nested {
+        return unsupported(format!("{} within Scan", node.operator));
+    }
+    let layer = Layer {
+        node: allowed::message(node)?,
+        version: place.version,
+        // Of constants alone `tract` would compute the answer before its size is counted.
+        weights: (0..node.inputs.len())
+            .map(|input| input > 0 && place.constant(input).is_some())
+            .collect(),
+        prepared: OnceLock::new(),
+    };
+    Ok(Some(Box::new(move |inputs, meter| layer.compute(inputs, meter))))
+}
+
+struct Layer {
+    node: pb::NodeProto,
+    version: i64,
+    /// Which inputs are the same for all rows.
+    weights: Vec<bool>,
+    prepared: OnceLock<Prepared>,
+}
+
+/// A layer for the inputs of the first row.
+struct Prepared {
+    plan: Arc<TypedRunnableModel>,
+    /// The shapes of the inputs that change from row to row.
+    shapes: Vec<Vec<usize>>,
+    /// The whole numbers that the graph has computed for it.
+    settings: Vec<Tensor>,
+}
+
+/// The inputs of a layer with their names, by what is done with them.
+#[derive(Default)]
+struct Sorted<'a> {
+    data: Vec<(&'a [usize], &'a [f32])>,
+    settings: Vec<&'a Tensor>,
+    /// The settings and the weights.
+    fixed: Vec<(&'a str, &'a Tensor)>,
+}
+
+impl Layer {
+    fn compute(&self, inputs: &Inputs<'_>, meter: &Meter) -> Done<Vec<Tensor>> {
+        let sorted = self.sort(inputs)?;
+        let prepared = match self.prepared.get() {
+            Some(prepared) => prepared,
+            None => {
+                let prepared = self.prepare(&sorted, inputs, meter)?;
+                self.prepared.get_or_init(|| prepared)
+            }
+        };
+        let shapes = sorted.data.iter().map(|(shape, _)| *shape);
+        if !shapes.eq(&prepared.shapes) || !sorted.settings.iter().copied().eq(&prepared.settings) {
+            return unsupported(format!("{} whose shapes depend on the row", self.node.op_type));
+        }
+        // The functions of `tract` make a number of what is none.
+        let missing = |(_, numbers): &(_, &[f32])| numbers.iter().any(|number| number.is_nan());
+        let missing = sorted.data.iter().any(missing);
+        let mut made = ask(|| run(&prepared.plan, &sorted.data))?.into_iter();
+        let output = |name: &String| {
+            let made = if name.is_empty() { None } else { made.next() };
+            let (shape, mut numbers) = made.unwrap_or((vec![0], Vec::new()));
+            if missing {
+                numbers.fill(f32::NAN);
+            }
+            Tensor::floats(shape, numbers)
+        };
+        Ok(self.node.output.iter().map(output).collect())
+    }
+
+    fn sort<'a>(&'a self, inputs: &Inputs<'a>) -> Done<Sorted<'a>> {
+        inputs.get(0)?;
+        let mut sorted = Sorted::default();
+        for (position, name) in self.node.input.iter().enumerate() {
+            let Some(input) = inputs.optional(position) else {
+                continue;
+            };
+            match &input.values {
+                Values::Float(_) if self.weights[position] => sorted.fixed.push((name, input)),
+                Values::Float(numbers) => sorted.data.push((&input.shape, numbers)),
+                Values::Int(numbers) if position > 0 => {
+                    if let Some(large) = numbers.iter().find(|number| number.unsigned_abs() > WHOLE_MAX) {
+                        return wrong(format!("input {position} is {large}, more than {WHOLE_MAX}"));
+                    }
+                    sorted.settings.push(input);
+                    sorted.fixed.push((name, input));
+                }
+                other => return unsupported(format!("{} of {}", self.node.op_type, other.kind())),
+            }
+        }
+        Ok(sorted)
+    }
+
+    fn prepare(&self, sorted: &Sorted<'_>, inputs: &Inputs<'_>, meter: &Meter) -> Done<Prepared> {
+        meter.work(cost::PREPARING)?;
+        let (model, outputs) = ask(|| self.analyse(sorted))?;
+        cost::count(&self.node, inputs, &outputs, meter)?;
+        Ok(Prepared {
+            plan: ask(|| model.into_optimized()?.into_runnable())?,
+            shapes: sorted.data.iter().map(|(shape, _)| shape.to_vec()).collect(),
+            settings: sorted.settings.iter().copied().cloned().collect(),
+        })
+    }
+
+    /// The layer as a model, and the shapes of its outputs.
+    fn analyse(&self, sorted: &Sorted<'_>) -> TractResult<(InferenceModel, Vec<Vec<usize>>)> {
+        let outputs = self.node.output.iter().filter(|name| !name.is_empty());
+        let output = |name: &String| pb::ValueInfoProto {
+            name: name.clone(),
+            ..Default::default()
+        };
+        let message = pb::ModelProto {
+            opset_import: vec![pb::OperatorSetIdProto {
+                domain: String::new(),
+                version: self.version,
+            }],
+            graph: Some(pb::GraphProto {
+                node: vec![self.node.clone()],
+                initializer: sorted.fixed.iter().copied().map(initializer).collect(),
+                output: outputs.map(output).collect(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        // What is no initializer becomes an input, in the order of the operator.
+        let mut model = tract::onnx().parse(&message, None)?.model;
+        for (input, (shape, _)) in sorted.data.iter().enumerate() {
+            model.set_input_fact(
+                input,
+                InferenceFact::dt_shape(DatumType::F32, shape.iter().copied()),
+            )?;
+        }
+        model.analyse(false)?;
+        let mut shapes = Vec::new();
+        for output in model.output_outlets()? {
+            let shape = model.outlet_fact(*output)?.shape.as_concrete_finite()?;
+            let shape = shape.ok_or_else(|| std::io::Error::other("its inputs give its answer no shape"))?;
+            shapes.push(shape.to_vec());
+        }
+        Ok((model, shapes))
+    }
+}
+
+fn initializer((name, tensor): (&str, &Tensor)) -> pb::TensorProto {
+    let mut message = pb::TensorProto {
+        name: name.to_owned(),
+        dims: tensor.shape.iter().map(|size| *size as i64).collect(),
+        ..Default::default()
+    };
+    match &tensor.values {
+        Values::Float(numbers) => {
+            message.data_type = pb::tensor_proto::DataType::Float.into();
+            message.float_data.clone_from(numbers);
+        }
+        Values::Int(numbers) => {
+            message.data_type = pb::tensor_proto::DataType::Int64.into();
+            message.int64_data.clone_from(numbers);
+        }
+        Values::Double(_) | Values::Bool(_) | Values::Text(_) => {}
+    }
+    message
+}
+
+/// The shape and the numbers of each output.
+fn run(
+    plan: &Arc<TypedRunnableModel>,
+    data: &[(&[usize], &[f32])],
+) -> TractResult<Vec<(Vec<usize>, Vec<f32>)>> {
+    let input = |(shape, numbers): &(&[usize], &[f32])| {
+        tract::Tensor::from_shape(shape, numbers).map(IntoTValue::into_tvalue)
+    };
+    let outputs = plan.run(data.iter().map(input).collect::<TractResult<_>>()?)?;
+    let output = |output: &tract::TValue| {
+        let numbers = output.try_as_plain_ram()?.as_slice::<f32>()?.to_vec();
+        Ok((output.shape().to_vec(), numbers))
+    };
+    outputs.iter().map(output).collect()
+}
+
+/// Asks `tract`, which answers some sizes that contradict each other with a panic.
+fn ask<T>(question: impl FnOnce() -> TractResult<T>) -> Done<T> {
+    match catch_unwind(AssertUnwindSafe(question)) {
+        Ok(answer) => answer.map_err(|error| Fault::Graph(error.root_cause().to_string())),
+        Err(_) => wrong("its attributes and the shapes of its inputs do not fit together"),
+    }
+}

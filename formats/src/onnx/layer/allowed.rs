@@ -1,0 +1,236 @@
+//! The operators and attributes that `tract` is given.
+//!
+//! It passes over attributes that it does not know, such as the direction of a recurrent layer, and would answer wrongly. So only those
+//! are allowed that `make parity` compares with ONNX Runtime, and all others are refused by name.
+
+use tract_onnx::pb::attribute_proto::AttributeType;
+use tract_onnx::pb::{AttributeProto, NodeProto};
+
+use crate::onnx::message::Node;
+use crate::onnx::operator::unsupported;
+use crate::onnx::tensor::{Done, RANK_MAX, wrong};
+
+/// The largest size of a window, of its step and of its padding, and the most groups or hidden units.
+const SIZE_MAX: i64 = 1 << 12;
+/// The inputs of `LSTM`, which has the most.
+const INPUTS_MAX: usize = 8;
+/// The longest text of an attribute, in bytes.
+const TEXT_MAX: usize = 64;
+
+const RECURRENT: &[&str] = &[
+    "hidden_size",
+    "direction",
+    "activations",
+    "input_forget",
+    "linear_before_reset",
+];
+const CONVOLUTION: &[&str] = &[
+    "kernel_shape",
+    "strides",
+    "pads",
+    "auto_pad",
+    "dilations",
+    "group",
+];
+
+/// The operators with their attributes.
+const LAYERS: [(&str, &[&str]); 24] = [
+    ("Conv", CONVOLUTION),
+    (
+        "ConvTranspose",
+        &[
+            "kernel_shape",
+            "strides",
+            "pads",
+            "dilations",
+            "group",
+            "output_padding",
+        ],
+    ),
+    (
+        "MaxPool",
+        &[
+            "kernel_shape",
+            "strides",
+            "pads",
+            "auto_pad",
+            "dilations",
+            "ceil_mode",
+            "storage_order",
+        ],
+    ),
+    (
+        "AveragePool",
+        &[
+            "kernel_shape",
+            "strides",
+            "pads",
+            "auto_pad",
+            "ceil_mode",
+            "count_include_pad",
+        ],
+    ),
+    ("GlobalAveragePool", &[]),
+    ("GlobalMaxPool", &[]),
+    ("LSTM", RECURRENT),
+    ("GRU", RECURRENT),
+    ("RNN", RECURRENT),
+    ("LayerNormalization", &["axis", "epsilon", "stash_type"]),
+    ("InstanceNormalization", &["epsilon"]),
+    ("Einsum", &["equation"]),
+    ("Pad", &["mode"]),
+    ("Tile", &[]),
+    ("Trilu", &["upper"]),
+    ("LogSoftmax", &["axis"]),
+    ("Gelu", &["approximate"]),
+    ("PRelu", &[]),
+    ("Mish", &[]),
+    ("Erf", &[]),
+    ("Sin", &[]),
+    ("Cos", &[]),
+    ("Round", &[]),
+    ("Mean", &[]),
+];
+
+fn attributes_of(node: &Node<'_>) -> Option<&'static [&'static str]> {
+    let layer = LAYERS.iter().find(|(operator, _)| *operator == node.operator);
+    layer
+        .filter(|_| matches!(node.domain, "" | "ai.onnx"))
+        .map(|(_, attributes)| *attributes)
+}
+
+/// Whether `tract` computes this operator.
+pub(in crate::onnx) fn is_layer(node: &Node<'_>) -> bool {
+    attributes_of(node).is_some()
+}
+
+/// The functions of a recurrent layer, for one direction, that `tract` computes whatever the file says; none for other operators.
+fn activations(operator: &str) -> &'static [&'static str] {
+    match operator {
+        "LSTM" => &["Sigmoid", "Tanh", "Tanh"],
+        "GRU" => &["Sigmoid", "Tanh"],
+        "RNN" => &["Tanh"],
+        _ => &[],
+    }
+}
+
+/// A layer as `tract` reads it, its inputs and outputs named by their places.
+pub(super) fn message(node: &Node<'_>) -> Done<NodeProto> {
+    let outputs_max = match node.operator {
+        "LSTM" => 3,
+        "GRU" | "RNN" => 2,
+        _ => 1,
+    };
+    // The fourth input of `Pad` names axes.
+    let inputs_max = if node.operator == "Pad" { 3 } else { INPUTS_MAX };
+    if node.inputs.len() > inputs_max || node.outputs.len() > outputs_max {
+        let (inputs, outputs) = (node.inputs.len(), node.outputs.len());
+        return unsupported(format!(
+            "{} with {inputs} inputs and {outputs} outputs",
+            node.operator
+        ));
+    }
+    let allowed = attributes_of(node).unwrap_or_default();
+    if let Some(other) = node.attribute_names().find(|name| !allowed.contains(name)) {
+        return unsupported(format!("{} with {other}", node.operator));
+    }
+    check_padding(node)?;
+    let named = |kind: &str, names: &[&str]| {
+        let name = |(place, name): (usize, &&str)| match name.is_empty() {
+            true => String::new(),
+            false => format!("{kind} {place}"),
+        };
+        names.iter().enumerate().map(name).collect()
+    };
+    let attributes = allowed.iter().filter(|name| node.has(name));
+    Ok(NodeProto {
+        op_type: node.operator.to_owned(),
+        input: named("input", &node.inputs),
+        output: named("output", &node.outputs),
+        attribute: attributes
+            .map(|name| attribute(node, name))
+            .collect::<Done<_>>()?,
+        ..NodeProto::default()
+    })
+}
+
+/// Refuses pooling whose padding is left to the runtime where `tract` and ONNX Runtime choose different ones.
+fn check_padding(node: &Node<'_>) -> Done<()> {
+    let padding = node.text("auto_pad")?.unwrap_or("NOTSET");
+    if padding == "NOTSET" || node.operator == "Conv" {
+        return Ok(());
+    }
+    let mut steps = node.ints("strides")?.into_iter().zip(node.ints("kernel_shape")?);
+    let beside = if node.int("ceil_mode")? == Some(1) {
+        "ceil_mode"
+    } else if node.ints("dilations")?.iter().any(|dilation| *dilation > 1) {
+        "dilations"
+    } else if padding != "VALID" && steps.any(|(stride, window)| stride > window) {
+        "strides longer than its window"
+    } else {
+        return Ok(());
+    };
+    unsupported(format!("{} with auto_pad and {beside}", node.operator))
+}
+
+fn attribute(node: &Node<'_>, name: &str) -> Done<AttributeProto> {
+    let mut made = AttributeProto {
+        name: name.to_owned(),
+        ..AttributeProto::default()
+    };
+    let refuse = |value: String| unsupported(format!("{} with the {name} {value}", node.operator));
+    match name {
+        "kernel_shape" | "strides" | "pads" | "dilations" | "output_padding" => {
+            made.set_type(AttributeType::Ints);
+            made.ints = node.ints(name)?;
+            let least = i64::from(!matches!(name, "pads" | "output_padding"));
+            let fits = |size: &i64| (least..=SIZE_MAX).contains(size);
+            if made.ints.len() > 2 * RANK_MAX || !made.ints.iter().all(fits) {
+                return wrong(format!(
+                    "its {name} are not a few sizes from {least} to {SIZE_MAX}"
+                ));
+            }
+        }
+        "epsilon" => {
+            made.set_type(AttributeType::Float);
+            made.f = node.float(name)?.unwrap_or_default();
+        }
+        "activations" => {
+            made.set_type(AttributeType::Strings);
+            let (found, usual) = (node.texts(name)?, activations(node.operator));
+            if let Some((other, _)) = found
+                .iter()
+                .zip(usual.iter().cycle())
+                .find(|(found, usual)| found != usual)
+            {
+                return unsupported(format!("{} with the activation {other}", node.operator));
+            }
+        }
+        "direction" | "auto_pad" | "mode" | "approximate" | "equation" => {
+            made.set_type(AttributeType::String);
+            let text = node.text(name)?.unwrap_or_default();
+            if text.len() > TEXT_MAX {
+                return wrong(format!("its {name} has more than {TEXT_MAX} bytes"));
+            }
+            if name == "direction" && !matches!(text, "forward" | "bidirectional") {
+                return refuse(format!("{text:?}"));
+            }
+            made.s = text.into();
+        }
+        _ => {
+            made.set_type(AttributeType::Int);
+            made.i = node.int(name)?.unwrap_or_default();
+            let allowed = match name {
+                "input_forget" | "storage_order" => 0..=0,
+                "stash_type" => 1..=1,
+                "group" | "hidden_size" => 1..=SIZE_MAX,
+                "axis" => -(RANK_MAX as i64)..=RANK_MAX as i64,
+                _ => 0..=1,
+            };
+            if !allowed.contains(&made.i) {
+                return refuse(made.i.to_string());
+            }
+        }
+    }
+    Ok(made)
+}

@@ -1,0 +1,101 @@
+//! What a layer will take, counted from its shapes before `tract` has computed anything.
+
+use std::collections::BTreeMap;
+
+use tract_onnx::pb::{AttributeProto, NodeProto};
+
+use crate::onnx::operator::{Inputs, unsupported};
+use crate::onnx::tensor::{Done, Meter, Tensor};
+
+/// What preparing a layer costs, in elementary steps: a graph has at most 256 of them.
+pub(super) const PREPARING: usize = 1 << 19;
+/// What a step of a recurrent layer costs beside its products.
+const RECURRING: usize = 1 << 15;
+
+/// Counts the outputs, the steps, and what is held meanwhile.
+pub(super) fn count(
+    node: &NodeProto,
+    inputs: &Inputs<'_>,
+    outputs: &[Vec<usize>],
+    meter: &Meter,
+) -> Done<()> {
+    let mut made = 0;
+    for shape in outputs {
+        made += meter.fill(shape)?;
+    }
+    let data = inputs.get(0)?;
+    match node.op_type.as_str() {
+        "Conv" | "ConvTranspose" => {
+            // The weights have a first dimension for the channels of the outputs, or of the inputs if they are transposed.
+            let weights = inputs.get(1)?;
+            let channels = size(weights, 0);
+            let elements = if node.op_type == "Conv" {
+                made
+            } else {
+                data.values.len()
+            };
+            let steps = elements.saturating_mul(weights.values.len() / channels);
+            let groups = attribute(node, "group").map_or(1, |groups| groups.i as usize);
+            // Every window is laid out as a row of a matrix.
+            meter.fill(&[steps / channels, groups])?;
+            meter.work(steps)
+        }
+        "MaxPool" | "AveragePool" => {
+            let window = attribute(node, "kernel_shape")
+                .into_iter()
+                .flat_map(|window| &window.ints);
+            let window = product(window.map(|size| *size as usize));
+            meter.fill(&[window])?;
+            meter.work(made.saturating_mul(window))
+        }
+        "LSTM" | "GRU" | "RNN" => {
+            let (length, batch) = (size(data, 0), size(data, 1));
+            let weights = inputs.get(1)?.values.len() + inputs.get(2)?.values.len();
+            // The gates of all steps are computed from the inputs at once.
+            meter.fill(&[length, batch, size(inputs.get(1)?, 1)])?;
+            meter.work(length.saturating_mul(batch.saturating_mul(weights).saturating_add(RECURRING)))
+        }
+        "Einsum" => meter.work(summands(node, inputs)?),
+        _ => Ok(()),
+    }
+}
+
+/// The products that `Einsum` adds up: one for each choice of its indices.
+fn summands(node: &NodeProto, inputs: &Inputs<'_>) -> Done<usize> {
+    let equation = attribute(node, "equation").map(|equation| String::from_utf8_lossy(&equation.s));
+    let equation = equation.unwrap_or_default().replace(' ', "");
+    let terms: Vec<&str> = equation
+        .split("->")
+        .next()
+        .unwrap_or_default()
+        .split(',')
+        .collect();
+    let mut sizes = BTreeMap::new();
+    for (term, input) in terms.iter().zip(inputs.all()?) {
+        let distinct = term
+            .char_indices()
+            .all(|(at, index)| term.rfind(index) == Some(at));
+        // `tract` loses dimensions that `...` stands for.
+        if terms.len() > 2 || !distinct || !equation.contains("->") || equation.contains('.') {
+            return unsupported(format!("Einsum with the equation {equation:?}"));
+        }
+        for (index, size) in term.chars().zip(&input.shape) {
+            let known = sizes.entry(index).or_insert(1);
+            *known = (*size).max(*known);
+        }
+    }
+    Ok(product(sizes.into_values()))
+}
+
+fn attribute<'a>(node: &'a NodeProto, name: &str) -> Option<&'a AttributeProto> {
+    node.attribute.iter().find(|attribute| attribute.name == name)
+}
+
+/// The size of a dimension, and at least 1.
+fn size(tensor: &Tensor, axis: usize) -> usize {
+    tensor.shape.get(axis).copied().unwrap_or(1).max(1)
+}
+
+fn product(sizes: impl Iterator<Item = usize>) -> usize {
+    sizes.fold(1, usize::saturating_mul)
+}
