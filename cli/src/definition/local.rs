@@ -85,7 +85,8 @@ pub(super) struct BatchDefinition {
     #[serde(default, deserialize_with = "empty_is_default")]
     raw: bool,
     as_of: Option<String>,
-    to: PathBuf,
+    to: Option<PathBuf>,
+    to_view: Option<String>,
 }
 
 impl BatchDefinition {
@@ -99,13 +100,17 @@ impl BatchDefinition {
                 return Err("only one of the fields `dataset` and `file` may be given".to_owned());
             }
         };
+        if self.to.is_none() && self.to_view.is_none() {
+            return Err("one of the fields `to` and `to_view` is needed".to_owned());
+        }
         Ok(BatchPrediction {
             id: Some(self.id),
             deployment: self.deployment,
             rows,
             raw: self.raw,
             as_of: self.as_of.as_deref().map(str::parse::<AsOf>).transpose()?,
-            to: folder.join(self.to),
+            to: self.to.map(|to| folder.join(to)),
+            to_view: self.to_view,
         })
     }
 }
@@ -141,7 +146,7 @@ mod tests {
             panic!("{objects:?}")
         };
         assert_eq!(batch.as_of, Some(AsOf::Column("paid_at".to_owned())));
-        assert_eq!(batch.to, folder.path().join("scores.parquet"));
+        assert_eq!(batch.to, Some(folder.path().join("scores.parquet")));
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod search;
 mod show;
 mod usage;
 
+pub(crate) use push::Push;
 pub(crate) use rows::{AsOf, Rows};
 
 use covey_proto::convert::data_type;
@@ -45,7 +46,7 @@ pub enum Feature {
         The file holds the join keys, the columns and `event_time`. Of a folder, all files with rows in it and below it go in, several at \
         a time. Rows that are in already do not go in again: after an error or an interruption, or with rows corrected or added, push the \
         whole file or folder. A row that cannot be read is refused with its line and reason, and the others go in.")]
-    Push(push::Push),
+    Push(Push),
     /// Read the features of a service for one entity or several
     #[command(after_help = "Examples:\n  \
         covey feature get flight_delay --entity origin=JFK --entity carrier=UA --entity tailnum=N14228 ...\n  \
@@ -199,7 +200,7 @@ fn dead_letters(letters: Vec<v1::DeadLetter>) -> Result<Listing, CliError> {
 }
 
 /// A view of the catalog.
-fn find_view<'a>(
+pub(crate) fn find_view<'a>(
     catalog: &'a v1::Catalog,
     name: &str,
 ) -> Result<(&'a v1::InstalledView, &'a v1::FeatureView), CliError> {

@@ -6,6 +6,7 @@ mod batch;
 mod explained;
 mod importance;
 mod inputs;
+mod into_view;
 
 use std::path::PathBuf;
 
@@ -45,14 +46,18 @@ const ANSWERED_BY: &str = "answered_by";
     covey predict flight-delay --file flights.csv --importance\n  \
     covey predict flight-delay --file flights.jsonl --id-column flight_id\n  \
     covey predict flight-delay --file year.parquet --as-of scheduled_departure --to scores.parquet\n  \
-    covey predict flight-delay --dataset flight_delay@3 --to scores.parquet\n\n\
+    covey predict flight-delay --dataset flight_delay@3 --to scores.parquet\n  \
+    covey predict flight-delay --file tomorrow.parquet --to-view delay_scores\n\n\
     A row holds the join keys and the request features of the model's feature service. With a column `event_time`, \
     and without --as-of, each row is predicted for as of its own time.\n\n\
     With --explain, each prediction has the margin that the model expects if it knows nothing, and what each of its inputs adds to it,\n\
     the greatest amounts first (exact SHAP values). A margin is what the model adds up before it makes a probability of it.\n\n\
     With --to, the whole cluster predicts for a file of any size, while online requests go first. The result has the columns of the\n\
     file and, for every row in the same order, `prediction`, `model_version`, and the `reason` if there is no prediction. Repeat the\n\
-    command to go on after an interruption. `covey job cancel` stops the work.")]
+    command to go on after an interruption. `covey job cancel` stops the work. With --to-view, the rows of the result go into a\n\
+    feature view that has a column `prediction`, each at its own time or as of which it was predicted for.")]
+#[command(group = clap::ArgGroup::new("batch").multiple(true)
+    .conflicts_with_all(["row", "features", "explain", "importance", "id_column", "consistency"]))]
 pub struct Predict {
     /// The deployment
     deployment: String,
@@ -73,26 +78,25 @@ pub struct Predict {
     /// The column with the ids under which labels may come later, if the deployment keeps predictions
     #[arg(long, value_name = "COLUMN")]
     id_column: Option<String>,
-    /// Predict for the rows of this training set, NAME or NAME@VERSION; needs --to
-    #[arg(long, conflicts_with_all = ["row", "file"], requires = "to")]
+    /// Predict for the rows of this training set, NAME or NAME@VERSION; needs --to or --to-view
+    #[arg(long, conflicts_with_all = ["row", "file"], requires = "batch")]
     dataset: Option<Named>,
     /// Write the predictions for the whole file to this Parquet file
-    #[arg(
-        long,
-        value_name = "FILE",
-        conflicts_with_all = ["row", "features", "explain", "importance", "id_column", "consistency"]
-    )]
+    #[arg(long, value_name = "FILE", group = "batch")]
     to: Option<PathBuf>,
+    /// Push the predictions for the whole file into this feature view
+    #[arg(long, value_name = "VIEW", group = "batch")]
+    to_view: Option<String>,
     /// The id of the job that predicts; the same job again changes nothing [default: one is made]
-    #[arg(long, requires = "to")]
+    #[arg(long, requires = "batch")]
     id: Option<String>,
 }
 
 impl Predict {
-    pub(crate) async fn run(mut self, access: &Access) -> Result<(), CliError> {
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         let client = access.connect().await?;
-        if let Some(to) = self.to.take() {
-            let ended = self.batch(to)?.run(&client).await?;
+        if self.to.is_some() || self.to_view.is_some() {
+            let ended = self.batch()?.run(&client).await?;
             job::card(&ended, access.output).print(access.output);
             return Ok(());
         }
@@ -120,7 +124,7 @@ impl Predict {
     }
 
     /// The options of a batch prediction.
-    fn batch(self, to: PathBuf) -> Result<BatchPrediction, CliError> {
+    fn batch(self) -> Result<BatchPrediction, CliError> {
         let rows = match (self.dataset, self.rows.file) {
             (Some(dataset), _) => RowSource::Dataset(dataset),
             (None, Some(file)) => RowSource::File(file),
@@ -137,7 +141,8 @@ impl Predict {
             rows,
             raw: self.raw,
             as_of: self.rows.as_of,
-            to,
+            to: self.to,
+            to_view: self.to_view,
         })
     }
 

@@ -109,6 +109,51 @@ async fn a_file_is_predicted_for_as_row_by_row_and_a_repeated_command_finds_its_
     assert!(refused.contains("another job `night`"), "{refused}");
 }
 
+const SCORES: &str = "kind: Entity\nname: branch\njoin_keys: [{name: branch, type: string}]\n---\n\
+                      kind: FeatureView\nname: scores\nentity: branch\ncolumns: [{name: prediction, type: float64}]\n---\n\
+                      kind: FeatureService\nname: scores\nviews: [{view: scores}]\n";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn predictions_go_into_a_view_once_and_at_the_time_of_their_rows() {
+    let terminal = with_model().await;
+    terminal.apply(SCORES);
+    let rows =
+        "branch,minutes,asked,event_time\n001,20,2024-02-01,2020-01-01\n001,50,2024-03-01,2020-01-01\n";
+    let rows = terminal.file("ask.csv", rows.as_bytes());
+    let online = ["predict", "comes-back", "--file", &rows, "--as-of", "asked"];
+    let into = |view| [&online[..], &["--to-view", view, "--id", "night"]].concat();
+    let refused = terminal.refused(&into("visits"));
+    assert!(
+        refused.contains("`visits` has no column `prediction`"),
+        "{refused}"
+    );
+    let (_, said) = terminal.both(&into("scores"));
+    assert!(
+        said.contains("2 rows accepted, 0 present") && !said.contains("submitted before"),
+        "{said}"
+    );
+    let (_, said) = terminal.both(&into("scores"));
+    assert!(said.contains("0 rows accepted, 2 present"), "{said}");
+
+    let online = terminal.json(&online);
+    assert_ne!(online[0]["prediction"], online[1]["prediction"]);
+    let stored = |at| {
+        let get = [
+            "feature",
+            "get",
+            "scores",
+            "--entity",
+            "branch=001",
+            "--as-of",
+            at,
+        ];
+        terminal.json(&get)[0]["value"].clone()
+    };
+    assert_eq!(stored("2024-01-31"), Value::Null);
+    assert_eq!(stored("2024-02-02"), online[0]["prediction"]);
+    assert_eq!(stored("2024-03-02"), online[1]["prediction"]);
+}
+
 fn score(row: &Value) -> Cell {
     row["prediction"].as_f64().map_or(Cell::Null, Cell::Float64)
 }

@@ -29,6 +29,8 @@ use load::Load;
 use reading::{Read, Reader};
 use tally::{Sent, Tally};
 
+/// The usual rows of a batch.
+const BATCH_ROWS: u32 = 1000;
 /// Batches that may be in flight at the same time.
 const IN_FLIGHT_MAX: usize = 4;
 /// The pause before a batch is sent again because the cluster was unavailable.
@@ -66,11 +68,42 @@ pub struct Push {
     #[arg(long)]
     check_first: bool,
     /// Rows per batch
-    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "ROWS")]
+    #[arg(long, default_value_t = BATCH_ROWS, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "ROWS")]
     batch_size: u32,
 }
 
 impl Push {
+    /// The push of a file that another command has made.
+    pub(crate) fn of(
+        view: &str,
+        file: PathBuf,
+        rename: Vec<(String, String)>,
+        event_time: Option<Timestamp>,
+    ) -> Self {
+        Self {
+            view: view.to_owned(),
+            file,
+            rename,
+            event_time,
+            producer: None,
+            first_sequence: None,
+            count_again: false,
+            replace: false,
+            check_first: false,
+            batch_size: BATCH_ROWS,
+        }
+    }
+
+    /// Pushes, and says in remarks what became of the rows. Fails if all of them were refused.
+    pub(crate) async fn run_aside(self, client: &Client) -> Result<(), CliError> {
+        let (wanted, keys) = self.declared(&super::catalog(client).await?)?;
+        let reader = self.reader(Files::find(&self.file).await?, wanted, keys);
+        let tally = self
+            .send_all(client, (reader, progress::counter("rows")), 0)
+            .await?;
+        tally.remark(&self.view)
+    }
+
     pub(super) async fn run(self, client: &Client, output: Output) -> Result<(), CliError> {
         let (wanted, keys) = self.declared(&super::catalog(client).await?)?;
         let files = Files::find(&self.file).await?;

@@ -1,7 +1,8 @@
-//! Batch predictions: a job predicts for every row of a file or of a training set, and the result is written to a file here.
+//! Batch predictions: a job predicts for every row of a file or of a training set, and the result is written to a file here,
+//! to a feature view, or to both.
 //!
 //! A command that was interrupted goes on when it is repeated: until the result is complete, the id of the job is in a note beside
-//! it.
+//! its file.
 
 use std::path::{Path, PathBuf};
 
@@ -12,6 +13,7 @@ use covey_proto::v1::batch_prediction;
 use covey_state::{DataType, Timestamp};
 
 use super::inputs::Inputs;
+use super::into_view;
 use crate::access::patiently;
 use crate::error::CliError;
 use crate::output::remark;
@@ -34,7 +36,9 @@ pub(crate) struct BatchPrediction {
     /// As of when the features of the rows are read.
     pub(crate) as_of: Option<AsOf>,
     /// The file to write.
-    pub(crate) to: PathBuf,
+    pub(crate) to: Option<PathBuf>,
+    /// The feature view that gets the predictions.
+    pub(crate) to_view: Option<String>,
 }
 
 /// Where the rows come from.
@@ -55,8 +59,20 @@ enum Rows {
 impl BatchPrediction {
     /// Submits the job, or finds the one that was submitted before, waits for its end and downloads the result.
     pub(crate) async fn run(&self, client: &Client) -> Result<v1::Job, CliError> {
+        if let Some(view) = &self.to_view {
+            into_view::check(client, view).await?;
+        }
+        if let Some(to) = &self.to {
+            return self.run_to(client, to).await;
+        }
+        let folder = tempfile::tempdir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;
+        self.run_to(client, &folder.path().join("predictions.parquet"))
+            .await
+    }
+
+    async fn run_to(&self, client: &Client, to: &Path) -> Result<v1::Job, CliError> {
         let rows = self.rows(client).await?;
-        let note = Note::beside(&self.to);
+        let note = Note::beside(to);
         let id = match self.known(client, &rows, &note).await? {
             Some(id) => {
                 remark(&format!("job {id} was submitted before"));
@@ -69,8 +85,11 @@ impl BatchPrediction {
             note.remove();
             return Err(error);
         }
-        if !is_there(&ended.output, &self.to)? {
-            artifact::download_parts(client, &ended.output, &self.to).await?;
+        if !is_there(&ended.output, to)? {
+            artifact::download_parts(client, &ended.output, to).await?;
+        }
+        if let Some(view) = &self.to_view {
+            into_view::push(client, &ended, to, view).await?;
         }
         note.remove();
         Ok(ended)
@@ -231,7 +250,8 @@ mod tests {
             rows: RowSource::Dataset("trips@2".parse().unwrap()),
             raw: false,
             as_of: None,
-            to: "scores.parquet".into(),
+            to: Some("scores.parquet".into()),
+            to_view: None,
         }
     }
 

@@ -155,6 +155,33 @@ impl Tally {
         }
     }
 
+    /// Tells the result beside that of another command. Fails if rows were refused and none was accepted.
+    pub(super) fn remark(&self, view: &str) -> Result<(), CliError> {
+        let Self {
+            accepted,
+            present,
+            refused,
+            ..
+        } = self;
+        remark(&format!(
+            "view `{view}`: {accepted} rows accepted, {present} present, {refused} refused"
+        ));
+        for (reason, (count, first)) in self.reasons.iter().take(REASONS_LISTED) {
+            remark(&format!("{count} from row {} on: {reason}", first.row));
+        }
+        self.check()
+    }
+
+    fn check(&self) -> Result<(), CliError> {
+        match self.accepted + self.present == 0 && self.refused > 0 {
+            true => Err(CliError::refused(
+                "no row was accepted",
+                "correct the file by the reasons above",
+            )),
+            false => Ok(()),
+        }
+    }
+
     /// Prints the result. Fails if rows were refused and none was accepted.
     pub(super) fn print(&self, view: &str, output: Output) -> Result<(), CliError> {
         self.show(output);
@@ -163,12 +190,7 @@ impl Tally {
                 "see the refused rows with `covey feature dead-letters {view}`"
             ));
         }
-        if self.accepted + self.present == 0 && self.refused > 0 {
-            return Err(CliError::refused(
-                "no row was accepted",
-                "correct the file by the reasons above",
-            ));
-        }
+        self.check()?;
         if self.refused > 0 {
             remark(match self.compared {
                 true => {

@@ -1,0 +1,45 @@
+//! The result of a batch prediction as rows of a feature view.
+//!
+//! Invariant: the event time of a row follows from the row and the job, so pushing a result again adds nothing.
+
+use std::path::Path;
+
+use covey_client::Client;
+use covey_files::EVENT_TIME;
+use covey_proto::v1;
+use covey_proto::v1::batch_prediction::AsOf;
+use covey_state::Timestamp;
+
+use crate::error::CliError;
+use crate::verbs::feature::{self, Push};
+
+/// The column of the result that a view has to have.
+const PREDICTION: &str = "prediction";
+
+/// Refuses a view that would keep no prediction, before anything is computed.
+pub(super) async fn check(client: &Client, view: &str) -> Result<(), CliError> {
+    let catalog = feature::catalog(client).await?;
+    let (_, declared) = feature::find_view(&catalog, view)?;
+    match declared.columns.iter().any(|column| column.name == PREDICTION) {
+        true => Ok(()),
+        false => Err(CliError::refused(
+            format!("view `{view}` has no column `{PREDICTION}`"),
+            "declare it with the type float64, or write a file and push that with --rename",
+        )),
+    }
+}
+
+/// Pushes the result of a job, which is in this file.
+pub(super) async fn push(client: &Client, job: &v1::Job, result: &Path, view: &str) -> Result<(), CliError> {
+    let batch = job.spec.as_ref().and_then(|spec| spec.batch.as_ref());
+    // One moment is that of the rows only where the result has no column for it.
+    let (column, moment) = match batch.and_then(|batch| batch.as_of.clone()) {
+        Some(AsOf::AsOfColumn(column)) => (Some(column), job.submitted_at_micros),
+        Some(AsOf::AsOfMicros(micros)) => (None, micros),
+        None => (None, job.submitted_at_micros),
+    };
+    let renames = column.map(|column| (column, EVENT_TIME.to_owned()));
+    let moment = Some(Timestamp::from_micros(moment));
+    let push = Push::of(view, result.to_owned(), renames.into_iter().collect(), moment);
+    push.run_aside(client).await
+}
