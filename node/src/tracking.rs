@@ -18,7 +18,9 @@ use covey_state::tracking::{
 };
 use covey_state::{Command, Digest, RequestId, StateReader};
 
-pub use experiments::{change_experiment, create_experiment, experiment, experiment_named, experiments};
+pub use experiments::{
+    About, change_experiment, create_experiment, experiment, experiment_named, experiments,
+};
 pub use files::{file, files, put_file, remove_file};
 pub use notes::{note, notes};
 pub use searching::{PAGE_POINTS_MAX, PAGE_RUNS_MAX, history, search};

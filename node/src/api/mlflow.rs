@@ -10,6 +10,8 @@ mod experiments;
 mod files;
 mod forms;
 mod found;
+mod importer;
+mod location;
 mod logged_models;
 mod logging;
 mod models;
@@ -24,10 +26,10 @@ mod reply;
 mod runs;
 mod versions;
 
-use axum::Router;
 use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{any, delete, get, patch, post};
+use axum::{Extension, Router};
 
 use crate::context::Context;
 use refused::Refused;
@@ -38,6 +40,11 @@ const RELEASE: &str = "3.17.2";
 
 /// Its routes.
 pub(crate) fn routes(context: Context) -> Router {
+    let for_importer = all().layer(Extension(importer::Importing));
+    all().nest("/import", for_importer).with_state(context)
+}
+
+fn all() -> Router<Context> {
     Router::new()
         .nest("/api/2.0/mlflow", tracking().merge(registry()))
         .route("/api/2.0/mlflow-artifacts/artifacts", get(files::list))
@@ -47,10 +54,13 @@ pub(crate) fn routes(context: Context) -> Router {
         )
         .route("/get-artifact", get(files::of_run))
         .route("/model-versions/get-artifact", get(files::of_registered))
+        .route("//model-versions/get-artifact", get(files::of_registered))
+        .route("/dbfs/{*path}", get(files::download).post(files::upload))
+        .route("/api/2.0/dbfs/list", get(importer::list))
+        .route("/api/2.0/dbfs/get-status", get(importer::status))
         .route("/version", get(async || RELEASE))
         .route("/api/{*path}", any(unknown))
         .method_not_allowed_fallback(unknown)
-        .with_state(context)
 }
 
 /// Experiments, runs and the models that they log.
@@ -158,11 +168,14 @@ mod tests {
         let source = include_str!("mlflow.rs");
         let source = source.split("#[cfg(test)]").next().unwrap();
         let literals = source.split('"').skip(1).step_by(2);
-        let routes = literals.filter(|literal| literal.starts_with('/') && !literal.ends_with("/mlflow"));
+        let routes = literals
+            .filter(|literal| literal.starts_with('/') && !["/api/2.0/mlflow", "/import"].contains(literal));
         let mut count = 0;
         for route in routes {
             let is_whole = [
                 "/api/",
+                "/dbfs/",
+                "//",
                 "/get-artifact",
                 "/model-versions/get-artifact",
                 "/version",
@@ -170,7 +183,7 @@ mod tests {
             .iter()
             .any(|start| route.starts_with(start));
             let name = if is_whole {
-                route[1..].to_owned()
+                route.trim_start_matches('/').to_owned()
             } else {
                 format!("api/2.0/mlflow{route}")
             };

@@ -136,7 +136,8 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::Experiment>, Status> {
         let caller = Caller::of(&request);
         let v1::CreateExperimentRequest { name, tags } = request.into_inner();
-        let experiment = tracking::create_experiment(&self.context, &caller, &name, tags).await?;
+        let about = tracking::About { tags, files_at: None };
+        let experiment = tracking::create_experiment(&self.context, &caller, &name, about).await?;
         Ok(Response::new(experiment.into()))
     }
 

@@ -89,15 +89,24 @@ pub async fn experiment_named(context: &Context, caller: &Caller, name: &str) ->
     }
 }
 
+/// What is said of a new experiment beside its name.
+#[derive(Debug, Default)]
+pub struct About {
+    /// Notes by name.
+    pub tags: BTreeMap<String, String>,
+    /// Where clients keep the files of its runs, if not in the cluster.
+    pub files_at: Option<String>,
+}
+
 /// Makes an experiment. A name that is taken, also by a deleted one, is refused with `Rejection::Exists`.
 pub async fn create_experiment(
     context: &Context,
     caller: &Caller,
     name: &str,
-    tags: BTreeMap<String, String>,
+    About { tags, files_at }: About,
 ) -> Result<Experiment, Failure> {
     let name = name.to_owned();
-    let command = Command::Track(TrackingCommand::CreateExperiment { name, tags });
+    let command = Command::Track(TrackingCommand::CreateExperiment { name, tags, files_at });
     let answered = context
         .groups
         .ask_unique(caller, GroupId::CONTROL, command)

@@ -14,7 +14,7 @@ use covey_state::tracking::DELETED_KEPT_MICROS;
 use covey_state::{ClusterVersion, GroupId, Key, Rejection, Timestamp};
 use tokio_util::sync::CancellationToken;
 
-use super::{create_experiment, experiment_named};
+use super::{About, create_experiment, experiment_named};
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::{Failure, chain};
@@ -139,7 +139,7 @@ async fn ended_since(
 
 /// The number of the experiment of Covey's own work.
 async fn own_experiment(context: &Context, caller: &Caller) -> Result<u64, Failure> {
-    match create_experiment(context, caller, EXPERIMENT, BTreeMap::new()).await {
+    match create_experiment(context, caller, EXPERIMENT, About::default()).await {
         Ok(experiment) => Ok(experiment.id),
         Err(Failure::Rejected(Rejection::Exists { .. })) => {
             Ok(experiment_named(context, caller, EXPERIMENT).await?.id)

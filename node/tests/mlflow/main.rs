@@ -98,4 +98,7 @@ async fn unmodified_clients_track_runs_and_their_models_are_served() {
     let copied = tokio::task::spawn_blocking(move || copying.copy(&from, &to));
     copied.await.unwrap();
     script(&python, Release::Three, "copied.py", &target, Path::new(node)).await;
+    for release in [Release::Three, Release::Two] {
+        script(&python, release, "places.py", node, &file).await;
+    }
 }

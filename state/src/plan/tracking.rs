@@ -21,7 +21,9 @@ pub(super) use self::forget::{forget_experiment, forget_run};
 /// Decides a change of experiments or runs.
 pub(super) fn decide(draft: &mut Draft<'_>, command: &TrackingCommand) -> Decided {
     match command {
-        TrackingCommand::CreateExperiment { name, tags } => experiment::create(draft, name, tags),
+        TrackingCommand::CreateExperiment { name, tags, files_at } => {
+            experiment::create(draft, name, tags, files_at.as_deref())
+        }
         TrackingCommand::ChangeExperiment(id, change) => experiment::change(draft, *id, change),
         TrackingCommand::CreateRun(spec) => run::create(draft, spec),
         TrackingCommand::ChangeRun(id, change) => run::change(draft, id, change),

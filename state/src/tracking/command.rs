@@ -21,6 +21,9 @@ pub enum TrackingCommand {
         /// Notes by name.
         #[n(1)]
         tags: BTreeMap<String, String>,
+        /// Where clients keep the files of its runs, if not in the cluster.
+        #[n(2)]
+        files_at: Option<String>,
     },
     /// Control: changes an experiment.
     #[n(1)]
@@ -80,6 +83,9 @@ pub struct RunSpec {
     /// The first parameters and tags.
     #[n(8)]
     pub logged: Batch,
+    /// Where clients keep its files, if not in the cluster.
+    #[n(9)]
+    pub files_at: Option<String>,
 }
 
 impl RunSpec {
@@ -95,6 +101,7 @@ impl RunSpec {
             source: None,
             model_type: String::new(),
             logged: Batch::default(),
+            files_at: None,
         }
     }
 }

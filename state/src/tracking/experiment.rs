@@ -28,6 +28,9 @@ pub struct Experiment {
     /// When it was deleted, if it is.
     #[n(5)]
     pub deleted_at: Option<Timestamp>,
+    /// Where clients keep the files of its runs, if not in the cluster: a URI or a path, which no node opens.
+    #[n(6)]
+    pub files_at: Option<String>,
 }
 
 impl Experiment {
@@ -45,6 +48,7 @@ impl Experiment {
             created_at,
             updated_at: created_at,
             deleted_at: None,
+            files_at: None,
         }
     }
 }

@@ -153,6 +153,9 @@ pub struct Run {
     /// How many parts it has.
     #[n(13)]
     pub counts: RunCounts,
+    /// Where clients keep its files, if not in the cluster: a URI or a path, which no node opens.
+    #[n(14)]
+    pub files_at: Option<String>,
 }
 
 /// A dataset, as clients name one.

@@ -33,8 +33,17 @@ const PROBES: [&str; 8] = [
 
 /// The beginning of the routes of MLflow's API. Several of its calls have the same path, and differ in their methods.
 const MLFLOW: &str = "api/";
-/// The beginning of the routes over HTTP whose bodies are files: they pass as streams, however large they are.
-const FILES: &str = "api/2.0/mlflow-artifacts/artifacts/";
+/// Below it are the same routes once more, as the same calls.
+const IMPORT: &str = "import/";
+/// MLflow's routes whose bodies are files, with the method that sends one: they pass as streams, however large they are.
+const FILES: [(&str, Method); 2] = [
+    ("api/2.0/mlflow-artifacts/artifacts/{*path}", Method::PUT),
+    ("dbfs/{*path}", Method::POST),
+];
+
+fn is_of_mlflow(route: &str) -> bool {
+    route.starts_with(MLFLOW) || FILES.iter().any(|(files, _)| *files == route)
+}
 
 /// Whether a route belongs to plain HTTP: the first part of a gRPC path is the name of a service, which has a package before a dot.
 fn is_http(route: &str) -> bool {
@@ -144,17 +153,20 @@ impl Call {
 
     /// A call of plain HTTP.
     fn over_http(verb: &Method, route: &str) -> Self {
+        let route = route.strip_prefix(IMPORT).unwrap_or(route);
         let call = Self::new(route.to_owned(), true);
-        let is_file = route.starts_with(FILES);
-        let of_verb = route
-            .starts_with(MLFLOW)
-            .then(|| access::call(&format!("{verb} {route}")));
+        let sends = FILES
+            .into_iter()
+            .find_map(|(files, sends)| (files == route).then_some(sends));
+        // The router answers HEAD with what answers GET.
+        let asks = if verb == Method::HEAD { &Method::GET } else { verb };
+        let of_verb = is_of_mlflow(route).then(|| access::call(&format!("{asks} {route}")));
         Self {
             is_http: true,
             is_limited: !PROBES.contains(&route),
             streams: Streams {
-                request: is_file && *verb == Method::PUT,
-                reply: is_file && *verb == Method::GET,
+                request: sends.as_ref() == Some(verb),
+                reply: sends.is_some() && *verb == Method::GET,
             },
             row: of_verb.flatten().or(call.row),
             ..call
@@ -163,7 +175,7 @@ impl Call {
 
     /// Whether it belongs to MLflow's API, which has refusals of its own.
     pub(super) fn is_of_mlflow(&self) -> bool {
-        self.is_http && self.method.starts_with(MLFLOW)
+        self.is_http && is_of_mlflow(&self.method)
     }
 
     /// Whether everybody may make it, without proving anything.
@@ -233,10 +245,23 @@ mod tests {
 
     #[test]
     fn files_pass_as_streams_in_their_direction() {
-        let route = format!("/{FILES}{{*path}}");
-        let streams = |verb: Method| Call::at("", Some((&verb, &route))).streams;
-        let [put, get, delete] = [Method::PUT, Method::GET, Method::DELETE].map(streams);
-        assert!(put.request && !put.reply && !get.request && get.reply);
-        assert_eq!(delete, Streams::default());
+        for (route, sends) in FILES {
+            let streams = |verb: Method| Call::at("", Some((&verb, route))).streams;
+            let [put, get, delete] = [sends, Method::GET, Method::DELETE].map(streams);
+            assert!(put.request && !put.reply && !get.request && get.reply);
+            assert_eq!(delete, Streams::default());
+        }
+    }
+
+    #[test]
+    fn a_route_below_import_needs_what_it_needs_elsewhere() {
+        let needs = |verb: &Method, route: &str| &Call::at("", Some((verb, route))).row.unwrap().needs;
+        for route in ["/dbfs/{*path}", "/api/2.0/mlflow/registered-models/alias"] {
+            for verb in [Method::GET, Method::POST] {
+                assert_eq!(needs(&verb, &format!("/import{route}")), needs(&verb, route));
+            }
+            assert_ne!(needs(&Method::GET, route), needs(&Method::POST, route));
+            assert_eq!(needs(&Method::HEAD, route), needs(&Method::GET, route));
+        }
     }
 }

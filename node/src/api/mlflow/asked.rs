@@ -9,6 +9,7 @@ use axum::http::Method;
 use covey_state::Timestamp;
 use serde_json::{Map, Value as Json};
 
+use super::importer::Importing;
 use super::query;
 use super::refused::Refused;
 use crate::api::inference::receive_within;
@@ -32,6 +33,8 @@ pub(super) struct Asked {
     pub(super) context: Context,
     pub(super) caller: Caller,
     pub(super) fields: Fields,
+    /// Whether it has come below `/import`.
+    pub(super) is_importing: bool,
 }
 
 impl FromRequest<Context> for Asked {
@@ -57,6 +60,7 @@ impl FromRequest<Context> for Asked {
             context: context.clone(),
             caller,
             fields,
+            is_importing: head.extensions.get::<Importing>().is_some(),
         })
     }
 }

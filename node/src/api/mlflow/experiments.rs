@@ -7,6 +7,7 @@ use serde_json::{Value as Json, json};
 use super::asked::{Asked, Fields};
 use super::forms::{lifecycle, millis, pairs};
 use super::found::{Found, Value, select};
+use super::location;
 use super::refused::Refused;
 use super::reply::{Answer, Reply};
 use crate::tracking;
@@ -14,16 +15,11 @@ use crate::tracking;
 /// The largest page of experiments.
 const PAGE_MAX: usize = 50_000;
 
-/// The root of the files of an experiment's runs. The server alone assigns such places.
-fn location(id: u64) -> String {
-    format!("mlflow-artifacts:/{id}")
-}
-
 fn form(experiment: &Experiment) -> Json {
     json!({
         "experiment_id": experiment.id.to_string(),
         "name": experiment.name,
-        "artifact_location": location(experiment.id),
+        "artifact_location": location::of_experiment(experiment),
         "lifecycle_stage": lifecycle(experiment.deleted_at.is_some()),
         "creation_time": millis(experiment.created_at),
         "last_update_time": millis(experiment.updated_at),
@@ -51,12 +47,10 @@ pub(super) fn view(fields: &Fields, name: &str) -> Result<Lifecycle, Refused> {
 
 pub(super) async fn create(asked: Asked) -> Answer {
     let (name, tags) = (asked.fields.text("name")?, asked.fields.tags()?);
-    if asked.fields.some_text("artifact_location")?.is_some() {
-        return Err(Refused::invalid(
-            "Invalid value for parameter 'artifact_location' supplied: Covey keeps the files of runs itself; leave it out",
-        ));
-    }
-    let experiment = tracking::create_experiment(&asked.context, &asked.caller, name, tags).await?;
+    let files_at = asked.fields.some_text("artifact_location")?;
+    let files_at = files_at.map(location::read).transpose()?;
+    let about = tracking::About { tags, files_at };
+    let experiment = tracking::create_experiment(&asked.context, &asked.caller, name, about).await?;
     Ok(Reply::new(&json!({"experiment_id": experiment.id.to_string()})))
 }
 

@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use serde_json::{Value as Json, json};
 
 use super::asked::{Asked, Fields};
-use super::forms::artifact_uri;
+use super::location::artifact_uri;
 use super::logged_models::model;
 use super::names::{FILE_BYTES_MAX, escaped, own};
 use super::places::{Place, plain};
@@ -29,7 +29,7 @@ use crate::context::Context;
 use crate::{registry, tracking};
 
 /// The last part of a path.
-fn name_of(path: &str) -> &str {
+pub(super) fn name_of(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn of_version(
 }
 
 /// The file at a place.
-async fn file(context: &Context, caller: &Caller, place: &Place) -> Result<Artifact, Refused> {
+pub(super) async fn file(context: &Context, caller: &Caller, place: &Place) -> Result<Artifact, Refused> {
     match place {
         Place::Run { id, path } => Ok(tracking::file(context, caller, id, path).await?.content),
         Place::Version { model, number, path } => {
@@ -187,10 +187,10 @@ fn form(path: &str, bytes: Option<u64>) -> Json {
     }
 }
 
-/// What is in a folder, by the last parts of the paths.
-pub(super) async fn list(asked: Asked) -> Answer {
+/// What is directly in a folder.
+pub(super) async fn entries(asked: &Asked, folder: Place) -> Result<Vec<FileEntry>, Refused> {
     let (context, caller) = (&asked.context, &asked.caller);
-    let entries = match Place::read(asked.fields.any_text("path")?)? {
+    Ok(match folder {
         Place::Run { id, path } => tracking::files(context, caller, &id, &path).await?,
         Place::Version { model, number, path } => {
             let files = of_version(context, caller, (&model, number)).await?;
@@ -199,7 +199,12 @@ pub(super) async fn list(asked: Asked) -> Answer {
                 &path,
             )
         }
-    };
+    })
+}
+
+/// What is in a folder, by the last parts of the paths.
+pub(super) async fn list(asked: Asked) -> Answer {
+    let entries = entries(&asked, Place::read(asked.fields.any_text("path")?)?).await?;
     let files: Vec<Json> = entries
         .iter()
         .map(|entry| form(name_of(&entry.path), entry.bytes))

@@ -6,6 +6,8 @@ use covey_state::Timestamp;
 use covey_state::tracking::{DatasetInput, Point, Run, RunContent, RunKind};
 use serde::Serialize;
 
+use super::location::artifact_uri;
+
 /// Milliseconds since 1970, as MLflow counts.
 pub(super) const fn millis(at: Timestamp) -> i64 {
     at.micros() / 1_000
@@ -14,14 +16,6 @@ pub(super) const fn millis(at: Timestamp) -> i64 {
 /// The stage of an experiment or a run.
 pub(super) const fn lifecycle(is_deleted: bool) -> &'static str {
     if is_deleted { "deleted" } else { "active" }
-}
-
-/// Where the files of a run are.
-pub(super) fn artifact_uri(run: &Run) -> String {
-    match run.kind {
-        RunKind::Run => format!("mlflow-artifacts:/{}/{}/artifacts", run.experiment, run.id),
-        RunKind::Model => format!("mlflow-artifacts:/{}/models/{}/artifacts", run.experiment, run.id),
-    }
 }
 
 /// A text with its name.

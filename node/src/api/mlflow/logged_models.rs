@@ -8,7 +8,9 @@ use serde_json::{Value as Json, json};
 
 use super::asked::{Asked, Fields};
 use super::experiments::number;
-use super::forms::{artifact_uri, millis, pairs, point};
+use super::forms::{millis, pairs, point};
+use super::importer;
+use super::location::{self, artifact_uri};
 use super::refused::Refused;
 use super::reply::{Answer, Reply};
 use super::runs::{conditions, experiments};
@@ -73,7 +75,9 @@ pub(super) async fn model(asked: &Asked, id: &str) -> Result<RunContent, Refused
 
 async fn answer(asked: &Asked) -> Answer {
     let found = model(asked, asked.fields.text("model_id")?).await?;
-    Ok(Reply::new(&json!({"model": form(&found)})))
+    Ok(Reply::new(
+        &json!({"model": form(&importer::shown(asked, found))}),
+    ))
 }
 
 pub(super) async fn create(asked: Asked) -> Answer {
@@ -95,9 +99,13 @@ pub(super) async fn create(asked: Asked) -> Answer {
             tags: fields.pairs("tags")?,
             points: Vec::new(),
         },
+        files_at: None,
     };
+    let spec = location::placed(&asked, spec).await?;
     let made = tracking::create_run(&asked.context, &asked.caller, spec).await?;
-    Ok(Reply::new(&json!({"model": form(&made)})))
+    Ok(Reply::new(
+        &json!({"model": form(&importer::shown(&asked, made))}),
+    ))
 }
 
 pub(super) async fn get(asked: Asked) -> Answer {

@@ -6,7 +6,7 @@ use super::query::decoded;
 use super::refused::Refused;
 
 /// The scheme of places that are answered by the server.
-const SCHEME: &str = "mlflow-artifacts:";
+pub(super) const SCHEME: &str = "mlflow-artifacts:";
 /// The route behind which the same places are.
 const ROUTE: &str = "/api/2.0/mlflow-artifacts/artifacts/";
 

@@ -12,6 +12,7 @@ use super::experiments::{number, view};
 use super::forms::{Form, Info};
 use super::refused::Refused;
 use super::reply::{Answer, Reply};
+use super::{importer, location};
 use crate::tracking::{self, PAGE_RUNS_MAX};
 
 /// The tag that is the name of a run, too.
@@ -29,8 +30,9 @@ pub(super) async fn run_of(asked: &Asked) -> Result<RunContent, Refused> {
     }
 }
 
-fn answer(run: &RunContent) -> Reply {
-    Reply::new(&BTreeMap::from([("run", Form::from(run))]))
+fn answer(asked: &Asked, run: RunContent) -> Reply {
+    let run = importer::shown(asked, run);
+    Reply::new(&BTreeMap::from([("run", Form::from(&run))]))
 }
 
 pub(super) async fn create(asked: Asked) -> Answer {
@@ -65,14 +67,16 @@ pub(super) async fn create(asked: Asked) -> Answer {
             tags: tags.into_iter().collect(),
             ..Batch::default()
         },
+        files_at: None,
     };
+    let spec = location::placed(&asked, spec).await?;
     let made = tracking::create_run(&asked.context, &asked.caller, spec).await?;
-    Ok(answer(&made))
+    Ok(answer(&asked, made))
 }
 
 pub(super) async fn get(asked: Asked) -> Answer {
     let found = run_of(&asked).await?;
-    Ok(answer(&found))
+    Ok(answer(&asked, found))
 }
 
 fn status(fields: &Fields) -> Result<Option<RunStatus>, Refused> {

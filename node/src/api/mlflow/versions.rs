@@ -15,6 +15,7 @@ use super::readable::{Made, kept, made_of};
 use super::refused::Refused;
 use super::registered::{Registered, STAGES, Version, note};
 use super::reply::{Answer, Reply};
+use super::{importer, location};
 use crate::{registry, tracking};
 
 /// The usual page of versions, and the largest.
@@ -40,7 +41,7 @@ async fn answer(asked: &Asked) -> Answer {
 }
 
 /// All files in a folder of a run and below it, by their paths from there.
-async fn files(asked: &Asked, id: &str, top: &str) -> Result<BTreeMap<String, Artifact>, Refused> {
+pub(super) async fn files(asked: &Asked, id: &str, top: &str) -> Result<BTreeMap<String, Artifact>, Refused> {
     let (context, caller) = (&asked.context, &asked.caller);
     let (mut folders, mut found) = (vec![top.to_owned()], BTreeMap::new());
     while let Some(folder) = folders.pop() {
@@ -57,8 +58,29 @@ async fn files(asked: &Asked, id: &str, top: &str) -> Result<BTreeMap<String, Ar
     Ok(found)
 }
 
+/// Whether the source lies outside the cluster, in the folder of the run or the logged model that the request names.
+async fn is_outside(asked: &Asked, source: &str) -> Result<bool, Refused> {
+    for field in ["run_id", "model_id"] {
+        let Some(id) = asked.fields.some_text(field)? else {
+            continue;
+        };
+        match tracking::run(&asked.context, &asked.caller, id)
+            .await
+            .map_err(Refused::from)
+        {
+            Ok(found) if location::holds(&found.run, source) => return Ok(true),
+            Err(refused) if !refused.is_missing() => return Err(refused),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(false)
+}
+
 /// What a version from this source is.
 async fn made_from(asked: &Asked, source: &str) -> Result<Made, Refused> {
+    if is_outside(asked, source).await? {
+        return elsewhere(asked, source).await;
+    }
     let (model, which) = match Source::read(source)? {
         Source::Here(Place::Run { id, path }) => {
             let found = tracking::run(&asked.context, &asked.caller, &id).await;
@@ -66,6 +88,9 @@ async fn made_from(asked: &Asked, source: &str) -> Result<Made, Refused> {
                 Err(refused) if refused.is_missing() => return elsewhere(asked, source).await,
                 found => found?,
             };
+            if let Some(folder) = &found.run.files_at {
+                return elsewhere(asked, format!("{folder}/{path}").trim_end_matches('/')).await;
+            }
             let files = files(asked, &id, &path).await?;
             if files.is_empty() {
                 return elsewhere(asked, source).await;
@@ -107,10 +132,11 @@ async fn elsewhere(asked: &Asked, source: &str) -> Result<Made, Refused> {
 
 pub(super) async fn create(asked: Asked) -> Answer {
     let (fields, context, caller) = (&asked.fields, &asked.context, &asked.caller);
-    let (name, source) = (fields.text("name")?, fields.text("source")?);
+    let name = fields.text("name")?;
+    let source = &importer::source(&asked, fields.text("source")?).await?;
     let mut notes = described(fields)?;
+    notes.insert(note::SOURCE.to_owned(), source.clone());
     for (field, note) in [
-        ("source", note::SOURCE),
         ("run_id", note::RUN),
         ("run_link", note::RUN_LINK),
         ("model_id", note::MODEL),

@@ -51,6 +51,10 @@ pub(super) const ROWS: &[Row] = &[
     row("GET api/2.0/mlflow-artifacts/artifacts/{*path}", &[all(Read, Experiment), all(Read, Model)]),
     row("PUT api/2.0/mlflow-artifacts/artifacts/{*path}", &[all(Write, Experiment)]),
     row("api/2.0/mlflow-artifacts/artifacts/{*path}", &[all(Alter, Experiment)]),
+    row("GET dbfs/{*path}", &[all(Read, Experiment), all(Read, Model)]),
+    row("dbfs/{*path}", &[all(Write, Experiment)]),
+    row("api/2.0/dbfs/list", &[all(Read, Experiment), all(Read, Model)]),
+    row("api/2.0/dbfs/get-status", &[all(Read, Experiment), all(Read, Model)]),
     row("get-artifact", &[all(Read, Experiment)]),
     row("model-versions/get-artifact", &[all(Read, Model)]),
 

@@ -10,7 +10,7 @@ use crate::key::Key;
 use crate::plan::draft::{Decided, Draft, Stop};
 use crate::plan::field::{within, wrong_state};
 use crate::plan::topology;
-use crate::plan::tracking::{check_tag, check_title};
+use crate::plan::tracking::{check_length, check_tag, check_title};
 use crate::rejection::Rejection;
 use crate::tracking::{
     DELETED_KEPT_MICROS, EXPERIMENT_TAGS_MAX, EXPERIMENTS_MAX, Experiment, ExperimentChange,
@@ -18,11 +18,23 @@ use crate::tracking::{
 
 /// What a refusal calls an experiment.
 const KIND: &str = "experiment";
+/// The longest place of files outside the cluster, as in MLflow.
+const LOCATION_CHARS_MAX: usize = 2048;
 
 /// Makes an experiment.
-pub(super) fn create(draft: &mut Draft<'_>, name: &str, tags: &BTreeMap<String, String>) -> Decided {
+pub(super) fn create(
+    draft: &mut Draft<'_>,
+    name: &str,
+    tags: &BTreeMap<String, String>,
+    files_at: Option<&str>,
+) -> Decided {
     topology::cluster(draft)?;
     check_title("name", name)?;
+    check_length(
+        "artifact_location",
+        files_at.unwrap_or_default(),
+        LOCATION_CHARS_MAX,
+    )?;
     tags.iter().try_for_each(|(name, text)| check_tag(name, text))?;
     within(tags.len(), EXPERIMENT_TAGS_MAX, "tags of an experiment")?;
     check_free(draft, name)?;
@@ -34,6 +46,7 @@ pub(super) fn create(draft: &mut Draft<'_>, name: &str, tags: &BTreeMap<String, 
         id,
         name: name.to_owned(),
         tags: tags.clone(),
+        files_at: files_at.map(str::to_owned),
         ..Experiment::first(draft.now)
     };
     draft.put(Key::NextExperiment, id + 1);

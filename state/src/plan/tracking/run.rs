@@ -46,6 +46,7 @@ pub(super) fn create(draft: &mut Draft<'_>, spec: &RunSpec) -> Decided {
         source: spec.source.clone(),
         model_type: spec.model_type.clone(),
         counts: RunCounts::default(),
+        files_at: spec.files_at.clone(),
     };
     let mut edit = Edit::new(draft, run);
     edit.mark_head(true);

@@ -26,6 +26,7 @@ pub(crate) fn tracking() -> impl Strategy<Value = Command> {
         select(vec!["owls", "gulls", "Default"]).prop_map(|name| TrackingCommand::CreateExperiment {
             name: name.to_owned(),
             tags: BTreeMap::from([("of".to_owned(), "birds".to_owned())]),
+            files_at: None,
         });
     let command = prop_oneof![
         1 => create,

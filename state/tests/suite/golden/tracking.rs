@@ -19,6 +19,7 @@ fn a_run_logs_and_ends_and_goes() {
         track(TrackingCommand::CreateExperiment {
             name: name.to_owned(),
             tags: BTreeMap::new(),
+            files_at: None,
         })
     };
     let texts = |name: &str, text: &str| vec![(name.to_owned(), text.to_owned())];

@@ -26,6 +26,7 @@ fn the_first_experiment_stays_as_it_is() {
     let again = TrackingCommand::CreateExperiment {
         name: "Default".to_owned(),
         tags: BTreeMap::new(),
+        files_at: None,
     };
     assert_eq!(
         world.refusal(Command::Track(again)),
