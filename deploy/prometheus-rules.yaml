@@ -93,6 +93,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Every queue of {{ $labels.deployment }} is full on {{ $labels.instance }}: deploy more replicas"
+      - alert: CoveyPredictionsFail
+        expr: rate(covey_predictions_failed_total[5m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Predictions of {{ $labels.deployment }} fail or come too late on {{ $labels.instance }}"
       - alert: CoveyModelFails
         expr: increase(covey_replica_restarts_total[15m]) > 3 or increase(covey_model_faults_total[15m]) > 3
         labels: {severity: warning}

@@ -267,7 +267,7 @@ impl Failure {
     }
 
     /// The gRPC code and the stable name that programs match on.
-    fn code(&self) -> (Code, &'static str) {
+    pub(crate) fn code(&self) -> (Code, &'static str) {
         match self {
             // `busy` promises that nothing was done, but here a part was.
             Self::InPart { source, .. } => match source.code() {

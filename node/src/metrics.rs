@@ -93,6 +93,8 @@ pub struct ServingMetrics {
     pub seconds: HistogramVec,
     /// Requests that were refused because the queues of all local replicas were full, by deployment.
     pub refused: IntCounterVec,
+    /// Requests that arrived at this node and failed or came too late without a fault of their own, by deployment.
+    pub failed: IntCounterVec,
     /// Requests that the fallback of their deployment answered, by deployment.
     pub fallbacks: IntCounterVec,
     /// Requests that wait for replicas on this node, by deployment.
@@ -292,6 +294,11 @@ impl ServingMetrics {
                 "requests refused by full queues",
                 &["deployment"],
             )?,
+            failed: counter(
+                "covey_predictions_failed_total",
+                "requests that a model failed, or that no replica answered in time",
+                &["deployment"],
+            )?,
             fallbacks: counter(
                 "covey_prediction_fallbacks_total",
                 "requests answered by the fallback",
@@ -318,6 +325,7 @@ impl ServingMetrics {
         for counter in [
             &self.cache_hits,
             &self.refused,
+            &self.failed,
             &self.fallbacks,
             &self.restarts,
             &self.uncounted,
@@ -331,6 +339,7 @@ impl ServingMetrics {
             &self.predictions,
             &self.cache_hits,
             &self.refused,
+            &self.failed,
             &self.fallbacks,
             &self.restarts,
             &self.uncounted,

@@ -166,8 +166,7 @@ impl NodePeer for NodePeerApi {
         let look_up = || serving::replica_table(&self.context);
         let replica_table = self.replica_table.get_or_try_init(look_up).await?;
         let request = request.into_inner();
-        let reply = serving::predict_here(&self.context, replica_table, &caller, request).await?;
-        Ok(Response::new(reply))
+        Ok(serving::predict_here(&self.context, replica_table, &caller, request).await?)
     }
 
     async fn await_catalog(

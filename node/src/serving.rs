@@ -20,6 +20,7 @@ mod ingredients;
 mod inputs;
 mod judge;
 mod loaded;
+mod outcome;
 mod pace;
 mod patience;
 mod pinned;
@@ -175,15 +176,10 @@ pub(crate) async fn predict(
     caller: &Caller,
     query: &PredictQuery,
 ) -> Result<v1::PredictReply, Failure> {
-    let started = Instant::now();
-    let reply = ensemble::predict(context, replica_table, caller, query).await?;
-    let measured = &context.metrics.serving;
-    let deployment = query.deployment.as_str();
-    measured
-        .seconds
-        .with_label_values(&[deployment])
-        .observe(started.elapsed().as_secs_f64());
-    Ok(reply)
+    let outcome = outcome::Outcome::begin(context, &query.deployment, caller.deadline);
+    let reply = ensemble::predict(context, replica_table, caller, query).await;
+    outcome.end(reply.as_ref().err());
+    reply
 }
 
 /// Answers the request `NodePeer.Predict` of another node. It is never forwarded to a third one. `replica_table` is the one of this
@@ -193,10 +189,15 @@ pub(crate) async fn predict_here(
     replica_table: &ReplicaTable,
     caller: &Caller,
     request: v1::PredictRequest,
-) -> Result<v1::PredictReply, Failure> {
+) -> Result<tonic::Response<v1::PredictReply>, Failure> {
     let query = PredictQuery::from_wire(request)?;
     let answer = route::here(context, replica_table, caller, &query).await?;
-    Ok(answer.into_wire())
+    let mut reply = tonic::Response::new(answer.into_wire());
+    let waiting = replica_table
+        .local(&query.deployment)
+        .map_or(0, |local| local.waiting());
+    reply.metadata_mut().insert(traffic::QUEUE, waiting.into());
+    Ok(reply)
 }
 
 /// The state of the replicas on this node, for `NodePeer.Report`.

@@ -133,8 +133,8 @@ fn counted(node: &NodeActivity) -> Counted {
     }
     for each in &node.deployments {
         let subject = format!("deployment/{}", each.deployment);
-        let (to, all) = (counted.entry(subject).or_default(), each.requests + each.refused);
-        add(to, (all, each.refused), each.durations.as_ref());
+        let (to, lost) = (counted.entry(subject).or_default(), each.refused + each.failed);
+        add(to, (each.requests + lost, lost), each.durations.as_ref());
     }
     counted
 }
@@ -151,8 +151,8 @@ fn add(to: &mut Requests, (all, failed): (u64, u64), durations: Option<&Duration
 
 #[cfg(test)]
 mod tests {
-    use covey_proto::v1::CallActivity;
     use covey_proto::v1::durations::Range;
+    use covey_proto::v1::{CallActivity, DeploymentActivity};
 
     use super::*;
 
@@ -189,6 +189,24 @@ mod tests {
         load.take(&[node(1_190, 1_010, 510)], at(91));
         assert_eq!(load.failed(), [("call/Predict".to_owned(), 0.0)]);
         assert_eq!(load.latency(), [("call/Predict".to_owned(), 0.5)]);
+    }
+
+    #[test]
+    fn a_model_that_fails_counts_like_a_full_queue() {
+        let told = |requests, refused, failed| NodeActivity {
+            deployments: vec![DeploymentActivity {
+                deployment: "live".to_owned(),
+                requests,
+                refused,
+                failed,
+                ..DeploymentActivity::default()
+            }],
+            ..NodeActivity::default()
+        };
+        let (mut load, now) = (Load::default(), Instant::now());
+        load.take(&[told(0, 0, 0)], now);
+        load.take(&[told(75, 5, 20)], now);
+        assert_eq!(load.failed(), [("deployment/live".to_owned(), 0.25)]);
     }
 
     #[test]

@@ -66,6 +66,7 @@ fn count_prediction(deployments: &mut BTreeMap<String, v1::DeploymentActivity>, 
         // Triton's name for a deployment.
         "nv_inference_compute_infer_duration_us" => label(metric, "model"),
         "covey_prediction_duration_seconds"
+        | "covey_predictions_failed_total"
         | "covey_predictions_refused_total"
         | "covey_predictions_total"
         | "covey_replica_queue_depth" => label(metric, "deployment"),
@@ -80,6 +81,7 @@ fn count_prediction(deployments: &mut BTreeMap<String, v1::DeploymentActivity>, 
             add(known.durations.get_or_insert_default(), metric.get_histogram());
         }
         "covey_predictions_refused_total" => known.refused = whole(counted),
+        "covey_predictions_failed_total" => known.failed = whole(counted),
         "covey_predictions_total" => version(known, metric).rows = whole(counted),
         "covey_replica_queue_depth" => known.waiting = whole(metric.get_gauge().get_value()),
         _ => version(known, metric).computed_seconds = counted / 1e6,

@@ -1,5 +1,5 @@
-//! Finds a replica for a prediction request: on this node, otherwise on another one that has a replica. It retries until one
-//! answers or the time is up.
+//! Finds a replica for a prediction request: on this node unless it would wait much longer here, otherwise on another one that
+//! has a replica. It retries until one answers or the time is up.
 //!
 //! Invariants: a request from another node is answered on this node or fails; it is not forwarded. Only failures that another
 //! replica may not have are retried; errors in the request itself are returned at once.
@@ -18,6 +18,7 @@ use super::query::{PredictQuery, Prediction};
 use super::question::{Answered, Counted, Question};
 use super::replica_table::{ReplicaTable, ServedDeployment};
 use super::seat::{Seat, replica_of};
+use super::traffic::{Chosen, QUEUE};
 use super::{explained, ingredients, judge, rollout};
 use crate::caller::Caller;
 use crate::context::Context;
@@ -32,6 +33,8 @@ pub(super) const ROUND_PAUSE: Duration = Duration::from_millis(20);
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// Time limit for the answer of one node, while there are others to try.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(2);
+/// What a request has to gain by going to another node, for the way there costs both nodes some work.
+const DETOUR: Duration = Duration::from_millis(2);
 
 /// Answers with a replica on any node. Every one is tried at least once, and then again until the patience is over.
 pub(super) async fn anywhere(
@@ -43,14 +46,21 @@ pub(super) async fn anywhere(
     let give_up = caller.deadline.min(Instant::now() + patience);
     let mut tried: Vec<NodeId> = Vec::new();
     let mut last = None;
+    if let Some(node) = less_loaded(context, replica_table, query) {
+        // In a box, because few requests go this way.
+        match Box::pin(there(context, replica_table, caller, (node, false), query)).await {
+            Err(failure) if is_passing(&failure) => {}
+            answer => return answer,
+        }
+    }
     loop {
         match here(context, replica_table, caller, query).await {
             Err(failure) if is_passing(&failure) => prefer(&mut last, failure),
             answer => return answer.map(Prediction::into_wire),
         }
-        while let Some(node) = replica_table
+        while let Some(Chosen { node, .. }) = replica_table
             .traffic()
-            .choose(&others(context, &query.deployment, &tried)?)
+            .choose(&query.deployment, &others(context, &query.deployment, &tried)?)
         {
             tried.push(node);
             let alone = others(context, &query.deployment, &tried)?.is_empty();
@@ -74,6 +84,21 @@ pub(super) async fn anywhere(
         // sleep: no event reports that a replica on another node is available again, and an immediate retry would only add load.
         tokio::time::sleep(ROUND_PAUSE).await;
     }
+}
+
+/// Another node at which a request is answered sooner than behind those that wait here, if one is known.
+fn less_loaded(context: &Context, replica_table: &ReplicaTable, query: &PredictQuery) -> Option<NodeId> {
+    let local = replica_table.local(&query.deployment)?;
+    // A single request that is being answered is no queue.
+    let queued = local.waiting().checked_sub(1).filter(|queued| *queued > 0)?;
+    let each = local.served()?.0.pace().expected(query.rows.len())?;
+    let is_worth = |load: u32| each.saturating_mul(queued.saturating_sub(load)) > DETOUR;
+    if !is_worth(0) {
+        return None;
+    }
+    let others = others(context, &query.deployment, &[]).ok()?;
+    let Chosen { node, load } = replica_table.traffic().choose(&query.deployment, &others)?;
+    load.is_some_and(is_worth).then_some(node)
 }
 
 /// Answers with a replica on this node.
@@ -204,9 +229,12 @@ async fn there(
     let asked = async {
         let mut peer = context.peers.node_peer(node)?;
         let reply = peer.predict(attempt.request(query.to_wire())).await;
-        let reply = reply
-            .map(tonic::Response::into_inner)
-            .map_err(|status| refused(node, status))?;
+        let reply = reply.map_err(|status| refused(node, status))?;
+        let waiting = reply.metadata().get(QUEUE);
+        if let Some(waiting) = waiting.and_then(|waiting| waiting.to_str().ok()?.parse().ok()) {
+            replica_table.traffic().told(node, &query.deployment, waiting);
+        }
+        let reply = reply.into_inner();
         // A node of an earlier release answers without them.
         let is_scored = reply.reasons.is_empty() || reply.reasons.iter().any(String::is_empty);
         if query.explains() && is_scored && reply.explanations.is_none() {

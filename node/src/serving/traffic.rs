@@ -1,15 +1,20 @@
-//! Tracks the requests to other nodes: how many are in flight to each, and which nodes have not answered recently.
+//! Tracks the requests to other nodes: how many are in flight to each, how long they have said that their queues are, and which nodes
+//! have not answered recently.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use covey_state::NodeId;
-use rand::Rng;
+use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
 
 /// For this long, a node that did not answer is used only if there is no other.
 const AVOIDED_FOR: Duration = Duration::from_secs(2);
+/// For this long, the length of a queue is believed. Then the next request that goes there finds it out again.
+const BELIEVED_FOR: Duration = Duration::from_millis(500);
+/// The metadata of a reply to another node with the number of requests that wait for the deployment here.
+pub(super) const QUEUE: &str = "covey-queue";
 
 /// The requests to each other node.
 #[derive(Debug, Default)]
@@ -17,10 +22,31 @@ pub(super) struct Traffic {
     nodes: Mutex<BTreeMap<NodeId, Asked>>,
 }
 
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default)]
 struct Asked {
     in_flight: u32,
     avoided_until: Option<Instant>,
+    /// By deployment, the requests that waited there at its last reply, and when that came.
+    queues: BTreeMap<String, (u32, Instant)>,
+}
+
+/// A node to ask.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Chosen {
+    pub(super) node: NodeId,
+    /// The requests that are believed to be before the next one there; `None` if the node has not answered recently.
+    pub(super) load: Option<u32>,
+}
+
+impl Asked {
+    fn load(&self, deployment: &str, now: Instant) -> Option<u32> {
+        let told = self
+            .queues
+            .get(deployment)
+            .filter(|(_, at)| now < *at + BELIEVED_FOR);
+        let is_well = self.avoided_until.is_none_or(|until| until <= now);
+        is_well.then(|| self.in_flight.max(told.map_or(0, |(waiting, _)| *waiting)))
+    }
 }
 
 /// A request in flight; dropping the value removes it from the count.
@@ -30,21 +56,29 @@ pub(super) struct InFlight<'a> {
 }
 
 impl Traffic {
-    /// Selects a node: of two random candidates, the one with fewer requests in flight. Nodes that failed recently come last.
-    pub(super) fn choose(&self, candidates: &[NodeId]) -> Option<NodeId> {
-        let now = Instant::now();
-        let nodes = self.lock();
-        let of = |node: &NodeId| nodes.get(node).copied().unwrap_or_default();
-        let well = |node: &&NodeId| of(node).avoided_until.is_none_or(|until| until <= now);
-        let healthy: Vec<NodeId> = candidates.iter().filter(well).copied().collect();
-        let pool = if healthy.is_empty() { candidates } else { &healthy };
-        let first = pick(pool)?;
-        let second = pick(pool)?;
-        Some(if of(&second).in_flight < of(&first).in_flight {
-            second
-        } else {
-            first
-        })
+    /// Selects a node: of two random candidates, the one with less load. Nodes that failed recently come last.
+    pub(super) fn choose(&self, deployment: &str, candidates: &[NodeId]) -> Option<Chosen> {
+        let (now, nodes) = (Instant::now(), self.lock());
+        let chosen = |node: &NodeId| Chosen {
+            node: *node,
+            load: nodes
+                .get(node)
+                .map_or(Some(0), |asked| asked.load(deployment, now)),
+        };
+        let mut pool: Vec<Chosen> = candidates.iter().map(chosen).collect();
+        if pool.iter().any(|chosen| chosen.load.is_some()) {
+            pool.retain(|chosen| chosen.load.is_some());
+        }
+        let two = pool.partial_shuffle(&mut rand::thread_rng(), 2).0;
+        two.iter().copied().min_by_key(|chosen| chosen.load)
+    }
+
+    /// Records how many requests a node has said to wait for a deployment there.
+    pub(super) fn told(&self, node: NodeId, deployment: &str, waiting: u32) {
+        let (now, mut nodes) = (Instant::now(), self.lock());
+        let queues = &mut nodes.entry(node).or_default().queues;
+        queues.retain(|_, (_, at)| now < *at + BELIEVED_FOR);
+        queues.insert(deployment.to_owned(), (waiting, now));
     }
 
     /// Counts a request to a node.
@@ -63,10 +97,6 @@ impl Traffic {
     }
 }
 
-fn pick(pool: &[NodeId]) -> Option<NodeId> {
-    (!pool.is_empty()).then(|| pool[rand::thread_rng().gen_range(0..pool.len())])
-}
-
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         if let Some(asked) = self.traffic.lock().get_mut(&self.node) {
@@ -79,28 +109,41 @@ impl Drop for InFlight<'_> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_node_that_failed_is_asked_only_when_there_is_no_other() {
-        let traffic = Traffic::default();
-        let (one, two) = (NodeId::new(1), NodeId::new(2));
-        traffic.avoid(one);
-        for _ in 0..50 {
-            assert_eq!(traffic.choose(&[one, two]), Some(two));
-        }
-        assert_eq!(traffic.choose(&[one]), Some(one));
-        assert_eq!(traffic.choose(&[]), None);
+    const ONE: NodeId = NodeId::new(1);
+    const TWO: NodeId = NodeId::new(2);
+
+    fn chosen(traffic: &Traffic, candidates: &[NodeId]) -> Option<NodeId> {
+        traffic.choose("live", candidates).map(|chosen| chosen.node)
     }
 
     #[test]
-    fn the_busier_of_two_is_asked_less() {
+    fn a_node_that_failed_is_asked_only_when_there_is_no_other() {
         let traffic = Traffic::default();
-        let (one, two) = (NodeId::new(1), NodeId::new(2));
-        let on_the_way: Vec<InFlight<'_>> = (0..5).map(|_| traffic.begin(one)).collect();
-        let asked = (0..200)
-            .filter(|_| traffic.choose(&[one, two]) == Some(one))
-            .count();
-        assert!(asked < 100, "{asked} of 200 went to the busy node");
+        traffic.avoid(ONE);
+        assert!((0..50).all(|_| chosen(&traffic, &[ONE, TWO]) == Some(TWO)));
+        assert_eq!(chosen(&traffic, &[ONE]), Some(ONE));
+        assert_eq!(chosen(&traffic, &[]), None);
+    }
+
+    #[test]
+    fn the_busier_of_two_is_not_asked() {
+        let traffic = Traffic::default();
+        let on_the_way: Vec<InFlight<'_>> = (0..5).map(|_| traffic.begin(ONE)).collect();
+        assert!((0..50).all(|_| chosen(&traffic, &[ONE, TWO]) == Some(TWO)));
         drop(on_the_way);
-        assert_eq!(traffic.lock()[&one].in_flight, 0);
+        assert_eq!(traffic.lock()[&ONE].in_flight, 0);
+    }
+
+    #[test]
+    fn a_queue_that_others_have_filled_counts_for_its_deployment_and_for_a_while() {
+        let traffic = Traffic::default();
+        traffic.told(ONE, "live", 9);
+        let nodes = traffic.lock();
+        let (asked, told) = (&nodes[&ONE], nodes[&ONE].queues["live"].1);
+        assert_eq!(
+            (asked.load("live", told), asked.load("other", told)),
+            (Some(9), Some(0))
+        );
+        assert_eq!(asked.load("live", told + BELIEVED_FOR), Some(0));
     }
 }

@@ -107,7 +107,7 @@ async fn predict(cluster: &Cluster, node: usize) {
 }
 
 /// Serves the trips of a day, has their window judged, and sends what the labels say.
-async fn serve(cluster: &Cluster, day: &[Trip], is_late: fn(&Trip) -> bool) {
+pub(crate) async fn serve(cluster: &Cluster, day: &[Trip], is_late: fn(&Trip) -> bool) {
     world::push(cluster, day).await;
     let fresh = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
     let asked = v1::PredictRequest {
@@ -138,19 +138,7 @@ async fn serve(cluster: &Cluster, day: &[Trip], is_late: fn(&Trip) -> bool) {
 async fn drift_bad_quality_and_stale_rows_are_told_and_so_are_their_ends() {
     let (cluster, receiver) = start().await;
     learn(&cluster, 3).await;
-    let monitor = Some(v1::Monitor {
-        name: "wind".to_owned(),
-        deployment: "live".to_owned(),
-        window_micros: DAY,
-        rows_min: 100,
-        psi_threshold: 0.25,
-        js_threshold: 0.5,
-        drift_share: 0.5,
-        watch: vec!["trips__wind".to_owned()],
-        ..v1::Monitor::default()
-    });
-    let watched = v1::ApplyMonitorRequest { monitor };
-    cluster.monitoring(0).apply_monitor(watched).await.unwrap();
+    world::watch_wind(&cluster, "").await;
     rule(&cluster, 0, "lenient", ("freshness", "", 1e10)).await;
     rule(&cluster, 0, "others", ("drift", "other*", 0.0)).await;
     rule(&cluster, 0, "drifts", ("drift", "li*", 0.0)).await;

@@ -50,25 +50,7 @@ async fn watch(cluster: &Cluster) {
         pipeline: Some(pipeline),
     };
     cluster.monitoring(0).apply_pipeline(request).await.unwrap();
-    let monitor = v1::Monitor {
-        name: "wind".to_owned(),
-        deployment: "live".to_owned(),
-        window_micros: DAY,
-        rows_min: 100,
-        psi_threshold: 0.25,
-        js_threshold: 0.5,
-        drift_share: 0.5,
-        watch: vec!["trips__wind".to_owned()],
-        pipeline: "retrain".to_owned(),
-        ..v1::Monitor::default()
-    };
-    cluster
-        .monitoring(0)
-        .apply_monitor(v1::ApplyMonitorRequest {
-            monitor: Some(monitor),
-        })
-        .await
-        .unwrap();
+    world::watch_wind(cluster, "retrain").await;
 }
 
 async fn serve(cluster: &Cluster, trips: &[Trip]) {

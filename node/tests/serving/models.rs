@@ -47,6 +47,17 @@ async fn a_model_that_panics_fails_one_request_and_its_replica_goes_on() {
     assert!(explained.explanations.is_some());
     let faults = "covey_model_faults_total{fault=\"panic\",model=\"delay\",version=\"1\"}";
     assert_eq!(metric(&cluster, faults), Some(4.0));
+    let wrong = request(world::keys(&trips(0..1, 0.0)[..1]), true);
+    assert_eq!(
+        cluster.serving(0).predict(wrong).await.unwrap_err().code(),
+        Code::InvalidArgument
+    );
+    let failed = metric(&cluster, "covey_predictions_failed_total{deployment=\"live\"}");
+    assert_eq!(
+        failed,
+        Some(2.0),
+        "a wrong request is no failure of the deployment"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -80,6 +91,25 @@ async fn requests_that_wait_are_scored_together_with_the_bits_that_each_gets_alo
     assert_eq!(counted("nv_inference_exec_count", "alone"), 60.0);
     let calls = counted("nv_inference_exec_count", "live");
     assert!(calls < 30.0, "60 requests took {calls} calls");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_stays_at_its_node_until_a_queue_forms_there() {
+    let cluster = Cluster::start_with_faults(2, (0, "serving::model=delay(20)")).await;
+    learn(&cluster, 2).await;
+    let ask = async |trip: &Trip| {
+        let asked = request(inputs(std::slice::from_ref(trip)), true);
+        cluster.serving(0).predict(asked).await.unwrap().into_inner().node
+    };
+    let some = trips(1..2, 0.0);
+    for trip in &some[..10] {
+        assert_eq!(ask(trip).await, "n1");
+    }
+    let nodes = join_all(some[10..70].iter().map(ask)).await;
+    assert!(
+        nodes.contains(&"n1".to_owned()) && nodes.contains(&"n2".to_owned()),
+        "{nodes:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

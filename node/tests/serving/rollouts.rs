@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::rollout::{Limits, Step};
+use tokio::process::Command;
 
 use crate::cluster::{Cluster, until};
 use crate::world::{self, Trip, keys, trips};
-use crate::{learnt, request};
+use crate::{alerts, learnt, request};
 
 /// A shadow and a canary of a second each; the answers of both versions may differ by 0.05.
 fn stepwise() -> v1::Rollout {
@@ -205,3 +206,110 @@ async fn a_version_that_takes_longer_than_it_may_goes_back() {
         (1, "rolled_back")
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_that_labels_show_to_be_worse_goes_back() {
+    let limits = Some(Limits {
+        requests_min: 20,
+        auc_loss: Some(0.1),
+        labels_min: 50,
+        ..Limits::default()
+    });
+    let steps = stepwise().steps.split_off(1);
+    let cluster = with_rollout(v1::Rollout {
+        steps,
+        limits,
+        by: Vec::new(),
+    })
+    .await;
+    world::watch_wind(&cluster, "").await;
+    let without_wind = v1::JobSpec {
+        algorithm: "logistic_regression".to_owned(),
+        exclude: vec!["trips__wind".to_owned()],
+        model: "delay".to_owned(),
+        alias: "champion".to_owned(),
+        ..v1::JobSpec::default()
+    };
+    let blind = world::train_as(&cluster, "blind", without_wind).await;
+    until("the canary to wait for nothing but labels", async || {
+        ask(
+            &cluster,
+            &[0, 1, 2],
+            &trips(0..1, 0.0)[..30],
+            &Answered::default(),
+        )
+        .await;
+        shown(&cluster, 0)
+            .await
+            .filter(|status| status.waits_for.contains("labels"))
+    })
+    .await;
+    alerts::serve(&cluster, &trips(4..5, 0.0), |trip| trip.late).await;
+    let status = until("the blind version to go back", async || {
+        shown(&cluster, 0).await.filter(|status| status.refused == blind)
+    })
+    .await;
+    let last = status.history.last().unwrap();
+    assert!(status.stable == 1 && last.reason.contains("ROC"), "{status:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_that_fails_what_the_one_before_answers_goes_back() {
+    let cluster = with_rollout(stepwise()).await;
+    // It needs a column that the callers of the deployment do not send.
+    let view = v1::ViewSelection {
+        view: "trips".to_owned(),
+        features: vec!["wind".to_owned()],
+        ..v1::ViewSelection::default()
+    };
+    let gusts = v1::RequestFeature {
+        name: "gusts".to_owned(),
+        data_type: v1::DataType::Float64.into(),
+    };
+    let declared = v1::ApplyCatalogRequest {
+        services: vec![v1::FeatureService {
+            name: "gusty".to_owned(),
+            views: vec![view],
+            request: vec![gusts],
+            ..v1::FeatureService::default()
+        }],
+        ..v1::ApplyCatalogRequest::default()
+    };
+    cluster.features(0).apply_catalog(declared).await.unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, BY_GUSTS).unwrap();
+    let imported = Command::new(env!("CARGO_BIN_EXE_covey"))
+        .args([
+            "model",
+            "import",
+            "delay",
+            "--service",
+            "gusty",
+            "--alias",
+            "champion",
+        ])
+        .args(["--endpoint", &format!("http://{}", cluster.address(0)), "--file"])
+        .arg(file.path())
+        .output();
+    let imported = imported.await.unwrap();
+    assert!(imported.status.success(), "{imported:?}");
+
+    let answered = Answered::default();
+    let status = until("the failing version to go back", async || {
+        ask(&cluster, &[0, 1, 2], &trips(0..1, 0.0)[..30], &answered).await;
+        shown(&cluster, 0).await.filter(|status| status.refused == 2)
+    })
+    .await;
+    assert!(
+        status.history.last().unwrap().reason.contains("fail"),
+        "{status:?}"
+    );
+    assert!(answered.borrow().values().all(|versions| *versions == [1]));
+}
+
+/// A model of LightGBM: a trip is likely to be late if there are gusts of more than 20.
+const BY_GUSTS: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nlabel_index=0\nmax_feature_idx=1\n\
+    objective=binary sigmoid:1\nfeature_names=trips__wind gusts\nfeature_infos=[0:10] [0:100]\ntree_sizes=300\n\n\
+    Tree=0\nnum_leaves=2\nnum_cat=0\nsplit_feature=1\nthreshold=20\ndecision_type=2\nleft_child=-1\nright_child=-2\n\
+    leaf_value=-1 1\nis_linear=0\nshrinkage=1\n\n\nend of trees\n\n\
+    parameters:\n[boosting: gbdt]\nend of parameters\n\npandas_categorical:null\n";

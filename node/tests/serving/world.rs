@@ -271,3 +271,25 @@ pub(crate) async fn ready(cluster: &Cluster, name: &str, (replicas, version): (u
     })
     .await;
 }
+
+/// Declares a monitor of the wind that `live` is asked with, day by day, which starts this pipeline if one is named.
+#[allow(
+    dead_code,
+    reason = "not every program of tests that has this world watches it"
+)]
+pub(crate) async fn watch_wind(cluster: &Cluster, pipeline: &str) {
+    let monitor = Some(v1::Monitor {
+        name: "wind".to_owned(),
+        deployment: "live".to_owned(),
+        window_micros: DAY,
+        rows_min: 100,
+        psi_threshold: 0.25,
+        js_threshold: 0.5,
+        drift_share: 0.5,
+        watch: vec!["trips__wind".to_owned()],
+        pipeline: pipeline.to_owned(),
+        ..v1::Monitor::default()
+    });
+    let watched = v1::ApplyMonitorRequest { monitor };
+    cluster.monitoring(0).apply_monitor(watched).await.unwrap();
+}

@@ -8,13 +8,15 @@ use super::traffic::Traffic;
 use crate::output::{Listing, Output, number, say, say_json};
 use crate::verbs::status::state_text;
 
-/// What operators ask, and this command: it is no work of the cluster.
-const OF_OPERATORS: [&str; 5] = [
+/// What operators ask, this command and the page: it is no work of the cluster.
+const OF_OPERATORS: [&str; 7] = [
     "covey.v1.Cluster/",
     "covey.v1.Admin/",
     "covey.v1.Access/",
     "covey.v1.Audit/",
     "covey.v1.Serving/ListDeployments",
+    "covey.v1.Monitoring/ListAlerts",
+    "covey.v1.Training/ListJobs",
 ];
 
 /// The figures of about a second.
@@ -146,7 +148,7 @@ fn deployments(before: &Sample, now: &Sample, seconds: f64) -> Listing {
         "versions",
         "ready",
         "requests per s",
-        "refused per s",
+        "failed per s",
         "p50 ms",
         "p99 ms",
         "waiting",
@@ -162,7 +164,11 @@ fn deployments(before: &Sample, now: &Sample, seconds: f64) -> Listing {
         };
         let traffic = Traffic::between((&before.nodes, &now.nodes), |node| {
             let known = of_this(node);
-            Traffic::of(known.requests, known.refused, known.durations.as_ref())
+            Traffic::of(
+                known.requests,
+                known.refused + known.failed,
+                known.durations.as_ref(),
+            )
         });
         let (requests, refused) = traffic.per_second(seconds);
         let ready = deployment
