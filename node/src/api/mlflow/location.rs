@@ -9,6 +9,9 @@ use super::places::{SCHEME, plain};
 use super::refused::Refused;
 use crate::tracking;
 
+/// The schemes of locations. HTTP is none: clients would send their tokens for this cluster to a host that somebody else has chosen.
+const STORES: [&str; 8] = ["file", "s3", "gs", "wasbs", "abfss", "hdfs", "r2", "b2"];
+
 /// The location of a new experiment. A relative path is one below the node's folder, as MLflow has it.
 pub(super) fn read(location: &str) -> Result<String, Refused> {
     let refuse = |why: &str| {
@@ -20,10 +23,11 @@ pub(super) fn read(location: &str) -> Result<String, Refused> {
         return refuse("it can't include fragments, params, a query or '..'");
     }
     match location.split_once(":/") {
-        Some(("mlflow-artifacts" | "runs" | "models", _)) => {
-            refuse("Covey assigns the places in the cluster itself; leave it out")
-        }
-        Some(_) => Ok(location.to_owned()),
+        Some((scheme, _)) if STORES.contains(&scheme) => Ok(location.to_owned()),
+        Some(_) => refuse(&format!(
+            "give a path or a URI of {}, or leave it out to keep the files in the cluster",
+            STORES.join(", ")
+        )),
         None => match std::path::absolute(location) {
             Ok(path) => Ok(path.to_string_lossy().into_owned()),
             Err(_) => refuse("it is no absolute path"),
@@ -82,6 +86,8 @@ mod tests {
         for location in [
             "mlflow-artifacts:/7",
             "runs:/r1",
+            "https://example.org/runs",
+            " HTTP://example.org",
             "s3://b/a#x",
             "s3://b/../a",
             "/a?b",
