@@ -23,6 +23,7 @@ pub enum TrackingCommand {
         tags: BTreeMap<String, String>,
         /// Where clients keep the files of its runs, if not in the cluster.
         #[n(2)]
+        #[serde(skip)]
         files_at: Option<String>,
     },
     /// Control: changes an experiment.
@@ -85,6 +86,7 @@ pub struct RunSpec {
     pub logged: Batch,
     /// Where clients keep its files, if not in the cluster.
     #[n(9)]
+    #[serde(skip)]
     pub files_at: Option<String>,
 }
 

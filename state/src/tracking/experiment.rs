@@ -30,6 +30,7 @@ pub struct Experiment {
     pub deleted_at: Option<Timestamp>,
     /// Where clients keep the files of its runs, if not in the cluster: a URI or a path, which no node opens.
     #[n(6)]
+    #[serde(skip)]
     pub files_at: Option<String>,
 }
 

@@ -155,6 +155,7 @@ pub struct Run {
     pub counts: RunCounts,
     /// Where clients keep its files, if not in the cluster: a URI or a path, which no node opens.
     #[n(14)]
+    #[serde(skip)]
     pub files_at: Option<String>,
 }
 
