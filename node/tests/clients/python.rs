@@ -10,6 +10,8 @@ const REQUIREMENTS: &str = include_str!("requirements.txt");
 #[derive(Debug, Clone)]
 pub(crate) struct Python {
     program: PathBuf,
+    /// Where Python keeps the modules that it has compiled.
+    bytecode: PathBuf,
 }
 
 impl Python {
@@ -23,6 +25,7 @@ impl Python {
         let (installed, environment) = (folder.join("installed.txt"), folder.join("environment"));
         let python = Self {
             program: environment.join("bin/python"),
+            bytecode: folder.join("bytecode"),
         };
         if fs::read_to_string(&installed).is_ok_and(|installed| installed == REQUIREMENTS) {
             return python;
@@ -50,7 +53,7 @@ impl Python {
     /// A command with this Python, which leaves no files beside the scripts.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
-        command.env("PYTHONDONTWRITEBYTECODE", "1");
+        command.env("PYTHONPYCACHEPREFIX", &self.bytecode);
         command
     }
 

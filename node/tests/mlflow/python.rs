@@ -22,6 +22,8 @@ pub(crate) struct Python {
     program: PathBuf,
     /// Where the client of release 2 is.
     former: PathBuf,
+    /// Where Python keeps the modules that it has compiled, instead of beside the scripts.
+    bytecode: PathBuf,
 }
 
 impl Python {
@@ -35,6 +37,7 @@ impl Python {
         let python = Self {
             program: folder.join("environment/bin/python"),
             former: folder.join("former"),
+            bytecode: folder.join("bytecode"),
         };
         let (installed, wanted) = (folder.join("installed.txt"), format!("{REQUIREMENTS}{FORMER}\n"));
         if fs::read_to_string(&installed).is_ok_and(|installed| installed == wanted) {
@@ -82,6 +85,7 @@ impl Python {
             .arg("-P")
             .arg(program)
             .args([source, target].map(|node| format!("http://{node}")))
+            .env("PYTHONPYCACHEPREFIX", &self.bytecode)
             .env("MLFLOW_DISABLE_TELEMETRY", "true")
             .env("GIT_PYTHON_REFRESH", "quiet");
         succeed(&mut command);
@@ -92,7 +96,7 @@ impl Python {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mlflow");
         let mut command = Command::new(&self.program);
         command
-            .env("PYTHONDONTWRITEBYTECODE", "1")
+            .env("PYTHONPYCACHEPREFIX", &self.bytecode)
             .env("MLFLOW_TRACKING_URI", format!("http://{node}"))
             // The clients tell nobody of these tests.
             .env("MLFLOW_DISABLE_TELEMETRY", "true")
