@@ -152,6 +152,13 @@ async fn predictions_go_into_a_view_once_and_at_the_time_of_their_rows() {
     assert_eq!(stored("2024-01-31"), Value::Null);
     assert_eq!(stored("2024-02-02"), online[0]["prediction"]);
     assert_eq!(stored("2024-03-02"), online[1]["prediction"]);
+
+    let later = terminal.file("later.csv", b"branch,minutes,asked\n001,20,2024-04-01\n");
+    let yaml = "kind: BatchPrediction\nid: later\ndeployment: comes-back\nfile: later.csv\nas_of: asked\nto_view: scores\n";
+    terminal.json(&["apply", "-f", &terminal.file("later.yaml", yaml.as_bytes())]);
+    let later = terminal.json(&["predict", "comes-back", "--file", &later, "--as-of", "asked"]);
+    assert_ne!(later[0]["prediction"], online[1]["prediction"]);
+    assert_eq!(stored("2024-04-02"), later[0]["prediction"]);
 }
 
 fn score(row: &Value) -> Cell {
