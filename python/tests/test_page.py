@@ -99,7 +99,7 @@ def test_the_numbers_of_a_model_its_deployment_and_its_run_are_those_of_the_api(
     browser.open(f"{address}#/deployments/counted", "Traffic by version")
     deployments = ask(address, "Cluster/GetActivity", {})["nodes"][0]["deployments"]
     counted = next(each for each in deployments if each["deployment"] == "counted")
-    assert_equal(shown(".tile"), {"Requests": int(counted["requests"]), "Refused": 0})
+    assert_equal(shown(".tile"), {"Requests": int(counted["requests"]), "Failed": 0})
     assert browser.run("document.querySelector('.shares small').textContent") == "21"
 
     metrics = {"loss": 0.123_45, "rows": 12_345.0}

@@ -309,7 +309,7 @@ def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, c
     before, now = (counted(each, "deployment", "live") for each in page.answers("Cluster/GetActivity"))
     assert len(now) == 2
     ever = {f"Latency, {name}": value for name, value in latencies(ranges(now)).items()}
-    assert_says(page.tiles(), {"Requests": total(before, "requests") + 30, "Refused": 0, **ever})
+    assert_says(page.tiles(), {"Requests": total(before, "requests") + 30, "Failed": 0, **ever})
     page.browser.until("p99\n")
     assert_says(page.legend("Requests per second"), {"requests": 30 / seconds})
     assert_says(page.legend("Latency"), latencies(ranges(now) - ranges(before)))

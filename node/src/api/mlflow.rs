@@ -54,6 +54,7 @@ fn all() -> Router<Context> {
         )
         .route("/get-artifact", get(files::of_run))
         .route("/model-versions/get-artifact", get(files::of_registered))
+        // MLflow's server merges slashes, and its own tests ask with two.
         .route("//model-versions/get-artifact", get(files::of_registered))
         .route("/dbfs/{*path}", get(files::download).post(files::upload))
         .route("/api/2.0/dbfs/list", get(importer::list))

@@ -71,7 +71,7 @@ function one(deployment, name, nodes) {
       ['Requests', count(all.requests), note],
       ['Latency, p50', length(quantile(all.ranges, 0.5)), note],
       ['Latency, p99', length(quantile(all.ranges, 0.99)), note],
-      ['Refused', count(all.failed), 'full queues, a failing model, or too late'],
+      ['Failed', count(all.failed), 'full queues, a failing model, or too late'],
     ),
     pair(
       card('Requests per second', lines('Requests per second', rate(flow), { time: true, floor: 0 })),
