@@ -1,13 +1,11 @@
 # Covey's everyday commands. `make` alone lists them.
-# Everything is built with --workspace and in one profile, so that RocksDB is compiled once.
+# Everything is built with --workspace and through deploy/cargo.sh, so that nothing is compiled twice.
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 COVEY := $(TARGET_DIR)/debug/covey
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
 
-# Looked up when a recipe runs, because `prerequisites` may just have installed ccache.
-CCACHE = $(if $(shell command -v ccache),CC="ccache gcc" CXX="ccache g++")
-CARGO = $(CCACHE) cargo
+CARGO := deploy/cargo.sh
 WORKSPACE := --workspace --locked
 
 # The number of simulated worlds of `make sim`, and the first seed.
