@@ -66,7 +66,7 @@ impl Memory {
         let used = |name: &str| match name {
             "requests" => Some(self.requests.used()),
             "jobs" => Some(self.jobs.used()),
-            "state_cache" => Some(state.block_cache),
+            "state_cache" => Some(state.block_cache + state.hot),
             "state_memtables" => Some(state.memtables),
             "log_memtables" => Some(log.memtables),
             "log_queue" => Some(self.raftdb.group(GroupId::CONTROL).backlog().queued_bytes as u64),

@@ -5,13 +5,35 @@
 //!
 //! Invariant: [`ExactSum::value`] is the correctly rounded sum of everything added, so adding and merging commute.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use smallvec::SmallVec;
 
 /// An exact running sum of finite numbers.
-#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+#[derive(Debug, PartialEq, Default)]
 pub struct ExactSum {
-    /// Non-overlapping parts in increasing magnitude.
-    parts: Vec<f64>,
+    /// Non-overlapping parts in increasing magnitude. Most sums have one or two, and take no allocation.
+    parts: SmallVec<[f64; 3]>,
+}
+
+impl Clone for ExactSum {
+    fn clone(&self) -> Self {
+        let parts = SmallVec::from_slice(&self.parts);
+        Self { parts }
+    }
+}
+
+/// A sum is stored as the list of its parts.
+impl Serialize for ExactSum {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.parts.as_slice().serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for ExactSum {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let parts = SmallVec::from_vec(Vec::deserialize(from)?);
+        Ok(Self { parts })
+    }
 }
 
 impl ExactSum {
@@ -19,10 +41,11 @@ impl ExactSum {
     pub fn add(&mut self, number: f64) {
         let mut carried = number;
         let mut kept = 0;
-        for position in 0..self.parts.len() {
-            let (high, low) = two_sum(carried, self.parts[position]);
+        let parts = self.parts.as_mut_slice();
+        for position in 0..parts.len() {
+            let (high, low) = two_sum(carried, parts[position]);
             if low != 0.0 {
-                self.parts[kept] = low;
+                parts[kept] = low;
                 kept += 1;
             }
             carried = high;

@@ -10,6 +10,7 @@ mod history;
 mod known;
 mod moment;
 mod sweep;
+mod walk;
 mod windows;
 
 use std::ops::ControlFlow;
@@ -73,10 +74,10 @@ pub fn latest_row(
             return Ok(newest);
         }
     }
-    earlier_row(view, (entity, installed), as_of, Columns::All)
+    earlier_row(view, (entity, installed), as_of)
 }
 
-/// Whether the entity's newest row, or that there is none, is the answer as of a moment; otherwise [`earlier_row`] has it.
+/// Whether the entity's newest row, or that there is none, is the answer as of a moment; otherwise history has it.
 pub fn is_current(
     view: &dyn StateReader,
     of: Of<'_>,
@@ -90,19 +91,14 @@ pub fn is_current(
     History::new(view, of, (as_of.through, Columns::All)).knew_all_replacements(&Known::new(as_of))
 }
 
-/// The row that is current as of a moment, from history. Columns that are not wanted may be null.
-pub fn earlier_row(
-    view: &dyn StateReader,
-    of: Of<'_>,
-    as_of: AsOf,
-    columns: Columns<'_>,
-) -> Result<Option<Row>, Fault> {
+/// The row that is current as of a moment, from history.
+fn earlier_row(view: &dyn StateReader, of: Of<'_>, as_of: AsOf) -> Result<Option<Row>, Fault> {
     let newest = match as_of.moment {
         Moment::Now(_) => Timestamp::MAX,
         Moment::AsOf(_) | Moment::Before(_) => as_of.moment.newest(),
     };
     let mut found = None;
-    let history = History::new(view, of, (as_of.through, columns));
+    let history = History::new(view, of, (as_of.through, Columns::All));
     history.visit(newest, as_of.moment, &mut |row| {
         found = Some(row.clone());
         ControlFlow::Break(())

@@ -156,6 +156,12 @@ impl Tile {
                 column.observe(row.version(), number);
             }
         });
+        if !layout.has_no_details() {
+            self.observe_details(row, layout);
+        }
+    }
+
+    fn observe_details(&mut self, row: &Row, layout: &Layout<'_>) {
         let details = &mut self.details;
         count(&mut details.squares, (&layout.squares, row), |squares, value| {
             value
@@ -172,9 +178,7 @@ impl Tile {
         });
         let lists = &mut details.lists;
         count(&mut lists.frequent, (&layout.frequent, row), Frequent::add);
-        lists
-            .recent
-            .resize(layout.recent.len().max(lists.recent.len()), Recent::default());
+        lengthen(&mut lists.recent, layout.recent.len());
         for (recent, source) in lists.recent.iter_mut().zip(&layout.recent) {
             if let Some(value) = source.value(row) {
                 recent.add(row.version(), value, source.newest);
@@ -195,10 +199,22 @@ impl Tile {
         self.known = self.known.map(|known| known.max(replacement.created_time));
     }
 
+    /// Becomes equal to `other`, in the memory that it has.
+    pub(crate) fn set_to(&mut self, other: &Self) {
+        (self.through, self.known, self.rows) = (other.through, other.known, other.rows);
+        self.columns.clone_from(&other.columns);
+        if !(self.details.is_empty() && other.details.is_empty()) {
+            self.details.clone_from(&other.details);
+        }
+    }
+
     /// Counts everything that `other` has counted.
     pub fn merge(&mut self, other: &Self) {
         self.count_rows((other.through, other.known), other.rows);
         merge(&mut self.columns, &other.columns, ColumnTile::merge);
+        if other.details.is_empty() {
+            return;
+        }
         merge(&mut self.details.squares, &other.details.squares, Squares::merge);
         merge(
             &mut self.details.distinct,
@@ -213,12 +229,12 @@ impl Tile {
 }
 
 /// Counts a row in each part of one kind where it has a value that counts.
-fn count<T: Clone + Default>(
+fn count<T: Default>(
     parts: &mut Vec<T>,
     (sources, row): (&[Source<'_>], &Row),
     add: impl Fn(&mut T, &Value),
 ) {
-    parts.resize(sources.len().max(parts.len()), T::default());
+    lengthen(parts, sources.len());
     for (part, source) in parts.iter_mut().zip(sources) {
         if let Some(value) = source.value(row) {
             add(part, value);
@@ -226,10 +242,17 @@ fn count<T: Clone + Default>(
     }
 }
 
-fn merge<T: Clone + Default>(mine: &mut Vec<T>, theirs: &[T], add: impl Fn(&mut T, &T)) {
-    mine.resize(theirs.len().max(mine.len()), T::default());
+fn merge<T: Default>(mine: &mut Vec<T>, theirs: &[T], add: impl Fn(&mut T, &T)) {
+    lengthen(mine, theirs.len());
     for (mine, theirs) in mine.iter_mut().zip(theirs) {
         add(mine, theirs);
+    }
+}
+
+/// Adds empty parts until there are so many.
+fn lengthen<T: Default>(parts: &mut Vec<T>, length: usize) {
+    if parts.len() < length {
+        parts.resize_with(length, T::default);
     }
 }
 

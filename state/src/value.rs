@@ -71,6 +71,7 @@ impl DataType {
     ];
 
     /// Its number in stored rows, from 1 to 15. What else belongs to the type stands with each value.
+    #[inline]
     pub const fn number(self) -> u8 {
         match self {
             Self::Bool => 1,
@@ -88,6 +89,7 @@ impl DataType {
     }
 
     /// The type of single values with this number, if there is one.
+    #[inline]
     pub fn numbered(number: u8) -> Option<Self> {
         let place = usize::from(number).checked_sub(1)?;
         Self::SINGLE.get(place).copied()
@@ -190,6 +192,7 @@ pub enum Content<'a> {
 
 impl Value {
     /// The value of this type whose content is these bits; `None` if the type holds texts or bytes.
+    #[inline]
     pub const fn from_bits(data_type: DataType, bits: u64) -> Option<Self> {
         #[allow(
             clippy::cast_possible_truncation,
@@ -222,6 +225,7 @@ impl Value {
     }
 
     /// What it holds, apart from its type.
+    #[inline]
     pub fn content(&self) -> Content<'_> {
         match self {
             Self::Null => Content::Nothing,
@@ -239,6 +243,7 @@ impl Value {
     }
 
     /// The type of this value, or `None` for null.
+    #[inline]
     pub fn data_type(&self) -> Option<DataType> {
         match self {
             Self::Null => None,
@@ -271,6 +276,7 @@ impl Value {
     }
 
     /// The value as a number, for aggregates and bounds; `None` for everything else, such as times.
+    #[inline]
     pub fn as_number(&self) -> Option<f64> {
         match self {
             Self::Bool(flag) => Some(if *flag { 1.0 } else { 0.0 }),
@@ -285,6 +291,7 @@ impl Value {
     }
 
     /// The value as a number that a model reads; `None` for null, for categories, and for what no model reads.
+    #[inline]
     pub fn as_input(&self) -> Option<f64> {
         match self {
             Self::Timestamp(at) => Some(at.micros() as f64),

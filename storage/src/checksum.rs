@@ -2,7 +2,8 @@
 //!
 //! The key takes part, so that a sound value under a wrong key is detected too.
 
-const CHECKSUM_BYTES: usize = 4;
+/// The length of a checksum.
+pub(crate) const CHECKSUM_BYTES: usize = 4;
 
 fn checksum(key: &[u8], payload: &[u8]) -> [u8; CHECKSUM_BYTES] {
     crc32c::crc32c_append(crc32c::crc32c(key), payload).to_le_bytes()

@@ -9,6 +9,8 @@ pub struct StoreMemory {
     pub block_cache: u64,
     /// Memtables, those that are being written out among them.
     pub memtables: u64,
+    /// Single records that are read often.
+    pub hot: u64,
 }
 
 const BLOCK_CACHE: &str = "rocksdb.block-cache-usage";
@@ -20,6 +22,7 @@ pub(crate) fn of_database(db: &DB) -> StoreMemory {
     StoreMemory {
         block_cache: value(BLOCK_CACHE),
         memtables: value(MEMTABLES),
+        hot: 0,
     }
 }
 

@@ -40,6 +40,6 @@ pub use error::{Error, Place};
 pub use footprint::StoreMemory;
 pub use raftdb::{Backlog, Committer, Done, GroupLog, LogBounds, LogEntry, RaftDb, RaftDbConfig, Written};
 pub use statedb::{
-    Export, GroupBatch, GroupState, GroupView, Position, RangeSum, Session, SnapshotFile, SnapshotManifest,
-    Split, StateDb, StateDbConfig, StateSnapshot, Sums, Weights,
+    Export, GroupBatch, GroupState, GroupView, HotReader, Position, RangeSum, Session, SnapshotFile,
+    SnapshotManifest, Split, StateDb, StateDbConfig, StateSnapshot, Sums, Weights,
 };

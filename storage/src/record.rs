@@ -30,6 +30,9 @@ const FORMAT_DETAILED_TILE: u8 = 6;
 /// The same, followed by what functions need that yield lists, in postcard.
 const FORMAT_LISTED_TILE: u8 = 7;
 
+/// The room for a tile that one of a single column does not outgrow.
+const TILE_BYTES_USUAL: usize = 128;
+
 /// Why a stored value cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Unreadable {
@@ -48,7 +51,7 @@ impl From<String> for Unreadable {
 /// The value stored under `key` for `record` in a group at a cluster version.
 pub(crate) fn encode(key: &[u8], record: &Record, version: ClusterVersion) -> Vec<u8> {
     let payload = match record {
-        Record::Row(row) => packed_row::pack(vec![FORMAT_ROW], row),
+        Record::Row(row) => packed_row::pack(&[FORMAT_ROW], row),
         Record::Plain(bytes) => [&[FORMAT_PLAIN], bytes.as_slice()].concat(),
         Record::Tile(
             tile @ Tile {
@@ -73,7 +76,8 @@ fn pack_tile(tile: &Tile, known: Timestamp) -> Vec<u8> {
         (true, false) => FORMAT_DETAILED_TILE,
         (true, true) => FORMAT_TILE,
     };
-    let mut payload = vec![format];
+    let mut payload = Vec::with_capacity(TILE_BYTES_USUAL);
+    payload.push(format);
     payload.extend_from_slice(&known.micros().to_le_bytes());
     let packed = match format {
         FORMAT_LISTED_TILE => postcard::to_extend(&(tile, details, &details.lists), payload),
@@ -220,7 +224,7 @@ mod tests {
 
         #[test]
         fn damaged_rows_are_refused_without_panic(row in row(), at in any::<prop::sample::Index>(), bit in 0..8u32) {
-            let mut bytes = packed_row::pack(Vec::new(), &row);
+            let mut bytes = packed_row::pack(&[], &row);
             let at = at.index(bytes.len());
             bytes[at] ^= 1u8 << bit;
             let _ = PackedRow::new(&bytes).and_then(|row| row.unpack());
@@ -245,7 +249,7 @@ mod tests {
                 Value::Timestamp(Timestamp::from_micros(7)),
             ],
         };
-        let bytes = packed_row::pack(Vec::new(), &row);
+        let bytes = packed_row::pack(&[], &row);
         let slots = [0, 1, u64::MAX, 0.5_f64.to_bits(), 2 << 32, 7].map(u64::to_le_bytes);
         let expected = [&[0x10, 0x32, 0x54], slots.as_flattened(), b"ab"].concat();
         assert!(bytes.ends_with(&expected), "{bytes:x?}");

@@ -9,8 +9,11 @@
 mod batch;
 mod export;
 mod group;
+mod hot;
+mod hot_reader;
 mod install;
 mod layout;
+mod options;
 mod owned_snapshot;
 mod retention;
 mod rewrite;
@@ -29,10 +32,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use covey_state::GroupId;
-use rocksdb::{
-    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB,
-    DBCompressionType, DBRecoveryMode, Options, Range,
-};
+use rocksdb::{ColumnFamily, ColumnFamilyDescriptor, DB, Range};
 
 use crate::encryption::Encryption;
 use crate::error::{Error, Place};
@@ -40,7 +40,9 @@ use crate::files;
 use crate::footprint::{self, StoreMemory};
 use crate::rewrite::Rewrite;
 use crate::wal::{self, Unwritten};
+use hot::{Hot, Seen};
 use layout::{Marker, TABLES, table_name};
+use options::{database_options, table_options};
 use owned_snapshot::OwnedSnapshot;
 use retention::Expired;
 use starts::Starts;
@@ -49,22 +51,20 @@ use turns::Turns;
 pub use batch::GroupBatch;
 pub use export::{Export, SnapshotFile, SnapshotManifest};
 pub use group::GroupState;
+pub use hot_reader::HotReader;
 pub use session::Session;
 pub use snapshot::StateSnapshot;
 pub use sums::{Position, RangeSum, Split, Sums};
 pub use view::GroupView;
 pub use weights::Weights;
 
-/// Bits of bloom filter per key: one percent of the reads of missing keys read a block in vain.
-const BLOOM_BITS_PER_KEY: f64 = 10.0;
-/// The part of a memtable that its bloom filter takes: with records of 100 bytes some 16 bits per key.
-const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
-
 /// The limits of a state database.
 #[derive(Debug, Clone)]
 pub struct StateDbConfig {
     /// Bytes of blocks kept in memory, over all tables, those of indexes and filters among them.
     pub block_cache_bytes: usize,
+    /// Bytes of single records that are kept in memory besides: those that reads of features look up most.
+    pub hot_bytes: usize,
     /// Bytes of a memtable; all of them together are written out at four times as many.
     pub memtable_bytes: usize,
     /// Bytes after which an export begins the next file of a table.
@@ -79,6 +79,7 @@ impl Default for StateDbConfig {
     fn default() -> Self {
         Self {
             block_cache_bytes: 256 << 20,
+            hot_bytes: 32 << 20,
             memtable_bytes: 32 << 20,
             export_file_bytes: 64 << 20,
             open_files_max: 256,
@@ -102,6 +103,7 @@ struct Shared {
     syncs: AtomicU64,
     /// The rows that compactions drop.
     expired: Arc<Expired>,
+    hot: Arc<Hot>,
     /// Per group, where scans of its writer can begin.
     starts: Mutex<BTreeMap<GroupId, Arc<Mutex<Starts>>>>,
     /// Whether a write has failed. What the disk holds is then unknown until the database is opened again.
@@ -133,7 +135,7 @@ impl StateDb {
     /// One consistent view over all groups.
     pub fn snapshot(&self) -> StateSnapshot {
         let gate = self.0.read_gate();
-        StateSnapshot::new(Arc::new(OwnedSnapshot::take(&self.0.db)), gate.unfinished.clone())
+        StateSnapshot::new(self.0.now(), gate.unfinished.clone())
     }
 
     /// The groups that have applied anything, in ascending order.
@@ -167,7 +169,10 @@ impl StateDb {
     /// What the database holds in memory now.
     pub fn memory(&self) -> StoreMemory {
         let tables = TABLES.iter().map(|table| family(&self.0.db, *table));
-        footprint::of_tables(&self.0.db, tables)
+        StoreMemory {
+            hot: self.0.hot.bytes(),
+            ..footprint::of_tables(&self.0.db, tables)
+        }
     }
 
     /// Lets compactions drop rows whose retention has ended. Call it from time to time: the clocks of the groups decide what has
@@ -204,6 +209,7 @@ impl Shared {
     fn new(db: DB, expired: Arc<Expired>, config: StateDbConfig, staging: PathBuf) -> Self {
         Self {
             db: Arc::new(db),
+            hot: Arc::new(Hot::new(config.hot_bytes)),
             config,
             staging,
             gate: RwLock::default(),
@@ -284,11 +290,13 @@ impl Shared {
     /// One group as it is now.
     fn view(&self, group: GroupId) -> GroupView {
         let gate = self.read_gate();
-        GroupView::new(
-            Arc::new(OwnedSnapshot::take(&self.db)),
-            group,
-            gate.unfinished.contains(&group),
-        )
+        GroupView::new(self.now(), group, gate.unfinished.contains(&group))
+    }
+
+    /// The database as it is now, with the hot records that are as old as it or older.
+    fn now(&self) -> (Arc<OwnedSnapshot>, Seen) {
+        let seen = self.hot.seen();
+        (Arc::new(OwnedSnapshot::take(&self.db)), seen)
     }
 
     /// How often a group was erased so far.
@@ -347,49 +355,4 @@ fn open_database(database: &Path, config: &StateDbConfig, expired: &Arc<Expired>
 fn family(db: &DB, table: covey_state::key::Table) -> &ColumnFamily {
     db.cf_handle(table_name(table))
         .expect("open has opened every table")
-}
-
-fn database_options(config: &StateDbConfig) -> Options {
-    let mut options = Options::default();
-    options.create_if_missing(true);
-    options.create_missing_column_families(true);
-    // The end of the write-ahead log is not synced, so a power loss may leave holes in it. Recovery stops at the first hole, and
-    // the entries after it are applied again from the Raft log.
-    options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-    options.set_paranoid_checks(true);
-    options.set_max_total_wal_size(8 * config.memtable_bytes as u64);
-    options.set_db_write_buffer_size(4 * config.memtable_bytes);
-    options.set_max_background_jobs(2);
-    files::write_steadily(&mut options);
-    options.set_keep_log_file_num(4);
-    options.set_max_open_files(footprint::open_files(config.open_files_max));
-    config.encryption.apply_to(&mut options);
-    options
-}
-
-/// The options of every table; also those of the files of a snapshot, which become part of a table as they are.
-fn table_options(config: &StateDbConfig) -> Options {
-    let mut blocks = BlockBasedOptions::default();
-    blocks.set_block_cache(&Cache::new_lru_cache(config.block_cache_bytes));
-    blocks.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
-    blocks.set_whole_key_filtering(true);
-    // Indexes and filters grow with the data and the cache does not, so they are kept in the cache. They are partitioned, so that
-    // a lookup loads a few kilobytes of them and not those of a whole file.
-    blocks.set_cache_index_and_filter_blocks(true);
-    blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
-    blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    blocks.set_pin_top_level_index_and_filter(true);
-    blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-    blocks.set_partition_filters(true);
-    blocks.set_format_version(5);
-    let mut options = Options::default();
-    options.set_block_based_table_factory(&blocks);
-    options.set_compression_type(DBCompressionType::Lz4);
-    options.set_write_buffer_size(config.memtable_bytes);
-    options.set_max_write_buffer_number(3);
-    // Most keys that are looked up while an entry is applied do not exist: those of new events, requests and predictions.
-    options.set_memtable_whole_key_filtering(true);
-    options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
-    config.encryption.apply_to(&mut options);
-    options
 }

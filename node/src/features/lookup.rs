@@ -2,6 +2,10 @@
 //!
 //! Online reads and training sets both use this module, with the same plan and the same steps.
 
+mod keys;
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,9 +16,12 @@ use covey_state::{DataType, GroupId, Timestamp, Value};
 
 use crate::error::Failure;
 use crate::features::group::{FeatureStatus, ViewRead, ViewValues};
-use crate::features::push::entity_key;
 use crate::rows::TableRows;
 use crate::service_plan::{ServicePlan, ViewPlan};
+use keys::{KeyColumns, RowKey, key_columns};
+
+/// The most keys of a table for which there is room from the beginning.
+const KEYS_EXPECTED: usize = 1_024;
 
 /// The times as of which the rows of a table are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,21 +103,25 @@ pub(crate) fn cut(
         .unwrap_or(0);
     let mut position_of_group: Vec<Option<usize>> = vec![None; usize::try_from(end).unwrap_or(0)];
     for view in &plan.views {
-        let span = view.view.span;
         let keys = key_columns(view, table)?;
+        // For each key that has come up, the position of its group and its place among the entities there.
+        let mut known: HashMap<RowKey<'_>, (usize, usize)> =
+            HashMap::with_capacity(range.len().min(KEYS_EXPECTED));
         for row in range.clone() {
-            let Some(entity) = keys.entity(row)? else { continue };
-            let group = span.group_of_entity(&entity);
-            let slot = &mut position_of_group[usize::try_from(group.get()).unwrap_or(0)];
-            let position = *slot.get_or_insert_with(|| {
-                cut.push(GroupReads {
-                    group,
-                    reads: Vec::new(),
-                    places: Vec::new(),
-                });
-                cut.len() - 1
-            });
-            cut[position].add(view, entity, moments.of(row), row - range.start);
+            let (position, entity) = match known.entry(keys.key(row)) {
+                Entry::Occupied(known) => *known.get(),
+                Entry::Vacant(new) => {
+                    let Some(entity) = keys.entity(row)? else { continue };
+                    let group = view.view.span.group_of_entity(&entity);
+                    let slot = &mut position_of_group[usize::try_from(group.get()).unwrap_or(0)];
+                    let position = *slot.get_or_insert_with(|| {
+                        cut.push(GroupReads::new(group));
+                        cut.len() - 1
+                    });
+                    *new.insert((position, cut[position].add_entity(view, entity)))
+                }
+            };
+            cut[position].add_row((entity, moments.of(row)), row - range.start);
         }
     }
     cut.sort_by_key(|reads| reads.group);
@@ -118,70 +129,37 @@ pub(crate) fn cut(
 }
 
 impl GroupReads {
-    fn add(&mut self, plan: &ViewPlan, entity: EntityKey, moment: Moment, row: usize) {
+    const fn new(group: GroupId) -> Self {
+        Self {
+            group,
+            reads: Vec::new(),
+            places: Vec::new(),
+        }
+    }
+
+    /// Adds an entity of a view, and returns its place in the read.
+    fn add_entity(&mut self, plan: &ViewPlan, entity: EntityKey) -> usize {
         // The views are processed one after the other, so a read for this view is the last one of the group, or does not exist
         // yet.
         if self.places.last().is_none_or(|places| places.first != plan.first) {
             let (view, sources) = (Arc::clone(&plan.view), Arc::clone(&plan.sources));
-            self.reads.push(ViewRead {
-                view,
-                sources,
-                rows: Vec::new(),
-            });
+            self.reads.push(ViewRead::of_rows(view, sources, Vec::new()));
             self.places.push(Places {
                 first: plan.first,
                 rows: Vec::new(),
             });
         }
         let read = self.reads.last_mut().expect("the read of this view is there");
-        read.rows.push((entity, moment));
-        self.places
-            .last_mut()
-            .expect("each read has its places")
-            .rows
-            .push(row);
+        read.entities.push(entity);
+        read.entities.len() - 1
     }
-}
 
-/// The columns of a table with the join keys of a view.
-struct KeyColumns<'a> {
-    plan: &'a ViewPlan,
-    columns: Vec<&'a [Value]>,
-}
-
-fn key_columns<'a>(plan: &'a ViewPlan, table: &'a TableRows) -> Result<KeyColumns<'a>, Failure> {
-    let mut columns = Vec::with_capacity(plan.keys.len());
-    for key in &plan.keys {
-        let column = table.column(&key.name).ok_or_else(|| {
-            let (view, given) = (&plan.view.definition.name, table.names_text());
-            let (name, data_type) = (&key.name, key.data_type);
-            let reason =
-                format!("join key `{name}` ({data_type}) of view `{view}` is missing; given: {given}");
-            Failure::invalid("entities", reason)
-        })?;
-        columns.push(column);
-    }
-    Ok(KeyColumns { plan, columns })
-}
-
-impl KeyColumns<'_> {
-    /// The entity of a row; `None` if a part of its key is null, because no entity can have such a key.
-    fn entity(&self, row: usize) -> Result<Option<EntityKey>, Failure> {
-        let values = || self.columns.iter().map(|column| &column[row]);
-        let join_keys = &self.plan.keys;
-        if let Some(entity) = entity_key(values(), join_keys.iter().map(|key| key.data_type)) {
-            return Ok(Some(entity));
-        }
-        for (value, key) in values().zip(join_keys) {
-            if let Some(found) = value.data_type().filter(|found| *found != key.data_type) {
-                let reason = format!(
-                    "join key `{}` of row {row} must be {} and is {found}",
-                    key.name, key.data_type
-                );
-                return Err(Failure::invalid("entities", reason));
-            }
-        }
-        Ok(None)
+    /// Adds a row of the table to the last read.
+    fn add_row(&mut self, wanted: (usize, Moment), row: usize) {
+        let last = self.reads.last_mut().zip(self.places.last_mut());
+        let (read, places) = last.expect("its entity has been added");
+        read.rows.push(wanted);
+        places.rows.push(row);
     }
 }
 
@@ -206,9 +184,11 @@ impl Vectors {
             let features = values.columns.into_iter().zip(values.statuses);
             for (feature, (column, statuses)) in features.enumerate() {
                 let position = places.first + feature;
+                let (all_values, all_statuses) =
+                    (&mut self.columns[position][..], &mut self.statuses[position][..]);
                 for ((row, value), status) in places.rows.iter().zip(column).zip(statuses) {
-                    self.columns[position][*row] = value;
-                    self.statuses[position][*row] = status;
+                    all_values[*row] = value;
+                    all_statuses[*row] = status;
                 }
             }
         }
@@ -319,7 +299,7 @@ mod tests {
     #[test]
     fn answers_go_back_to_the_rows_that_they_belong_to() {
         let (plan, now) = (plan(), now());
-        let airports = ["JFK", "LGA", "EWR", "BOS", "SFO"];
+        let airports = ["JFK", "LGA", "JFK", "BOS", "LGA"];
         let origins: Vec<Value> = airports
             .iter()
             .map(|name| text(name))
@@ -328,8 +308,8 @@ mod tests {
         let table = table(origins, vec![Value::Int64(7); 6]);
         let mut vectors = Vectors::new(&plan, &table, 0..6).unwrap();
         for reads in cut(&plan, &table, 0..6, &now).unwrap() {
-            let found = |(entity, _): &(EntityKey, Moment)| text(&entity.to_string());
-            let column: Vec<Value> = reads.reads[0].rows.iter().map(found).collect();
+            let found = |row| text(&reads.reads[0].entity(row).to_string());
+            let column: Vec<Value> = (0..reads.reads[0].rows.len()).map(found).collect();
             let statuses = vec![FeatureStatus::Present; column.len()];
             vectors.place(
                 reads.places,

@@ -21,7 +21,7 @@ pub struct Division {
     pub requests: u64,
     /// The budget for decoded training sets that the worker caches.
     pub jobs: u64,
-    /// The block cache of the state, including indexes and filters.
+    /// The caches of the state: an eighth for hot records, the rest for blocks, including indexes and filters.
     pub state_cache: u64,
     /// The memtables of the state, for all tables together.
     pub state_memtables: u64,

@@ -28,8 +28,10 @@ pub(super) fn of_log(division: &Division, encryption: &Encryption) -> RaftDbConf
 
 /// The settings of the state database. Half of the files that a process may open are left for connections and snapshots.
 pub(super) fn of_state(division: &Division, encryption: &Encryption) -> StateDbConfig {
+    let hot = division.state_cache / 8;
     StateDbConfig {
-        block_cache_bytes: size(division.state_cache),
+        block_cache_bytes: size(division.state_cache - hot),
+        hot_bytes: size(hot),
         memtable_bytes: size(division.state_memtables / MEMTABLES),
         open_files_max: (open_files_of_this_process() / 4).min(STATE_FILES_MAX),
         encryption: encryption.clone(),

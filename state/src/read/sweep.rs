@@ -176,6 +176,8 @@ struct Queue<'a> {
     newer: Tile,
     /// The count of the window as of the last moment.
     sum: Tile,
+    /// Whether a row has become known since `sum` was counted.
+    is_behind: bool,
 }
 
 impl<'a> Queue<'a> {
@@ -188,11 +190,13 @@ impl<'a> Queue<'a> {
             late: Vec::new(),
             newer: Tile::default(),
             sum: Tile::default(),
+            is_behind: true,
         }
     }
 
     /// Takes a row that has become known.
     fn add(&mut self, sweep: &Sweep<'_>, row: usize) {
+        self.is_behind = true;
         match row < self.pivot {
             true => self.late.push(row),
             false => self.newer.observe(&sweep.rows[row], &sweep.plan.layout),
@@ -202,13 +206,16 @@ impl<'a> Queue<'a> {
     /// Counts the window as of the moment at this place.
     fn count(&mut self, sweep: &Sweep<'_>, place: usize) {
         let first = sweep.first_row(self.first, self.window.span(sweep.moments[place].at()).tail);
-        self.first = first;
+        if first == self.first && !self.is_behind {
+            return;
+        }
+        (self.first, self.is_behind) = (first, false);
         while self.older.pop_if(|(row, _)| *row < first).is_some() {}
         if self.older.is_empty() || self.late.len() > LATE_MAX {
             self.turn(sweep, place);
         }
         let (_, older) = self.older.last().expect("turning counts from the first row");
-        self.sum.clone_from(older);
+        self.sum.set_to(older);
         self.sum.merge(&self.newer);
         for row in self.late.iter().filter(|row| **row >= first) {
             self.sum.observe(&sweep.rows[*row], &sweep.plan.layout);

@@ -15,6 +15,7 @@ use crate::key::Key;
 use crate::read::cover::{Cover, Stretch};
 use crate::read::history::{History, typed};
 use crate::read::known::Steady;
+use crate::read::walk::Walk;
 use crate::read::{AsOf, Moment, recounted_tile};
 use crate::row::{Columns, Row};
 use crate::state_reader::{Fault, StateReader};
@@ -73,6 +74,12 @@ impl<'a> WindowPlan<'a> {
         })
     }
 
+    /// The length of the longest window, in microseconds; 0 if there is none.
+    pub fn reach_micros(&self) -> i64 {
+        let lengths = self.wanted.iter().flatten().map(|window| window.window_micros);
+        lengths.max().unwrap_or(0)
+    }
+
     /// What these windows need as of a moment.
     pub fn cover(&self, moment: Moment) -> Cover {
         let windows = self.wanted.iter().flatten();
@@ -110,6 +117,8 @@ pub struct Windows<'a> {
     /// What the tiles of the last read have yielded, if it is kept.
     kept: Option<Kept>,
     keeps: bool,
+    /// Whether single rows are tried before tiles.
+    walks: bool,
     newest: Option<Row>,
 }
 
@@ -139,6 +148,7 @@ impl<'a> Windows<'a> {
             early_known: Cell::new(None),
             kept: None,
             keeps: false,
+            walks: false,
             newest: None,
         }
     }
@@ -150,6 +160,13 @@ impl<'a> Windows<'a> {
         self
     }
 
+    /// Counts single rows in place of tiles as long as the entity has few. Its windows then take one scan, however many there are.
+    #[must_use]
+    pub const fn walking(mut self) -> Self {
+        self.walks = true;
+        self
+    }
+
     /// The entity's newest row as of the last moment that was read, if there is one, with the columns that the plan wants.
     pub const fn newest(&self) -> Option<&Row> {
         self.newest.as_ref()
@@ -158,11 +175,25 @@ impl<'a> Windows<'a> {
     /// The values of the plan's aggregates as of the moment of a cover, which the same plan has made.
     pub fn at(&mut self, cover: &Cover) -> Result<Vec<Value>, Fault> {
         let layout = &self.plan.layout;
-        let mut parts = self.tile_sums(cover)?;
+        let (head, others) = cover.rows.split_last().expect("a cover reaches its moment");
+        let mut parts = vec![Tile::empty(layout); cover.begins.len()];
+        let mut walk = self.walks.then(|| Walk::new(cover, layout));
         self.newest = None;
-        for scan in cover.rows.iter().rev() {
-            self.count_rows(cover.moment, scan, &mut parts)?;
-        }
+        self.count_rows(cover.moment, head, &mut parts, walk.as_mut())?;
+        let older = match walk.and_then(Walk::finish) {
+            Some(older) => older,
+            None => {
+                self.walks = false;
+                for scan in others.iter().rev() {
+                    self.count_rows(cover.moment, scan, &mut parts, None)?;
+                }
+                self.tile_sums(cover)?
+            }
+        };
+        parts
+            .iter_mut()
+            .zip(&older)
+            .for_each(|(part, older)| part.merge(older));
         // From here on each part has all that came after it, too, and so is a window.
         for place in (1..parts.len()).rev() {
             let (longer, shorter) = parts.split_at_mut(place);
@@ -206,8 +237,14 @@ impl<'a> Windows<'a> {
         Ok(parts)
     }
 
-    /// Counts the rows of one scan, newest first. An empty scan looks for the newest row only.
-    fn count_rows(&mut self, moment: Moment, scan: &[Stretch], parts: &mut [Tile]) -> Result<(), Fault> {
+    /// Counts the rows of one scan, newest first, and shows older ones to a walk. An empty scan looks for the newest row only.
+    fn count_rows(
+        &mut self,
+        moment: Moment,
+        scan: &[Stretch],
+        parts: &mut [Tile],
+        mut walk: Option<&mut Walk<'_>>,
+    ) -> Result<(), Fault> {
         let (layout, newest) = (&self.plan.layout, &mut self.newest);
         let from = match scan.last() {
             Some(last) => last.until.plus_micros(-1),
@@ -223,7 +260,8 @@ impl<'a> Windows<'a> {
                 }
                 left = older;
             }
-            ControlFlow::Break(())
+            walk.as_mut()
+                .map_or(ControlFlow::Break(()), |walk| walk.count(row))
         })?;
         Ok(())
     }

@@ -89,7 +89,7 @@ impl<'a> Layout<'a> {
         self.columns.is_empty() && self.has_no_details()
     }
 
-    fn has_no_details(&self) -> bool {
+    pub(super) fn has_no_details(&self) -> bool {
         self.details().into_iter().all(Vec::is_empty)
     }
 

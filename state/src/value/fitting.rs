@@ -52,13 +52,21 @@ impl Value {
 
     /// The value as a column of this type stores it; `None` if the column cannot hold it. Numbers are rounded to the floats of the
     /// column, as everywhere in this field, and never cut to integers. Both zeros are one.
+    #[inline]
     pub fn stored_as(&self, wanted: DataType) -> Option<Self> {
+        match (self, wanted) {
+            (Self::Float64(number), DataType::Float64) => Some(Self::Float64(number + 0.0)),
+            _ => self.converted(wanted),
+        }
+    }
+
+    /// [`Self::stored_as`] for all but the most frequent case.
+    fn converted(&self, wanted: DataType) -> Option<Self> {
         #[allow(
             clippy::cast_precision_loss,
             reason = "large integers are rounded, as said above"
         )]
         let stored = match (self, wanted) {
-            (Self::Float64(number), DataType::Float64) => Self::Float64(number + 0.0),
             (Self::Int64(number), DataType::Float64) => Self::Float64(*number as f64),
             (Self::Float32(number), DataType::Float32) => Self::Float32(number + 0.0),
             (Self::Float64(number), DataType::Float32) => Self::Float32(single(*number)?),

@@ -2,6 +2,7 @@
 
 mod later;
 mod swept;
+mod walked;
 
 use proptest::prelude::*;
 

@@ -12,6 +12,8 @@ use covey_state::row::Columns;
 use covey_state::value::Content;
 use covey_state::{DataType, Row, Timestamp, Value};
 
+use crate::checksum::CHECKSUM_BYTES;
+
 /// The bytes before the half-bytes.
 const HEADER_BYTES: usize = 37;
 /// The bytes of a column's slot.
@@ -22,10 +24,11 @@ const NO_FLAGS: u8 = 0;
 /// The half-byte of a null.
 const NULL: u8 = 0;
 
-/// Packs `row` after `prefix`.
-pub(super) fn pack(prefix: Vec<u8>, row: &Row) -> Vec<u8> {
-    let mut out = prefix;
-    out.reserve(HEADER_BYTES + row.values.len() * (SLOT_BYTES + 1));
+/// Packs `row` after `prefix`, and leaves room for the checksum unless there are texts.
+pub(super) fn pack(prefix: &[u8], row: &Row) -> Vec<u8> {
+    let columns = row.values.len() * (SLOT_BYTES + 1);
+    let mut out = Vec::with_capacity(prefix.len() + HEADER_BYTES + columns + CHECKSUM_BYTES);
+    out.extend_from_slice(prefix);
     out.push(NO_FLAGS);
     out.extend_from_slice(&row.schema_version.to_le_bytes());
     out.extend_from_slice(&row.event_time.micros().to_le_bytes());
@@ -114,28 +117,33 @@ impl<'a> PackedRow<'a> {
 
     /// The value of the column at a position; `None` past the last one.
     pub fn column(&self, position: usize) -> Result<Option<Value>, String> {
-        let Some(slot) = self.slots.chunks_exact(SLOT_BYTES).nth(position) else {
-            return Ok(None);
-        };
-        let slot = u64::from_le_bytes(slot.try_into().expect("chunks are exact"));
-        let number = self.types[position / 2] >> (position % 2 * 4) & 0x0f;
-        if number == NULL {
-            return Ok(Some(Value::Null));
+        (position < self.columns())
+            .then(|| self.value(position))
+            .transpose()
+    }
+
+    /// The value of a column that it has.
+    #[inline]
+    fn value(&self, position: usize) -> Result<Value, String> {
+        let slot = u64::from_le_bytes(self.slots.as_chunks().0[position]);
+        match self.types[position / 2] >> (position % 2 * 4) & 0x0f {
+            NULL => Ok(Value::Null),
+            number => match DataType::numbered(number).and_then(|of| Value::from_bits(of, slot)) {
+                Some(short) => Ok(short),
+                None => self.long(position, number, slot),
+            },
         }
-        let short = DataType::numbered(number).and_then(|data_type| Value::from_bits(data_type, slot));
-        let value = short.map_or_else(|| self.long(number, slot), Ok);
-        value
-            .map(Some)
-            .map_err(|reason| format!("its column {position} of type {number} {reason}"))
     }
 
     /// The value that stands behind the slots.
-    fn long(&self, number: u8, slot: u64) -> Result<Value, String> {
+    fn long(&self, position: usize, number: u8, slot: u64) -> Result<Value, String> {
         let (offset, length) = ((slot & u64::from(u32::MAX)) as usize, (slot >> 32) as usize);
         self.texts
             .get(offset..offset.saturating_add(length))
             .and_then(|bytes| Value::from_bytes(number, bytes))
-            .ok_or_else(|| format!("holds nothing that can be read at {offset} in {length} bytes"))
+            .ok_or_else(|| {
+                format!("its column {position} of type {number} holds nothing that can be read at {offset} in {length} bytes")
+            })
     }
 
     /// The whole row.
@@ -153,9 +161,9 @@ impl<'a> PackedRow<'a> {
         row.log_index = u64::from_le_bytes(self.field(21));
         row.ordinal = u32::from_le_bytes(self.field(29));
         row.values.clear();
-        row.values.resize(self.columns(), Value::Null);
+        row.values.resize_with(self.columns(), || Value::Null);
         let unpack = |(position, value): (usize, &mut Value)| {
-            *value = self.column(position)?.unwrap_or(Value::Null);
+            *value = self.value(position)?;
             Ok(())
         };
         match columns {

@@ -5,14 +5,16 @@
 //! its earlier state are refused.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use covey_state::clock::GroupClock;
+use covey_state::key::Table;
 use covey_state::{Change, ClusterVersion, Fault, GroupId, Key, Record, StateReader};
-use rocksdb::WriteBatch;
+use rocksdb::{WriteBatch, WriteOptions};
 
+use super::hot::{Writing, may_be_hot};
 use super::layout::{self, Marker};
 use super::starts::Starts;
 use super::view::GroupView;
@@ -21,6 +23,9 @@ use crate::error::Error;
 use crate::planted::{Bug, is_planted};
 use crate::record;
 
+/// What RocksDB adds to a key and its value in a batch, at most.
+const FRAMING_BYTES: usize = 32;
+
 /// Staged changes of one group. Dropping the batch discards them.
 pub struct GroupBatch {
     shared: Arc<Shared>,
@@ -28,20 +33,23 @@ pub struct GroupBatch {
     base: GroupView,
     /// How often the group had been erased when the [`super::GroupState`] of this batch was made.
     erasures: u64,
-    staged: BTreeMap<Key, Staged>,
+    /// As the disk will have it: records are large in memory, and few of them are read again before they are written.
+    staged: BTreeMap<Place, Staged>,
     /// Deleted ranges: only keys that were staged afterwards exist in them.
-    cleared: Vec<(Key, Key)>,
-    bytes: usize,
+    cleared: Vec<Range<Place>>,
     /// The cluster version that the group is at, which determines how records are encoded; `None` until it is needed.
     version: Option<ClusterVersion>,
     starts: Arc<Mutex<Starts>>,
 }
 
-/// What a staged key will hold: as a record for readers, and encoded for the disk.
+/// A stored key with its table.
+type Place = (Table, Vec<u8>);
+
+/// What a staged key will hold.
 struct Staged {
-    record: Option<Record>,
-    stored_key: Vec<u8>,
-    value: Vec<u8>,
+    /// `None` if it is removed.
+    value: Option<Vec<u8>>,
+    may_be_hot: bool,
 }
 
 impl GroupBatch {
@@ -54,53 +62,55 @@ impl GroupBatch {
             erasures,
             staged: BTreeMap::new(),
             cleared: Vec::new(),
-            bytes: 0,
             version: None,
         }
     }
 
     /// Stages a change. Later changes of the same key replace earlier ones.
     pub fn stage(&mut self, change: Change) {
-        let (key, record) = match change {
+        let (key, record) = match &change {
             Change::Put(key, record) => (key, Some(record)),
             Change::Delete(key) => (key, None),
             Change::DeleteRange(from, to) => return self.clear(from, to),
         };
-        let stored_key = layout::stored_key(self.group, &key);
-        let value = match &record {
-            Some(record) => record::encode(&stored_key, record, self.version_with(&key, record)),
-            None => Vec::new(),
-        };
+        let place = self.place(key);
         let staged = Staged {
-            record,
-            stored_key,
-            value,
+            value: record.map(|record| record::encode(&place.1, record, self.version_with(key, record))),
+            may_be_hot: may_be_hot(key),
         };
-        self.bytes += staged.size();
-        if let Some(replaced) = self.staged.insert(key, staged) {
-            self.bytes -= replaced.size();
-        }
+        self.staged.insert(place, staged);
+    }
+
+    fn place(&self, key: &Key) -> Place {
+        (key.table(), layout::stored_key(self.group, key))
     }
 
     /// Removes a range of one table.
-    fn clear(&mut self, from: Key, to: Key) {
-        let table = from.table();
-        let inside = self
-            .staged
-            .range(&from..&to)
-            .filter(|(key, _)| key.table() == table);
-        let inside: Vec<Key> = inside.map(|(key, _)| key.clone()).collect();
-        for key in inside {
-            let removed = self.staged.remove(&key);
-            self.bytes -= removed.map_or(0, |staged| staged.size());
-        }
-        self.cleared.push((from, to));
+    fn clear(&mut self, from: &Key, to: &Key) {
+        let range = self.place(from)..(from.table(), layout::stored_key(self.group, to));
+        self.staged.extract_if(range.clone(), |_, _| true).for_each(drop);
+        self.cleared.push(range);
     }
 
     /// Whether a key that is not staged was removed with a range.
-    fn is_cleared(&self, key: &Key) -> bool {
-        let covers = |(from, to): &(Key, Key)| from.table() == key.table() && from <= key && key < to;
+    fn is_cleared(&self, table: Table, stored_key: &[u8]) -> bool {
+        let covers = |Range { start, end }: &Range<Place>| {
+            start.0 == table && (start.1.as_slice()..end.1.as_slice()).contains(&stored_key)
+        };
         self.cleared.iter().any(covers)
+    }
+
+    /// What the batch has made of a key; `None` if it has left it as it was.
+    fn changed(&self, place: &Place) -> Option<Option<&[u8]>> {
+        match self.staged.get(place) {
+            Some(staged) => Some(staged.value.as_deref()),
+            None => self.is_cleared(place.0, &place.1).then_some(None),
+        }
+    }
+
+    fn decode(&self, (table, stored_key): &Place, value: Option<&[u8]>) -> Result<Option<Record>, Error> {
+        let record = value.map(|value| self.base.decode(*table, stored_key, value));
+        record.transpose()
     }
 
     /// The cluster version of the group as of now, when `record` is being put at `key`.
@@ -133,7 +143,9 @@ impl GroupBatch {
 
     /// The bytes of what is staged.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        let size =
+            |((_, key), staged): (&Place, &Staged)| key.len() + staged.value.as_ref().map_or(0, Vec::len);
+        self.staged.iter().map(size).sum()
     }
 
     /// Writes everything staged, and `applied` as the group's marker, at once. It survives a crash of the process, but is synced
@@ -142,19 +154,18 @@ impl GroupBatch {
         let gate = self.shared.read_gate();
         gate.check(self.group, self.erasures)?;
         let db = &self.shared.db;
-        let mut batch = WriteBatch::with_capacity_bytes(self.bytes + applied.len());
-        for (from, to) in &self.cleared {
-            let (start, end) = (
-                layout::stored_key(self.group, from),
-                layout::stored_key(self.group, to),
-            );
-            batch.delete_range_cf(family(db, from.table()), start, end);
+        let framing = (self.len() + 1) * FRAMING_BYTES;
+        let mut batch = WriteBatch::with_capacity_bytes(self.bytes() + applied.len() + framing);
+        for Range { start, end } in &self.cleared {
+            batch.delete_range_cf(family(db, start.0), &start.1, &end.1);
         }
-        for (key, staged) in &self.staged {
-            let family = family(db, key.table());
-            match staged.record {
-                Some(_) => batch.put_cf(family, &staged.stored_key, &staged.value),
-                None => batch.delete_cf(family, &staged.stored_key),
+        for table in layout::TABLES {
+            let family = family(db, table);
+            for (key, staged) in self.staged_from((table, Vec::new())) {
+                match &staged.value {
+                    Some(value) => batch.put_cf(family, key, value),
+                    None => batch.delete_cf(family, key),
+                }
             }
         }
         if !is_planted(Bug::DropAppliedIndex) {
@@ -163,96 +174,114 @@ impl GroupBatch {
         fault!("statedb::before_commit");
         // Done before the write: a start that is too early costs a few steps, one that is too late would hide a record.
         let mut starts = self.starts();
-        let put = self.staged.iter().filter(|(_, staged)| staged.record.is_some());
-        put.for_each(|(key, _)| starts.written(key));
+        for (key, staged) in self.staged_from((Table::Records, Vec::new())) {
+            if staged.value.is_some() {
+                starts.written(&layout::parse_key(self.group, Table::Records, key)?);
+            }
+        }
         drop(starts);
+        let writing = self.outdate_hot();
         self.write(batch)?;
+        drop(writing);
         fault!("statedb::after_commit");
         Ok(())
+    }
+
+    /// What is staged in a table from a key on.
+    fn staged_from(&self, from: Place) -> impl Iterator<Item = (&[u8], &Staged)> {
+        let table = from.0;
+        let of_table = self
+            .staged
+            .range(from..)
+            .take_while(move |((of, _), _)| *of == table);
+        of_table.map(|((_, key), staged)| (key.as_slice(), staged))
+    }
+
+    /// Removes the hot records that the batch changes. Ranges are rare, and not worth a search for what lies in them.
+    fn outdate_hot(&self) -> Writing<'_> {
+        if !self.cleared.is_empty() {
+            return self.shared.hot.changing_all(self.group);
+        }
+        let changed = self.staged.iter().filter(|(_, staged)| staged.may_be_hot);
+        let keys = changed.map(|((_, key), _)| key.as_slice());
+        self.shared.hot.changing(self.group, keys)
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), Error> {
         fail::fail_point!("statedb::write", |_| Err(self
             .shared
             .stop(Error::Injected("statedb::write"))));
-        let written = self.shared.db.write(batch);
+        let mut options = WriteOptions::default();
+        // The keys are in their order, so the place of one in the memtable is searched from that of the one before.
+        options.set_memtable_insert_hint_per_batch(true);
+        let written = self.shared.db.write_opt(batch, &options);
         written.map_err(|source| self.shared.write_failed(source))
-    }
-}
-
-impl Staged {
-    fn size(&self) -> usize {
-        self.stored_key.len() + self.value.len()
-    }
-
-    /// Shows a staged record to the visitor of a scan; a removal shows nothing.
-    fn show(&self, key: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> ControlFlow<()> {
-        match &self.record {
-            Some(record) => visit(key.clone(), record.clone()),
-            None => ControlFlow::Continue(()),
-        }
     }
 }
 
 impl StateReader for GroupBatch {
     fn get(&self, key: &Key) -> Result<Option<Record>, Fault> {
-        match self.staged.get(key) {
-            Some(staged) => Ok(staged.record.clone()),
-            None if self.is_cleared(key) => Ok(None),
+        let place = self.place(key);
+        match self.changed(&place) {
+            Some(value) => Ok(self.decode(&place, value)?),
             None => self.base.get(key),
         }
     }
 
     fn get_many(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, Fault> {
-        let below: Vec<Key> = keys
+        let places: Vec<Place> = keys.iter().map(|key| self.place(key)).collect();
+        let changed: Vec<_> = places.iter().map(|place| self.changed(place)).collect();
+        let below = places
             .iter()
-            .filter(|key| !self.staged.contains_key(key) && !self.is_cleared(key))
-            .cloned()
-            .collect();
-        let mut below = self.base.get_many(&below)?.into_iter();
-        let answer = keys.iter().map(|key| match self.staged.get(key) {
-            Some(staged) => staged.record.clone(),
-            None if self.is_cleared(key) => None,
-            None => below
-                .next()
-                .expect("the base answers for every key that is not staged"),
-        });
-        Ok(answer.collect())
+            .zip(&changed)
+            .filter(|(_, changed)| changed.is_none());
+        let mut below = self
+            .base
+            .read_many_stored(below.map(|(place, _)| place))?
+            .into_iter();
+        let mut records = Vec::with_capacity(keys.len());
+        for (place, changed) in places.iter().zip(changed) {
+            let stored = changed.is_none().then(|| below.next()).flatten().flatten();
+            records.push(self.decode(place, changed.unwrap_or(stored.as_deref()))?);
+        }
+        Ok(records)
     }
 
     fn scan(&self, from: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault> {
-        let table = from.table();
-        let mut staged = self
-            .staged
-            .range(from..)
-            .filter(|(key, _)| key.table() == table)
-            .peekable();
-        let mut flow = ControlFlow::Continue(());
-        let mut first = None;
-        let start = self.starts().after(from).clone();
-        self.base.scan(&start, &mut |key, record| {
+        let (group, table) = (self.group, from.table());
+        let mut show = |stored_key: &[u8], value: Option<&[u8]>| {
+            let Some(value) = value else {
+                return Ok::<_, Error>(ControlFlow::Continue(()));
+            };
+            let key = layout::parse_key(group, table, stored_key)?;
+            Ok(visit(key, self.base.decode(table, stored_key, value)?))
+        };
+        let mut staged = self.staged_from(self.place(from)).peekable();
+        let (mut flow, mut first) = (ControlFlow::Continue(()), None);
+        let start = layout::stored_key(group, self.starts().after(from));
+        self.base.scan_stored(table, &start, |key, value| {
             if first.is_none() {
-                first = Some(key.clone());
+                first = Some(layout::parse_key(group, table, key)?);
             }
-            while let Some((before, change)) = staged.next_if(|(staged, _)| **staged < key) {
-                flow = change.show(before, visit);
+            while let Some((before, change)) = staged.next_if(|(staged, _)| *staged < key) {
+                flow = show(before, change.value.as_deref())?;
                 if flow.is_break() {
-                    return flow;
+                    return Ok(flow);
                 }
             }
-            flow = match staged.next_if(|(staged, _)| **staged == key) {
-                Some((_, change)) => change.show(&key, visit),
-                None if self.is_cleared(&key) => ControlFlow::Continue(()),
-                None => visit(key, record),
+            flow = match staged.next_if(|(staged, _)| *staged == key) {
+                Some((_, change)) => show(key, change.value.as_deref())?,
+                None => show(key, (!self.is_cleared(table, key)).then_some(value))?,
             };
-            flow
+            Ok(flow)
         })?;
         if let Some(first) = first {
             self.starts().found(from, &first);
         }
-        if flow.is_continue() {
-            // After the last key it does not matter whether the visitor has stopped.
-            let _ = staged.try_for_each(|(key, change)| change.show(key, visit));
+        while flow.is_continue()
+            && let Some((key, change)) = staged.next()
+        {
+            flow = show(key, change.value.as_deref())?;
         }
         Ok(())
     }

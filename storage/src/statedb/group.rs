@@ -84,6 +84,7 @@ impl GroupState {
     /// at the next start, or replaced by the next one; until then all reads of the group are refused. Other groups are not
     /// affected.
     pub fn install(&self, manifest: &SnapshotManifest, from: &Path) -> Result<(), Error> {
+        let _writing = self.shared.hot.changing_all(self.group);
         let installed = install::install(&self.shared, (self.group, self.erasures), manifest, from);
         self.shared.replaced(self.group);
         installed
@@ -102,6 +103,7 @@ impl GroupState {
 
     /// Erases all data of the group, durably. To write to the group afterwards, get its state from the database again.
     pub fn clear(&self) -> Result<(), Error> {
+        let _writing = self.shared.hot.changing_all(self.group);
         let cleared = install::clear(&self.shared, self.group);
         self.shared.replaced(self.group);
         cleared

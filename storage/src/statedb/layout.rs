@@ -19,6 +19,8 @@ const KEYS_END: u8 = 0xff;
 
 /// The length of a group's prefix.
 pub(super) const PREFIX_BYTES: usize = 8;
+/// The room for a key that most of them do not outgrow.
+const KEY_BYTES_USUAL: usize = 64;
 
 /// What is stored about a group besides its keys. The numbers are on disk and never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +58,9 @@ pub(super) const fn table_name(table: Table) -> &'static str {
 
 /// The bytes under which a key of a group is stored.
 pub(super) fn stored_key(group: GroupId, key: &Key) -> Vec<u8> {
-    key::encode(group.get().to_be_bytes().to_vec(), key)
+    let mut prefix = Vec::with_capacity(KEY_BYTES_USUAL);
+    prefix.extend_from_slice(&group.get().to_be_bytes());
+    key::encode(prefix, key)
 }
 
 /// The key in stored bytes, or an error that names their place.

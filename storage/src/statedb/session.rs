@@ -1,7 +1,8 @@
 //! Many reads of one view, by one thread.
 //!
 //! RocksDB takes several times as long to make an iterator as to move one, and a feature vector takes a scan or two per
-//! window. So the iterators of a session stay open and go from scan to scan. Rows and tiles are read where they lie.
+//! window. So the iterators of a session stay open and go from scan to scan. Rows and tiles are read where they lie,
+//! and single records are looked for among the hot ones first.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -16,8 +17,8 @@ use covey_state::window::Hop;
 use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, ViewId};
 use rocksdb::{DBRawIterator, ReadOptions};
 
-use super::layout;
 use super::view::GroupView;
+use super::{hot, layout};
 use crate::error::Error;
 use crate::{key, record};
 
@@ -90,19 +91,33 @@ impl<'a> Session<'a> {
         let (table, group, db) = (Table::Latest, self.view.group(), self.view.db());
         let key = |entity: &&EntityKey| layout::stored_key(group, &Key::Latest((*entity).clone(), view));
         let keys: Vec<Vec<u8>> = entities.iter().map(key).collect();
-        let values = db.batched_multi_get_cf_opt(super::family(db, table), &keys, false, &self.options);
-        for (place, (key, value)) in keys.iter().zip(values).enumerate() {
-            let value =
-                value.map_err(|source| Error::reading(|| layout::place(group, table, key), source))?;
-            let found = match value {
-                Some(value) => {
-                    record::read_row(key, &value, columns, row)
-                        .map_err(|reason| self.view.unreadable(table, key, reason))?;
-                    Some(&*row)
+        let find = self.view.hot_finder()?;
+        let hot: Vec<_> = keys.iter().map(|key| find(key)).collect();
+        let cold = keys.iter().zip(&hot).filter(|(_, hot)| hot.is_none());
+        let cold: Vec<&Vec<u8>> = cold.map(|(key, _)| key).collect();
+        let mut read = match cold.is_empty() {
+            true => Vec::new(),
+            false => db.batched_multi_get_cf_opt(super::family(db, table), cold, false, &self.options),
+        }
+        .into_iter();
+        for (place, (key, hot)) in keys.iter().zip(&hot).enumerate() {
+            let pinned;
+            let value = match hot {
+                Some(value) => value.as_deref(),
+                None => {
+                    let next = read.next().expect("the database answers for every cold key");
+                    pinned =
+                        next.map_err(|source| Error::reading(|| layout::place(group, table, key), source))?;
+                    pinned.as_deref()
                 }
-                None => None,
             };
-            visit(first + place, found)?;
+            if let Some(value) = value {
+                self.view.read_row((table, key), value, columns, row)?;
+            }
+            if hot.is_none() {
+                self.view.keep_hot(key, value);
+            }
+            visit(first + place, value.map(|_| &*row))?;
         }
         Ok(())
     }
@@ -110,7 +125,18 @@ impl<'a> Session<'a> {
 
 impl StateReader for Session<'_> {
     fn get(&self, key: &Key) -> Result<Option<Record>, Fault> {
-        Ok(self.view.read_one(key, &self.options)?)
+        if !hot::may_be_hot(key) {
+            return Ok(self.view.read_one(key, &self.options)?);
+        }
+        let (table, stored_key) = (key.table(), layout::stored_key(self.view.group(), key));
+        let decode = |value: &[u8]| self.view.decode(table, &stored_key, value);
+        if let Some(value) = self.view.hot_finder()?(&stored_key) {
+            return Ok(value.as_deref().map(decode).transpose()?);
+        }
+        let value = self.view.read_stored(table, &stored_key, &self.options)?;
+        let record = value.as_deref().map(decode).transpose()?;
+        self.view.keep_hot(&stored_key, value.as_deref());
+        Ok(record)
     }
 
     fn get_many(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, Fault> {
@@ -133,7 +159,6 @@ impl StateReader for Session<'_> {
         columns: Columns<'_>,
         visit: VisitNewest<'_>,
     ) -> Result<(), Fault> {
-        self.view.check()?;
         let mut row = Row::default();
         for (round, entities) in entities.chunks(ROUND_ROWS).enumerate() {
             self.round((round * ROUND_ROWS, entities, view), (columns, &mut row), visit)?;
@@ -157,8 +182,7 @@ impl StateReader for Session<'_> {
             if key > end.as_slice() {
                 return Ok(ControlFlow::Break(()));
             }
-            record::read_row(key, value, columns, &mut row)
-                .map_err(|reason| self.view.unreadable(table, key, reason))?;
+            self.view.read_row((table, key), value, columns, &mut row)?;
             Ok(visit(&row))
         })?;
         Ok(())

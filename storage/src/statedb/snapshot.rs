@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use covey_state::GroupId;
 
+use super::hot::Seen;
 use super::owned_snapshot::OwnedSnapshot;
 use super::view::GroupView;
 use crate::error::Error;
@@ -15,22 +16,18 @@ use crate::error::Error;
 /// One consistent view over all groups. Clones share it; it is `Send`, `Sync` and borrows nothing.
 #[derive(Clone)]
 pub struct StateSnapshot {
-    snapshot: Arc<OwnedSnapshot>,
+    moment: (Arc<OwnedSnapshot>, Seen),
     unfinished: BTreeSet<GroupId>,
 }
 
 impl StateSnapshot {
-    pub(super) fn new(snapshot: Arc<OwnedSnapshot>, unfinished: BTreeSet<GroupId>) -> Self {
-        Self { snapshot, unfinished }
+    pub(super) fn new(moment: (Arc<OwnedSnapshot>, Seen), unfinished: BTreeSet<GroupId>) -> Self {
+        Self { moment, unfinished }
     }
 
     /// What this snapshot sees of a group.
     pub fn group(&self, group: GroupId) -> GroupView {
-        GroupView::new(
-            Arc::clone(&self.snapshot),
-            group,
-            self.unfinished.contains(&group),
-        )
+        GroupView::new(self.moment.clone(), group, self.unfinished.contains(&group))
     }
 
     /// The marker of what the group had applied at this moment.

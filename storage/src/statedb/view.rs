@@ -5,9 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use covey_state::key::Table;
-use covey_state::{Fault, GroupId, Key, Record, StateReader};
-use rocksdb::{DB, ReadOptions};
+use covey_state::row::Columns;
+use covey_state::{Fault, GroupId, Key, Record, Row, StateReader};
+use rocksdb::{DB, DBPinnableSlice, ReadOptions};
 
+use super::hot::{Seen, Stored};
+use super::hot_reader::HotReader;
 use super::layout;
 use super::owned_snapshot::OwnedSnapshot;
 use super::session::Session;
@@ -18,15 +21,17 @@ use crate::record::{self, Unreadable};
 #[derive(Clone)]
 pub struct GroupView {
     snapshot: Arc<OwnedSnapshot>,
+    hot: Seen,
     group: GroupId,
     /// Whether an install of the group had begun and not ended when the view was made: then all reads are refused.
     unfinished: bool,
 }
 
 impl GroupView {
-    pub(super) fn new(snapshot: Arc<OwnedSnapshot>, group: GroupId, unfinished: bool) -> Self {
+    pub(super) fn new((snapshot, hot): (Arc<OwnedSnapshot>, Seen), group: GroupId, unfinished: bool) -> Self {
         Self {
             snapshot,
+            hot,
             group,
             unfinished,
         }
@@ -35,6 +40,22 @@ impl GroupView {
     /// A reader for many scans of this view, one after the other.
     pub fn session(&self) -> Session<'_> {
         Session::over(self)
+    }
+
+    /// A reader that answers from memory or fails.
+    pub const fn hot(&self) -> HotReader<'_> {
+        HotReader(self)
+    }
+
+    /// Looks up hot records by their stored keys.
+    pub(super) fn hot_finder(&self) -> Result<impl Fn(&[u8]) -> Option<Stored>, Error> {
+        self.check()?;
+        Ok(self.hot.finder(self.group))
+    }
+
+    /// Keeps what it has read under a stored key among the hot records.
+    pub(super) fn keep_hot(&self, stored_key: &[u8], value: Option<&[u8]>) {
+        self.hot.keep(self.group, stored_key, value);
     }
 
     /// The group that it shows.
@@ -70,6 +91,18 @@ impl GroupView {
         record::decode(stored_key, value).map_err(|reason| self.unreadable(table, stored_key, reason))
     }
 
+    /// Makes `row` the row in a stored value. Columns that are not wanted are null.
+    pub(super) fn read_row(
+        &self,
+        (table, stored_key): (Table, &[u8]),
+        value: &[u8],
+        columns: Columns<'_>,
+        row: &mut Row,
+    ) -> Result<(), Error> {
+        let read = record::read_row(stored_key, value, columns, row);
+        read.map_err(|reason| self.unreadable(table, stored_key, reason))
+    }
+
     /// The error for a stored value that cannot be read.
     pub(super) fn unreadable(&self, table: Table, stored_key: &[u8], reason: Unreadable) -> Error {
         let place = layout::place(self.group, table, stored_key);
@@ -81,35 +114,51 @@ impl GroupView {
 
     /// The record at `key`. The options have to be those of [`Self::read_options`].
     pub(super) fn read_one(&self, key: &Key, options: &ReadOptions) -> Result<Option<Record>, Error> {
-        self.check()?;
         let (table, stored_key) = (key.table(), layout::stored_key(self.group, key));
-        let value = self
-            .db()
-            .get_pinned_cf_opt(super::family(self.db(), table), &stored_key, options)
-            .map_err(|source| Error::reading(|| layout::place(self.group, table, &stored_key), source))?;
+        let value = self.read_stored(table, &stored_key, options)?;
         value
             .map(|value| self.decode(table, &stored_key, &value))
             .transpose()
     }
 
-    pub(super) fn read_many(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, Error> {
+    /// The bytes under a stored key; see [`Self::read_one`].
+    pub(super) fn read_stored(
+        &self,
+        table: Table,
+        stored_key: &[u8],
+        options: &ReadOptions,
+    ) -> Result<Option<DBPinnableSlice<'_>>, Error> {
         self.check()?;
-        let stored: Vec<(Table, Vec<u8>)> = keys
-            .iter()
-            .map(|key| (key.table(), layout::stored_key(self.group, key)))
-            .collect();
-        let addressed = stored
-            .iter()
+        self.db()
+            .get_pinned_cf_opt(super::family(self.db(), table), stored_key, options)
+            .map_err(|source| Error::reading(|| layout::place(self.group, table, stored_key), source))
+    }
+
+    pub(super) fn read_many(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, Error> {
+        let place = |key: &Key| (key.table(), layout::stored_key(self.group, key));
+        let places: Vec<_> = keys.iter().map(place).collect();
+        let values = places.iter().zip(self.read_many_stored(places.iter())?);
+        values
+            .map(|((table, key), value)| value.map(|value| self.decode(*table, key, &value)).transpose())
+            .collect()
+    }
+
+    /// The bytes under stored keys of any tables.
+    pub(super) fn read_many_stored<'k>(
+        &self,
+        places: impl Iterator<Item = &'k (Table, Vec<u8>)> + Clone,
+    ) -> Result<Vec<Option<Vec<u8>>>, Error> {
+        self.check()?;
+        let addressed = places
+            .clone()
             .map(|(table, key)| (super::family(self.db(), *table), key));
         let values = self.db().multi_get_cf_opt(addressed, &self.read_options());
-        stored
-            .iter()
-            .zip(values)
-            .map(|((table, key), value)| {
-                let value = value
-                    .map_err(|source| Error::reading(|| layout::place(self.group, *table, key), source))?;
-                value.map(|value| self.decode(*table, key, &value)).transpose()
-            })
+        let failed = |(table, key): &(Table, Vec<u8>), source| {
+            Error::reading(|| layout::place(self.group, *table, key), source)
+        };
+        let values = places.zip(values);
+        values
+            .map(|(place, value)| value.map_err(|source| failed(place, source)))
             .collect()
     }
 

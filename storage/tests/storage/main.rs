@@ -8,6 +8,7 @@ mod corruption;
 mod data_dir;
 mod encryption;
 mod flipped_tail;
+mod hot;
 mod in_place;
 mod install;
 mod keys;

@@ -1,21 +1,25 @@
-//! Queries to groups of this node. Short ones are answered at once, by the thread that asks; long ones are dealt out to the processors.
+//! Queries to groups of this node. Short ones, and those for hot entities, are answered at once by the thread that asks; the others are
+//! dealt out to the processors.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Instant;
 
-use covey_state::Fault;
+use covey_state::{Fault, StateReader};
 use covey_storage::GroupView;
 use futures::future::join_all;
 
 use super::books::Books;
-use super::{Query, READING, Reply, answer};
+use super::{Query, READING, Reply, ViewRead, answer};
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
 /// Queries for at most this many rows in all are answered by the thread that asks, because another one would take longer to begin.
 const ROWS_AT_ONCE: usize = 16;
+/// So are queries for stored columns that find all their records in memory, up to so many rows, and so many bytes of answers without texts.
+const HOT_ROWS_AT_ONCE: usize = 512;
+const HOT_BYTES_AT_ONCE: u64 = 1 << 20;
 /// The least number of rows for which one more processor begins to work.
 const ROWS_PER_PROCESSOR: usize = 32;
 
@@ -29,18 +33,50 @@ pub(super) struct Hosted {
 }
 
 /// Answers the queries, in the same order. The caller reserves memory for the texts that are read.
-pub(super) async fn read(ctx: &Context, caller: &Caller, asked: Vec<Hosted>) -> Vec<Result<Reply, Failure>> {
-    let rows: Vec<Option<usize>> = asked.iter().map(|hosted| hosted.query.rows()).collect();
-    let all: Option<usize> = rows.iter().copied().sum();
+pub(super) async fn read(
+    ctx: &Context,
+    caller: &Caller,
+    mut asked: Vec<Hosted>,
+) -> Vec<Result<Reply, Failure>> {
     let books = Books::of(ctx);
-    if all.is_some_and(|rows| rows <= ROWS_AT_ONCE) {
-        let (caller, budget) = (caller.clone(), ctx.memory.requests.clone());
-        let pay = |bytes| caller.take(&budget, READING, bytes).map_err(Fault::from);
-        return asked.iter().map(|hosted| hosted.answer(&pay, &books)).collect();
+    let pay = |bytes| {
+        caller
+            .take(&ctx.memory.requests, READING, bytes)
+            .map_err(Fault::from)
+    };
+    let weight: Option<u64> = asked.iter().map(Hosted::weight_if_plain).sum();
+    let rows: Vec<Option<usize>> = asked.iter().map(|hosted| hosted.query.rows()).collect();
+    let are_within = |rows: &[Option<usize>], most| {
+        let all: Option<usize> = rows.iter().copied().sum();
+        all.is_some_and(|all| all <= most)
+    };
+    let mut answers = Vec::with_capacity(asked.len());
+    if are_within(&rows, HOT_ROWS_AT_ONCE) && weight.is_some_and(|weight| weight <= HOT_BYTES_AT_ONCE) {
+        let hot = |hosted: &Hosted| hosted.answer(&hosted.view.hot(), &pay, &books).ok();
+        answers.extend(asked.iter().map_while(hot).map(Ok));
     }
+    let (cold, rows) = (asked.split_off(answers.len()), &rows[answers.len()..]);
+    if are_within(rows, ROWS_AT_ONCE) {
+        answers.extend(
+            cold.iter()
+                .map(|hosted| hosted.answer(&hosted.view.session(), &pay, &books)),
+        );
+    } else {
+        answers.extend(read_apart(ctx, caller, (cold, rows), &books).await);
+    }
+    answers
+}
+
+/// Answers queries with so many rows each in other threads.
+async fn read_apart(
+    ctx: &Context,
+    caller: &Caller,
+    (asked, rows): (Vec<Hosted>, &[Option<usize>]),
+    books: &Books,
+) -> Vec<Result<Reply, Failure>> {
     let mut asked: Vec<Option<Hosted>> = asked.into_iter().map(Some).collect();
     let mut answers: Vec<Option<Result<Reply, Failure>>> = asked.iter().map(|_| None).collect();
-    let shares = deal(&rows, ctx.compute.slots()).into_iter().map(|places| {
+    let shares = deal(rows, ctx.compute.slots()).into_iter().map(|places| {
         let share: Vec<(usize, Hosted)> = places
             .into_iter()
             .filter_map(|place| Some((place, asked[place].take()?)))
@@ -53,7 +89,7 @@ pub(super) async fn read(ctx: &Context, caller: &Caller, asked: Vec<Hosted>) -> 
             let pay = |bytes| caller.take(&budget, READING, bytes).map_err(Fault::from);
             let answers = share
                 .into_iter()
-                .map(|(place, hosted)| (place, hosted.answer(&pay, &books)));
+                .map(|(place, hosted)| (place, hosted.answer(&hosted.view.session(), &pay, &books)));
             answers.collect::<Vec<_>>()
         };
         async move {
@@ -71,12 +107,19 @@ pub(super) async fn read(ctx: &Context, caller: &Caller, asked: Vec<Hosted>) -> 
 }
 
 impl Hosted {
-    fn answer(&self, pay: super::Pay<'_>, books: &Books) -> Result<Reply, Failure> {
+    /// The memory of its answer without texts, if it wants nothing but stored columns of an online read.
+    fn weight_if_plain(&self) -> Option<u64> {
+        let is_plain =
+            matches!(&*self.query, Query::Vectors(reads) if !reads.iter().any(ViewRead::has_windows));
+        (is_plain && self.through.is_none()).then(|| self.query.weight())
+    }
+
+    fn answer(&self, group: &dyn StateReader, pay: super::Pay<'_>, books: &Books) -> Result<Reply, Failure> {
         fail::fail_point!("features::read", |_| Err(Failure::Storage(
             covey_storage::Error::Injected("features::read")
         )));
         let begun = Instant::now();
-        let reply = answer(&self.view.session(), &self.query, self.through, pay)?;
+        let reply = answer(group, &self.query, self.through, pay)?;
         books.answered(&self.query, &reply, begun.elapsed());
         Ok(reply)
     }

@@ -3,43 +3,21 @@
 //! Only this module converts stored rows to feature values, for online reads as well as for training sets.
 
 mod answer;
+mod request;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::iter::repeat_with;
 
-use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::read::{self, AsOf, Cover, Moment, Sweep, WindowPlan, Windows};
 use covey_state::row::Columns;
-use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value};
+use covey_state::{Fault, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 
 use crate::features::group::Pay;
 use crate::features::group::nearby::Nearby;
 use crate::service_plan::FeatureSource;
 use answer::Answer;
-
-/// A request for features of one view, for some entities of the group.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ViewRead {
-    /// The view with the schema version to read.
-    pub(crate) view: Arc<InstalledView>,
-    /// The features.
-    pub(crate) sources: Arc<[FeatureSource]>,
-    /// The entities, each with the time as of which it is read.
-    pub(crate) rows: Vec<(EntityKey, Moment)>,
-}
-
-impl ViewRead {
-    /// Replaces the schema by the group's own one: the schema from another node lacks fields that later releases have added.
-    pub(super) fn use_schema_of(&mut self, group: &dyn StateReader) -> Result<(), Fault> {
-        let schema = Key::Schema(self.view.id, self.view.schema_version);
-        if let Some(Record::View(schema)) = group.get(&schema)? {
-            self.view = Arc::new(schema);
-        }
-        Ok(())
-    }
-}
+pub(crate) use request::ViewRead;
 
 /// The status of a feature value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,8 +44,9 @@ pub(crate) struct ViewValues {
 impl ViewValues {
     /// The answer if no entity has a row.
     pub(crate) fn not_found(features: usize, rows: usize) -> Self {
+        let nulls = || repeat_with(|| Value::Null).take(rows).collect();
         Self {
-            columns: vec![vec![Value::Null; rows]; features],
+            columns: repeat_with(nulls).take(features).collect(),
             statuses: vec![vec![FeatureStatus::NotFound; rows]; features],
         }
     }
@@ -79,6 +58,8 @@ const KEEP_MOMENTS_MIN: usize = 8;
 const SWEPT_MOMENTS_MIN: usize = 4;
 /// The most times of one such pass.
 const SWEPT_MOMENTS_MAX: usize = 16_384;
+/// The most runs into which gaps cut the times of an entity.
+const RUNS_MAX: i64 = 3;
 
 /// Reads the values. Rows after the log index `through` are not visible. Memory for texts is reserved as they are read.
 pub(super) fn read_values(
@@ -87,21 +68,17 @@ pub(super) fn read_values(
     through: Option<u64>,
     pay: Pay<'_>,
 ) -> Result<ViewValues, Fault> {
-    let rows = &wanted.rows;
-    // Entity by entity, and each entity from the oldest time to the newest, so that neighbouring records are read together.
-    let mut by_entity: BTreeMap<&EntityKey, Vec<usize>> = BTreeMap::new();
-    for (place, (entity, _)) in rows.iter().enumerate() {
-        by_entity.entry(entity).or_default().push(place);
-    }
-    by_entity
-        .values_mut()
-        .for_each(|places| places.sort_by_key(|place| rows[*place].1));
-    let entities: Vec<&[usize]> = by_entity.values().map(Vec::as_slice).collect();
+    let order = wanted.reading_order();
+    let is_same_entity = |one: &usize, other: &usize| wanted.rows[*one].0 == wanted.rows[*other].0;
+    let mut entities: Vec<&[usize]> = order.chunk_by(is_same_entity).collect();
+    entities.sort_unstable_by_key(|places| wanted.entity(places[0]));
     let mut answer = Answer::new(wanted, pay);
     let reader = Reader::new(wanted, through);
-    match reader.reads_current() {
-        true => reader.read_current(group, &entities, &mut answer)?,
-        false => reader.read_moments(group, &entities, &mut answer)?,
+    if reader.reads_current() {
+        entities = reader.read_current(group, &entities, &mut answer)?;
+    }
+    if !entities.is_empty() {
+        reader.read_moments(group, &entities, &mut answer)?;
     }
     answer.finish()
 }
@@ -135,33 +112,33 @@ impl<'a> Reader<'a> {
 
     /// Whether the newest rows of the entities are likely to be the answer, which are read in bulk. Windows find the row anyway.
     fn reads_current(&self) -> bool {
-        let is_now = |(_, moment): &(EntityKey, Moment)| !matches!(moment, Moment::AsOf(_));
+        let is_now = |(_, moment): &(usize, Moment)| !matches!(moment, Moment::AsOf(_));
         self.aggregates.is_empty() && self.through.is_none() && self.wanted.rows.iter().all(is_now)
     }
 
-    /// Reads the newest row of each entity, and history where that is not the answer.
-    fn read_current(
+    /// Reads the newest row of each entity. Returns the entities for which that is not the answer as of all their moments.
+    fn read_current<'p>(
         &self,
         group: &dyn StateReader,
-        entities: &[&[usize]],
+        entities: &[&'p [usize]],
         answer: &mut Answer<'_>,
-    ) -> Result<(), Fault> {
-        let (rows, view) = (&self.wanted.rows, &*self.wanted.view);
-        let keys: Vec<&EntityKey> = entities.iter().map(|places| &rows[places[0]].0).collect();
+    ) -> Result<Vec<&'p [usize]>, Fault> {
+        let view = &*self.wanted.view;
+        let keys = entities.iter().map(|places| self.wanted.entity(places[0]));
+        let (keys, mut earlier): (Vec<&EntityKey>, _) = (keys.collect(), Vec::new());
         let columns = Columns::Only(&self.columns);
         group.newest_rows((&keys, view.id), columns, &mut |entity, newest| {
-            for place in entities[entity] {
-                let (of, as_of) = ((keys[entity], view), self.as_of(*place));
-                match read::is_current(group, of, newest, as_of)? {
-                    true => answer.fill(*place, newest, Vec::new())?,
-                    false => {
-                        let earlier = read::earlier_row(group, of, as_of, columns)?;
-                        answer.fill(*place, earlier.as_ref(), Vec::new())?;
-                    }
-                }
+            let places = entities[entity];
+            // A row that is current as of the oldest moment is so as of all later ones.
+            if read::is_current(group, (keys[entity], view), newest, self.as_of(places[0]))? {
+                return places
+                    .iter()
+                    .try_for_each(|place| answer.fill(*place, newest, []));
             }
+            earlier.push(places);
             Ok(())
-        })
+        })?;
+        Ok(earlier)
     }
 
     /// Reads each entity as of all its moments.
@@ -173,15 +150,25 @@ impl<'a> Reader<'a> {
     ) -> Result<(), Fault> {
         let plan = WindowPlan::new(group, &self.wanted.view, &self.aggregates, &self.columns)?;
         let mut cover = plan.cover(Moment::Before(Timestamp::MIN));
-        for places in entities
+        let runs = entities
             .iter()
-            .flat_map(|places| places.chunks(SWEPT_MOMENTS_MAX))
-        {
+            .flat_map(|places| self.runs(places, plan.reach_micros()));
+        for places in runs.flat_map(|places| places.chunks(SWEPT_MOMENTS_MAX)) {
             if places.len() < SWEPT_MOMENTS_MIN || !self.sweep(group, &plan, places, answer)? {
                 self.read_tiles(group, (&plan, &mut cover), places, answer)?;
             }
         }
         Ok(())
+    }
+
+    /// Cuts the moments of an entity where a good part of their time has none, and no window reaches over it: the rows there are not read.
+    fn runs<'p>(&self, places: &'p [usize], reach_micros: i64) -> impl Iterator<Item = &'p [usize]> {
+        let apart = |one: &usize, next: &usize| {
+            let [one, next] = [one, next].map(|place| self.wanted.rows[*place].1.at().micros());
+            next.saturating_sub(one)
+        };
+        let gap = reach_micros.max(apart(&places[0], &places[places.len() - 1]) / RUNS_MAX);
+        places.chunk_by(move |one, next| apart(one, next) <= gap)
     }
 
     /// Reads an entity by one pass over its rows. Returns `false`, and has answered nothing, if that does not pay.
@@ -197,7 +184,13 @@ impl<'a> Reader<'a> {
         if moments.first() == moments.last() {
             return Ok(false);
         }
-        let Some(sweep) = Sweep::read(group, (&rows[places[0]].0, plan), &moments, self.through)? else {
+        let Some(sweep) = Sweep::read(
+            group,
+            (self.wanted.entity(places[0]), plan),
+            &moments,
+            self.through,
+        )?
+        else {
             return Ok(false);
         };
         sweep.visit(&mut |moment, newest, aggregates| {
@@ -220,8 +213,8 @@ impl<'a> Reader<'a> {
             true => group,
             false => &nearby,
         };
-        let entity = &rows[places[0]].0;
-        let windows = Windows::new(group, entity, plan, self.through);
+        let entity = self.wanted.entity(places[0]);
+        let windows = Windows::new(group, entity, plan, self.through).walking();
         let mut windows = match places.len() {
             1 => windows,
             _ => windows.keeping(),
@@ -256,6 +249,8 @@ impl<'a> Reader<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use covey_state::window::{HOUR, MINUTE};
 
     use super::*;
@@ -284,11 +279,8 @@ mod tests {
             FeatureSource::Column(1),
             FeatureSource::Aggregate(0),
         ];
-        let wanted = ViewRead {
-            view: Arc::new(sample::weather()),
-            sources: sources.into(),
-            rows: vec![(EntityKey::text(entity), moment)],
-        };
+        let rows = vec![(EntityKey::text(entity), moment)];
+        let wanted = ViewRead::of_rows(Arc::new(sample::weather()), sources.into(), rows);
         let values = read_values(&replay.group, &wanted, through, &|_| Ok(())).unwrap();
         let columns = values.columns.into_iter().zip(values.statuses);
         columns
@@ -350,17 +342,39 @@ mod tests {
         let mut replay = Replay::of(sample::weather());
         replay.push(jfk(), NOON, wind(2.0));
         let (jfk, lga) = (EntityKey::text("JFK"), EntityKey::text("LGA"));
-        let wanted = ViewRead {
-            view: Arc::new(sample::weather()),
-            sources: [FeatureSource::Column(0)].into(),
-            rows: [&jfk, &lga, &jfk]
-                .map(|entity| (entity.clone(), as_of(NOON)))
-                .into(),
-        };
-        let values = read_values(&replay.group, &wanted, None, &|_| Ok(())).unwrap();
+        let rows = [&jfk, &lga, &jfk].map(|entity| (entity.clone(), as_of(NOON)));
         assert_eq!(
-            values.columns,
-            [[Value::Float64(2.0), Value::Null, Value::Float64(2.0)]]
+            winds(&replay, rows.into()),
+            [Value::Float64(2.0), Value::Null, Value::Float64(2.0)]
+        );
+    }
+
+    fn winds(replay: &Replay, rows: Vec<(EntityKey, Moment)>) -> Vec<Value> {
+        let sources = [FeatureSource::Column(0)].into();
+        let wanted = ViewRead::of_rows(Arc::new(sample::weather()), sources, rows);
+        let values = read_values(&replay.group, &wanted, None, &|_| Ok(())).unwrap();
+        values.columns.concat()
+    }
+
+    #[test]
+    fn the_newest_row_answers_only_the_moments_after_it() {
+        let mut replay = Replay::of(sample::weather());
+        replay.push(jfk(), NOON, wind(2.0));
+        replay.push(jfk(), NOON + 10, wind(4.0));
+        let row = |after| {
+            (
+                EntityKey::text("JFK"),
+                Moment::Before(Timestamp::from_micros(NOON + after)),
+            )
+        };
+        let (old, new) = (Value::Float64(2.0), Value::Float64(4.0));
+        assert_eq!(
+            winds(&replay, [11, 10].map(row).into()),
+            [new.clone(), old.clone()]
+        );
+        assert_eq!(
+            winds(&replay, [12, 0, 10, 11, 1].map(row).into()),
+            [new.clone(), Value::Null, old.clone(), new, old]
         );
     }
 }

@@ -77,7 +77,7 @@ proptest! {
 }
 
 /// A row every ten seconds, of which every other one became known twenty minutes later.
-fn crowded(definition: &FeatureView) -> World {
+pub(super) fn crowded(definition: &FeatureView) -> World {
     let fact = |number: i32| -> Fact {
         let (count, late) = (i64::from(number), i64::from(number % 2) * 20 * MINUTE);
         (

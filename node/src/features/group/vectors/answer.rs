@@ -88,14 +88,16 @@ impl<'a> Answer<'a> {
 }
 
 /// The value of a column of a row, if there is one.
+#[inline]
 fn column_value(row: Option<(&Row, RowStatus)>, position: usize) -> (Value, FeatureStatus) {
     match row {
         None => (Value::Null, FeatureStatus::NotFound),
         Some((_, RowStatus::Expired)) => (Value::Null, FeatureStatus::OutsideMaxAge),
         // A row of an older schema version is shorter and has no value for columns that were added later.
-        Some((row, RowStatus::Present)) => {
-            with_status(row.values.get(position).cloned().unwrap_or(Value::Null))
-        }
+        Some((row, RowStatus::Present)) => match row.values.get(position) {
+            Some(Value::Float64(number)) => (Value::Float64(*number), FeatureStatus::Present),
+            other => with_status(other.cloned().unwrap_or(Value::Null)),
+        },
     }
 }
 

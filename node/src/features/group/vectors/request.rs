@@ -1,0 +1,137 @@
+//! A request for features of one view, as a node holds it and as it travels to another one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
+use covey_state::read::Moment;
+use covey_state::{Fault, Key, Record, StateReader};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::service_plan::FeatureSource;
+
+/// A request for features of one view, for some entities of the group.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct ViewRead {
+    /// The view with the schema version to read.
+    pub(crate) view: Arc<InstalledView>,
+    /// The features.
+    pub(crate) sources: Arc<[FeatureSource]>,
+    /// The entities, each one once.
+    pub(crate) entities: Vec<EntityKey>,
+    /// For each row the place of its entity, and the time as of which it is read.
+    pub(crate) rows: Vec<(usize, Moment)>,
+}
+
+impl ViewRead {
+    /// A request for rows that name their entities themselves.
+    pub(crate) fn of_rows(
+        view: Arc<InstalledView>,
+        sources: Arc<[FeatureSource]>,
+        rows: Vec<(EntityKey, Moment)>,
+    ) -> Self {
+        let (mut entities, mut places) = (Vec::new(), BTreeMap::new());
+        let numbered = rows.into_iter().map(|(entity, moment)| {
+            let place = places.entry(entity).or_insert_with_key(|entity| {
+                entities.push(entity.clone());
+                entities.len() - 1
+            });
+            (*place, moment)
+        });
+        let rows = numbered.collect();
+        Self {
+            view,
+            sources,
+            entities,
+            rows,
+        }
+    }
+
+    /// The entity of the row at this place.
+    pub(crate) fn entity(&self, row: usize) -> &EntityKey {
+        &self.entities[self.rows[row].0]
+    }
+
+    /// The places of the rows entity by entity, and of each entity from the oldest time to the newest, so that neighbouring records are read
+    /// together. A counting sort.
+    pub(super) fn reading_order(&self) -> Vec<usize> {
+        let rows = &self.rows;
+        let mut next = vec![0; self.entities.len()];
+        rows.iter().for_each(|(entity, _)| next[*entity] += 1);
+        let mut before = 0;
+        for count in &mut next {
+            before += std::mem::replace(count, before);
+        }
+        let mut order = vec![0; rows.len()];
+        for (place, (entity, _)) in rows.iter().enumerate() {
+            order[next[*entity]] = place;
+            next[*entity] += 1;
+        }
+        for places in order.chunk_by_mut(|one, other| rows[*one].0 == rows[*other].0) {
+            places.sort_by_key(|place| rows[*place].1);
+        }
+        order
+    }
+
+    /// Whether one of the features is a window.
+    pub(crate) fn has_windows(&self) -> bool {
+        let mut sources = self.sources.iter();
+        sources.any(|source| matches!(source, FeatureSource::Aggregate(_)))
+    }
+
+    /// Replaces the schema by the group's own one: the schema from another node lacks fields that later releases have added.
+    pub(in crate::features::group) fn use_schema_of(&mut self, group: &dyn StateReader) -> Result<(), Fault> {
+        let schema = Key::Schema(self.view.id, self.view.schema_version);
+        if let Some(Record::View(schema)) = group.get(&schema)? {
+            self.view = Arc::new(schema);
+        }
+        Ok(())
+    }
+}
+
+/// Between nodes every row names its entity, which is what nodes of all releases understand.
+impl Serialize for ViewRead {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let rows = self.rows.iter();
+        let rows: Vec<_> = rows
+            .map(|(entity, moment)| (&self.entities[*entity], moment))
+            .collect();
+        (&self.view, &self.sources, rows).serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for ViewRead {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let (view, sources, rows) = Deserialize::deserialize(from)?;
+        Ok(Self::of_rows(view, sources, rows))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use covey_state::Timestamp;
+
+    use super::*;
+    use crate::group_client::{decode, encode};
+    use crate::service_plan::sample;
+
+    #[test]
+    fn it_travels_in_the_bytes_of_release_0_1() {
+        #[derive(Serialize)]
+        struct Released {
+            view: InstalledView,
+            sources: Vec<FeatureSource>,
+            rows: Vec<(EntityKey, Moment)>,
+        }
+        let row = |(name, at): (&str, i64)| (EntityKey::text(name), Moment::AsOf(Timestamp::from_micros(at)));
+        let released = Released {
+            view: sample::weather(),
+            sources: vec![FeatureSource::Column(1)],
+            rows: [("JFK", 1), ("LGA", 2), ("JFK", 3)].map(row).into(),
+        };
+        let read: ViewRead = decode(&encode(&released)).unwrap();
+        assert_eq!((read.entities.len(), read.entity(2)), (2, &released.rows[2].0));
+        assert_eq!(encode(&read), encode(&released));
+    }
+}

@@ -1,0 +1,93 @@
+//! The join keys of a view in the columns of a table.
+
+use std::hash::{Hash, Hasher};
+
+use covey_state::Value;
+use covey_state::entity::EntityKey;
+
+use crate::error::Failure;
+use crate::features::push::entity_key;
+use crate::rows::TableRows;
+use crate::service_plan::ViewPlan;
+
+/// The columns of a table with the join keys of a view.
+pub(super) struct KeyColumns<'a> {
+    plan: &'a ViewPlan,
+    columns: Vec<&'a [Value]>,
+}
+
+/// Finds them, or names the one that is missing.
+pub(super) fn key_columns<'a>(plan: &'a ViewPlan, table: &'a TableRows) -> Result<KeyColumns<'a>, Failure> {
+    let mut columns = Vec::with_capacity(plan.keys.len());
+    for key in &plan.keys {
+        let column = table.column(&key.name).ok_or_else(|| {
+            let (view, given) = (&plan.view.definition.name, table.names_text());
+            let (name, data_type) = (&key.name, key.data_type);
+            let reason =
+                format!("join key `{name}` ({data_type}) of view `{view}` is missing; given: {given}");
+            Failure::invalid("entities", reason)
+        })?;
+        columns.push(column);
+    }
+    Ok(KeyColumns { plan, columns })
+}
+
+impl KeyColumns<'_> {
+    /// The key of a row, by which rows of the same entity are found without making one.
+    pub(super) fn key(&self, row: usize) -> RowKey<'_> {
+        let columns = &self.columns;
+        RowKey { columns, row }
+    }
+
+    /// The entity of a row; `None` if a part of its key is null, because no entity can have such a key.
+    pub(super) fn entity(&self, row: usize) -> Result<Option<EntityKey>, Failure> {
+        let values = || self.columns.iter().map(|column| &column[row]);
+        let join_keys = &self.plan.keys;
+        if let Some(entity) = entity_key(values(), join_keys.iter().map(|key| key.data_type)) {
+            return Ok(Some(entity));
+        }
+        for (value, key) in values().zip(join_keys) {
+            if let Some(found) = value.data_type().filter(|found| *found != key.data_type) {
+                let reason = format!(
+                    "join key `{}` of row {row} must be {} and is {found}",
+                    key.name, key.data_type
+                );
+                return Err(Failure::invalid("entities", reason));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// The values of a row's join keys, where they lie.
+pub(super) struct RowKey<'a> {
+    columns: &'a [&'a [Value]],
+    row: usize,
+}
+
+impl RowKey<'_> {
+    fn values(&self) -> impl Iterator<Item = &Value> {
+        self.columns.iter().map(|column| &column[self.row])
+    }
+}
+
+impl Hash for RowKey<'_> {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        for value in self.values() {
+            match value {
+                Value::Int64(number) => number.hash(hasher),
+                Value::String(text) => text.hash(hasher),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl PartialEq for RowKey<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        let mut pairs = self.values().zip(other.values());
+        pairs.all(|(one, other)| one.same_bits(other))
+    }
+}
+
+impl Eq for RowKey<'_> {}

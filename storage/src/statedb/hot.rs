@@ -1,0 +1,219 @@
+//! Hot records: those that reads of features look up again and again stay in memory, above all the newest rows of entities.
+//!
+//! The batches of all groups are numbered as they are written, which in each group is the order of its log, and a view knows how many had
+//! been written before it was taken. A batch removes the records that it changes before it is written, and a record is kept only by a
+//! view that has every batch of its group. So nothing expires, and nothing has to be told to anybody.
+//!
+//! Invariant: a view finds here exactly the bytes that it would read from the database, or nothing.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use covey_state::{GroupId, Key};
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+
+/// Larger values are left to the cache of blocks.
+const VALUE_BYTES_MAX: usize = 16 << 10;
+/// The memory of a record besides its key and its value: its place in the cache, and what the allocator adds.
+const RECORD_BYTES: usize = 160;
+/// The memory of a record as it is expected, by which the cache plans.
+const EXPECTED_BYTES: usize = 512;
+
+/// The bytes under a key; `None` if there is no such record.
+pub(super) type Stored = Option<Arc<[u8]>>;
+
+/// Whether records under such a key are kept.
+pub(super) const fn may_be_hot(key: &Key) -> bool {
+    matches!(
+        key,
+        Key::Latest(..) | Key::Replacement(..) | Key::Retired(_) | Key::SchemaHead(_) | Key::Schema(..)
+    )
+}
+
+/// The hot records of all groups, by their stored keys.
+pub(super) struct Hot {
+    records: Cache<Box<[u8]>, Kept, ByMemory>,
+    writes: RwLock<Writes>,
+}
+
+/// The hot records as of one view.
+#[derive(Clone)]
+pub(super) struct Seen {
+    hot: Arc<Hot>,
+    /// The writes up to this number are in the view. Later ones may be.
+    written: u64,
+}
+
+/// A write to a group that goes on until this is dropped.
+pub(super) struct Writing<'a> {
+    hot: &'a Hot,
+    group: GroupId,
+}
+
+#[derive(Clone)]
+struct Kept {
+    stored: Stored,
+    /// The number of the group's last write before it was read.
+    since: u64,
+}
+
+#[derive(Default)]
+struct Writes {
+    /// How many have ended.
+    count: u64,
+    groups: BTreeMap<GroupId, GroupWrites>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct GroupWrites {
+    /// How many go on.
+    open: u32,
+    /// The number of the one that ended last.
+    last: u64,
+    /// Records that were read before the write with this number are void.
+    valid_since: u64,
+}
+
+impl Hot {
+    /// No records yet, and room for so many bytes of them.
+    pub(super) fn new(bytes: usize) -> Self {
+        Self {
+            records: Cache::with_weighter(bytes / EXPECTED_BYTES, bytes as u64, ByMemory),
+            writes: RwLock::default(),
+        }
+    }
+
+    /// The memory of the records, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.records.weight()
+    }
+
+    /// What a view may use that is taken after this call.
+    pub(super) fn seen(self: &Arc<Self>) -> Seen {
+        Seen {
+            hot: Arc::clone(self),
+            written: self.writes().count,
+        }
+    }
+
+    /// Begins a write that changes no hot record but those under these stored keys.
+    pub(super) fn changing<'k>(&self, group: GroupId, keys: impl Iterator<Item = &'k [u8]>) -> Writing<'_> {
+        self.writes_mut().groups.entry(group).or_default().open += 1;
+        keys.for_each(|key| drop(self.records.remove(key)));
+        Writing { hot: self, group }
+    }
+
+    /// Begins a write that may change any record of the group.
+    pub(super) fn changing_all(&self, group: GroupId) -> Writing<'_> {
+        let mut writes = self.writes_mut();
+        let next = writes.count + 1;
+        let of_group = writes.groups.entry(group).or_default();
+        of_group.open += 1;
+        of_group.valid_since = next;
+        Writing { hot: self, group }
+    }
+
+    fn writes(&self) -> RwLockReadGuard<'_, Writes> {
+        self.writes.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn writes_mut(&self) -> RwLockWriteGuard<'_, Writes> {
+        self.writes.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Writing<'_> {
+    fn drop(&mut self) {
+        let mut writes = self.hot.writes_mut();
+        writes.count += 1;
+        let number = writes.count;
+        let of_group = writes.groups.entry(self.group).or_default();
+        of_group.open -= 1;
+        of_group.last = number;
+    }
+}
+
+impl Seen {
+    /// Looks up records of a group: what is stored under a key, if that is known here.
+    pub(super) fn finder(&self, group: GroupId) -> impl Fn(&[u8]) -> Option<Stored> {
+        let valid = self.hot.writes().of(group).valid_since..=self.written;
+        move |key| {
+            let kept = self.hot.records.get(key)?;
+            valid.contains(&kept.since).then_some(kept.stored)
+        }
+    }
+
+    /// Keeps what the view has read under a key, unless its group may have been written to since the view was taken.
+    pub(super) fn keep(&self, group: GroupId, key: &[u8], value: Option<&[u8]>) {
+        if value.is_some_and(|value| value.len() > VALUE_BYTES_MAX) {
+            return;
+        }
+        // The lock is held until the record is there, so that a write that begins meanwhile finds and removes it.
+        let writes = self.hot.writes();
+        let GroupWrites { open, last, .. } = writes.of(group);
+        if open == 0 && last <= self.written {
+            let stored = value.map(Arc::from);
+            self.hot.records.insert(key.into(), Kept { stored, since: last });
+        }
+    }
+}
+
+impl Writes {
+    fn of(&self, group: GroupId) -> GroupWrites {
+        self.groups.get(&group).copied().unwrap_or_default()
+    }
+}
+
+#[derive(Clone)]
+struct ByMemory;
+
+impl Weighter<Box<[u8]>, Kept> for ByMemory {
+    fn weight(&self, key: &Box<[u8]>, kept: &Kept) -> u64 {
+        (RECORD_BYTES + key.len() + kept.stored.as_ref().map_or(0, |value| value.len())) as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP: GroupId = GroupId::new(1);
+    const KEY: &[u8] = b"key";
+
+    fn hot() -> Arc<Hot> {
+        Arc::new(Hot::new(1 << 20))
+    }
+
+    #[test]
+    fn a_view_from_before_the_end_of_a_write_keeps_nothing() {
+        let hot = hot();
+        let before = hot.seen();
+        let writing = hot.changing(GROUP, [KEY].into_iter());
+        let during = hot.seen();
+        during.keep(GROUP, KEY, Some(b"old"));
+        drop(writing);
+        before.keep(GROUP, KEY, Some(b"old"));
+        during.keep(GROUP, KEY, Some(b"old"));
+        assert_eq!(hot.seen().finder(GROUP)(KEY), None);
+    }
+
+    #[test]
+    fn writes_to_other_keys_and_other_groups_leave_a_record_hot() {
+        let hot = hot();
+        let elsewhere = hot.changing_all(GroupId::new(2));
+        hot.seen().keep(GROUP, KEY, None);
+        drop((elsewhere, hot.changing(GROUP, [b"other".as_slice()].into_iter())));
+        assert_eq!(hot.seen().finder(GROUP)(KEY), Some(None));
+    }
+
+    #[test]
+    fn the_records_take_no_more_than_their_memory() {
+        let hot = hot();
+        let seen = hot.seen();
+        for number in 0..10_000_u32 {
+            seen.keep(GROUP, &number.to_be_bytes(), Some(&[0; 1_000]));
+        }
+        assert!((1 << 19..=1 << 20).contains(&hot.bytes()), "{}", hot.bytes());
+    }
+}

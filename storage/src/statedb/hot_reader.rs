@@ -1,0 +1,55 @@
+//! Reads of a view that never wait for a disk: they have their answer from the hot records, or fail.
+
+use std::ops::ControlFlow;
+
+use covey_state::entity::EntityKey;
+use covey_state::key::Table;
+use covey_state::row::Columns;
+use covey_state::state_reader::VisitNewest;
+use covey_state::{Fault, Key, Record, Row, StateReader, ViewId};
+
+use super::layout;
+use super::view::GroupView;
+
+/// A reader of the hot records of one view. What it fails to read, a [`super::Session`] of the view reads and keeps.
+pub struct HotReader<'a>(pub(super) &'a GroupView);
+
+/// What is wanted is not in memory.
+#[derive(Debug, thiserror::Error)]
+#[error("the record is not among the hot ones")]
+struct Cold;
+
+fn cold() -> Fault {
+    Fault(Box::new(Cold))
+}
+
+impl StateReader for HotReader<'_> {
+    fn get(&self, key: &Key) -> Result<Option<Record>, Fault> {
+        let stored_key = layout::stored_key(self.0.group(), key);
+        let value = self.0.hot_finder()?(&stored_key).ok_or_else(cold)?;
+        let record = value.map(|value| self.0.decode(key.table(), &stored_key, &value));
+        Ok(record.transpose()?)
+    }
+
+    fn scan(&self, _: &Key, _: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault> {
+        Err(cold())
+    }
+
+    fn newest_rows(
+        &self,
+        (entities, view): (&[&EntityKey], ViewId),
+        columns: Columns<'_>,
+        visit: VisitNewest<'_>,
+    ) -> Result<(), Fault> {
+        let (find, mut row) = (self.0.hot_finder()?, Row::default());
+        for (place, entity) in entities.iter().enumerate() {
+            let key = layout::stored_key(self.0.group(), &Key::Latest((*entity).clone(), view));
+            let value = find(&key).ok_or_else(cold)?;
+            if let Some(value) = &value {
+                self.0.read_row((Table::Latest, &key), value, columns, &mut row)?;
+            }
+            visit(place, value.map(|_| &row))?;
+        }
+        Ok(())
+    }
+}

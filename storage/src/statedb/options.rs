@@ -1,0 +1,57 @@
+//! How RocksDB is set up for the state.
+
+use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options};
+
+use super::StateDbConfig;
+use crate::{files, footprint};
+
+/// Bits of bloom filter per key: one percent of the reads of missing keys read a block in vain.
+const BLOOM_BITS_PER_KEY: f64 = 10.0;
+/// The part of a memtable that its bloom filter takes: with records of 100 bytes some 16 bits per key.
+const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
+
+/// The options of the database as a whole.
+pub(super) fn database_options(config: &StateDbConfig) -> Options {
+    let mut options = Options::default();
+    options.create_if_missing(true);
+    options.create_missing_column_families(true);
+    // The end of the write-ahead log is not synced, so a power loss may leave holes in it. Recovery stops at the first hole, and
+    // the entries after it are applied again from the Raft log.
+    options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+    options.set_paranoid_checks(true);
+    options.set_max_total_wal_size(8 * config.memtable_bytes as u64);
+    options.set_db_write_buffer_size(4 * config.memtable_bytes);
+    options.set_max_background_jobs(2);
+    files::write_steadily(&mut options);
+    options.set_keep_log_file_num(4);
+    options.set_max_open_files(footprint::open_files(config.open_files_max));
+    config.encryption.apply_to(&mut options);
+    options
+}
+
+/// The options of every table; also those of the files of a snapshot, which become part of a table as they are.
+pub(super) fn table_options(config: &StateDbConfig) -> Options {
+    let mut blocks = BlockBasedOptions::default();
+    blocks.set_block_cache(&Cache::new_lru_cache(config.block_cache_bytes));
+    blocks.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
+    blocks.set_whole_key_filtering(true);
+    // Indexes and filters grow with the data and the cache does not, so they are kept in the cache. They are partitioned, so that
+    // a lookup loads a few kilobytes of them and not those of a whole file.
+    blocks.set_cache_index_and_filter_blocks(true);
+    blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
+    blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    blocks.set_pin_top_level_index_and_filter(true);
+    blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    blocks.set_partition_filters(true);
+    blocks.set_format_version(5);
+    let mut options = Options::default();
+    options.set_block_based_table_factory(&blocks);
+    options.set_compression_type(DBCompressionType::Lz4);
+    options.set_write_buffer_size(config.memtable_bytes);
+    options.set_max_write_buffer_number(3);
+    // Most keys that are looked up while an entry is applied do not exist: those of new events, requests and predictions.
+    options.set_memtable_whole_key_filtering(true);
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
+    config.encryption.apply_to(&mut options);
+    options
+}

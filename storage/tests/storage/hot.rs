@@ -1,0 +1,152 @@
+//! Hot records: every view reads through them what it reads without them, whatever was written before and after it was taken.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use covey_state::entity::EntityKey;
+use covey_state::row::Columns;
+use covey_state::{Change, Fault, GroupId, Key, Row, StateReader, ViewId};
+use covey_storage::{GroupState, GroupView, StateDb, StateDbConfig};
+use proptest::prelude::*;
+use tempfile::TempDir;
+
+use crate::sample::{apply, row};
+
+const VIEW: ViewId = ViewId::new(2);
+const GROUP: GroupId = GroupId::new(1);
+const ENTITIES: i64 = 4;
+
+fn open() -> (TempDir, StateDb) {
+    let directory = tempfile::tempdir().unwrap();
+    let state = StateDb::open(&directory.path().join("state"), StateDbConfig::default()).unwrap();
+    (directory, state)
+}
+
+fn key(entity: i64) -> Key {
+    Key::Latest(EntityKey::integer(entity), VIEW)
+}
+
+fn put(group: &GroupState, entity: i64, number: u64) {
+    apply(
+        group,
+        vec![Change::Put(key(entity), row(number).into())],
+        "applied",
+    );
+}
+
+/// The newest rows of all entities, read at once.
+fn newest(reader: &dyn StateReader) -> Result<Vec<Option<Row>>, Fault> {
+    let entities: Vec<EntityKey> = (0..ENTITIES).map(EntityKey::integer).collect();
+    let mut rows = Vec::new();
+    reader.newest_rows(
+        (&entities.iter().collect::<Vec<_>>(), VIEW),
+        Columns::All,
+        &mut |_, row| {
+            rows.push(row.cloned());
+            Ok(())
+        },
+    )?;
+    Ok(rows)
+}
+
+/// The view itself reads the database only.
+fn assert_true_to_the_database(view: &GroupView) {
+    let stored = newest(view).unwrap();
+    if let Ok(hot) = newest(&view.hot()) {
+        assert_eq!(hot, stored);
+    }
+    assert_eq!(view.session().get(&key(0)).unwrap(), view.get(&key(0)).unwrap());
+    assert_eq!(newest(&view.session()).unwrap(), stored);
+}
+
+#[test]
+fn what_a_session_has_read_is_hot_until_it_is_changed() {
+    let (_directory, state) = open();
+    let group = state.group(GROUP);
+    put(&group, 0, 1);
+    assert!(newest(&group.read().hot()).is_err());
+    let rows = newest(&group.read().session()).unwrap();
+    assert_eq!(newest(&group.read().hot()).unwrap(), rows);
+    assert!(state.memory().hot > 0);
+    put(&group, 1, 2);
+    let view = group.read();
+    assert_eq!(view.hot().get(&key(0)).unwrap(), Some(row(1).into()));
+    assert!(
+        view.hot().get(&key(1)).is_err(),
+        "that it had no row is forgotten"
+    );
+}
+
+#[test]
+fn a_snapshot_that_is_installed_outdates_hot_records() {
+    let (directory, state) = open();
+    let (group, files) = (state.group(GROUP), directory.path().join("snapshot"));
+    put(&group, 0, 1);
+    let manifest = group.export(&files).unwrap();
+    put(&group, 0, 2);
+    assert_true_to_the_database(&group.read());
+    group.install(&manifest, &files).unwrap();
+    assert_eq!(newest(&group.read().session()).unwrap()[0], Some(row(1)));
+}
+
+#[test]
+fn readers_beside_a_writer_never_get_the_row_of_another_moment() {
+    let (_directory, state) = open();
+    let (group, is_written) = (state.group(GROUP), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| {
+                while !is_written.load(Ordering::Relaxed) {
+                    assert_true_to_the_database(&state.snapshot().group(GROUP));
+                }
+            });
+        }
+        (0..ENTITIES)
+            .cycle()
+            .zip(0..5_000)
+            .for_each(|(entity, number)| put(&group, entity, number));
+        is_written.store(true, Ordering::Relaxed);
+    });
+    assert_true_to_the_database(&group.read());
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Put(i64),
+    Delete(i64),
+    DeleteFrom(i64),
+    Erase,
+    TakeView,
+    Read(prop::sample::Index),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        6 => (0..ENTITIES).prop_map(Step::Put),
+        2 => (0..ENTITIES).prop_map(Step::Delete),
+        1 => (0..ENTITIES).prop_map(Step::DeleteFrom),
+        1 => Just(Step::Erase),
+        6 => Just(Step::TakeView),
+        9 => any::<prop::sample::Index>().prop_map(Step::Read),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn old_and_new_views_in_any_order_read_what_the_database_has(steps in prop::collection::vec(step(), 200)) {
+        let (_directory, state) = open();
+        let mut views = vec![state.group(GROUP).read()];
+        for (number, step) in (0..).zip(steps) {
+            let group = state.group(GROUP);
+            match step {
+                Step::Put(entity) => put(&group, entity, number),
+                Step::Delete(entity) => apply(&group, vec![Change::Delete(key(entity))], "applied"),
+                Step::DeleteFrom(entity) => apply(&group, vec![Change::DeleteRange(key(entity), key(ENTITIES))], "applied"),
+                Step::Erase => group.clear().unwrap(),
+                Step::TakeView => views.push(group.read()),
+                Step::Read(which) => assert_true_to_the_database(which.get(&views[views.len().saturating_sub(3)..])),
+            }
+        }
+    }
+}
