@@ -5,9 +5,10 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
-use std::hash::{BuildHasher, Hash, Hasher};
+use std::hash::BuildHasher;
 
-use covey_state::Value;
+use covey_state::value::Content;
+use covey_state::{DataType, Value};
 
 use crate::batch::Batch;
 use crate::sieve::{CREATED_TIME, EVENT_TIME};
@@ -31,9 +32,7 @@ pub struct Numbered {
 impl Copies {
     /// Numbers the rows of the next batch.
     pub fn number(&mut self, batch: &Batch) -> Numbered {
-        let mut columns: Vec<(&String, &Vec<Value>)> = batch.names.iter().zip(&batch.columns).collect();
-        columns.sort_unstable_by_key(|(name, _)| *name);
-        let hashes: Vec<u64> = (0..batch.rows()).map(|row| self.hash(&columns, row)).collect();
+        let hashes = self.hashes(batch);
         let follows = hashes.iter().any(|hash| self.counts.contains_key(hash));
         let copies = hashes.into_iter().map(|hash| {
             let count = self.counts.entry(hash).or_default();
@@ -46,23 +45,47 @@ impl Copies {
         }
     }
 
-    /// Hashes the content of a row. Rows are equal regardless of the order of columns, and a missing column equals a null.
-    fn hash(&self, columns: &[(&String, &Vec<Value>)], row: usize) -> u64 {
-        let value = |wanted: &str| {
-            let column = columns.iter().find(|(name, _)| *name == wanted);
-            column.map(|(_, values)| &values[row])
-        };
-        let made_when_true = value(CREATED_TIME) == value(EVENT_TIME);
-        let mut hasher = self.hasher.build_hasher();
-        for (name, values) in columns {
-            if values[row].is_null() || made_when_true && *name == CREATED_TIME {
-                continue;
+    /// Hashes the content of each row. Rows are equal regardless of the order of columns, and a missing column equals a null.
+    fn hashes(&self, batch: &Batch) -> Vec<u64> {
+        let named = batch.names.iter().zip(&batch.columns);
+        let mut columns: Vec<(u64, bool, &[Value])> = named
+            .map(|(name, values)| {
+                (
+                    self.hasher.hash_one(name),
+                    name == CREATED_TIME,
+                    values.as_slice(),
+                )
+            })
+            .collect();
+        columns.sort_unstable_by_key(|(name, ..)| *name);
+        let (event_times, mut bytes) = (batch.column(EVENT_TIME), Vec::new());
+        let hash = |row: usize| {
+            bytes.clear();
+            for (name, is_created, values) in &columns {
+                let made_when_true =
+                    *is_created && event_times.is_some_and(|times| times[row] == values[row]);
+                if !made_when_true {
+                    describe(*name, &values[row], &mut bytes);
+                }
             }
-            name.hash(&mut hasher);
-            (values[row].data_type(), values[row].content()).hash(&mut hasher);
-        }
-        hasher.finish()
+            self.hasher.hash_one(&bytes)
+        };
+        (0..batch.rows()).map(hash).collect()
     }
+}
+
+/// Adds bytes that no other value of any column has, and none for a null.
+fn describe(column: u64, value: &Value, to: &mut Vec<u8>) {
+    let (bits, rest) = match value.content() {
+        Content::Nothing => return,
+        Content::Bits(bits) => (bits, [].as_slice()),
+        Content::Text(text) => (text.len() as u64, text.as_bytes()),
+        Content::Bytes(bytes) => (bytes.len() as u64, bytes),
+    };
+    to.extend_from_slice(&column.to_le_bytes());
+    to.extend(value.data_type().map(DataType::number));
+    to.extend_from_slice(&bits.to_le_bytes());
+    to.extend_from_slice(rest);
 }
 
 #[cfg(test)]
