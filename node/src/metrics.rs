@@ -18,6 +18,7 @@ use prometheus::{
 use crate::clock::Offset;
 use crate::error::Failure;
 use crate::memory::Part;
+pub use activity::PROBES;
 pub use disk::DiskMetrics;
 pub use inference::{Answering, Effort, InferenceMetrics, Meter};
 pub use models::{InMemory, ModelFault, ModelMetrics};

@@ -11,6 +11,19 @@ use super::Metrics;
 /// The service that only nodes use.
 const OF_NODES: &str = "covey.node.v1.";
 
+/// Questions about the health of a node. They are no work of it, and a busy node has to answer them, too: who asks them starts a node anew
+/// that does not.
+pub const PROBES: [&str; 8] = [
+    "health",
+    "inference.GRPCInferenceService/ServerLive",
+    "inference.GRPCInferenceService/ServerReady",
+    "inference.GRPCInferenceService/ModelReady",
+    "v2/health/live",
+    "v2/health/ready",
+    "v2/models/{model}/ready",
+    "v2/models/{model}/versions/{version}/ready",
+];
+
 /// What clients have asked of this node, and what its replicas have answered.
 #[derive(Debug, Default, PartialEq)]
 pub struct Served {
@@ -49,7 +62,7 @@ impl Served {
 fn count_call(calls: &mut BTreeMap<String, v1::CallActivity>, metric: &Metric) {
     let (call, histogram) = (label(metric, "method"), metric.get_histogram());
     let requests = histogram.get_sample_count();
-    if call.starts_with(OF_NODES) || requests == 0 {
+    if call.starts_with(OF_NODES) || PROBES.contains(&call) || requests == 0 {
         return;
     }
     let known = calls.entry(call.to_owned()).or_default();
@@ -178,6 +191,18 @@ mod tests {
         };
         let expected = [range(0.002, 3), range(f64::INFINITY, 1)];
         assert_eq!(push.durations.as_ref().unwrap().ranges, expected);
+    }
+
+    #[test]
+    fn health_probes_are_no_requests_of_clients() {
+        let metrics = Metrics::new().unwrap();
+        for probe in ["health", "v2/health/ready"] {
+            metrics
+                .request_seconds
+                .with_label_values(&[probe, "Ok"])
+                .observe(0.001);
+        }
+        assert_eq!(metrics.served().calls, []);
     }
 
     #[test]

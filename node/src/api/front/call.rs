@@ -11,24 +11,13 @@ use prost::Message as _;
 use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
 
 use super::connect::{Form, Misfit};
+use crate::metrics::PROBES;
 
 /// The services for clients to which the limits do not apply: operators have to reach a node that is busy.
 const OPERATED: [&str; 3] = [
     covey_proto::v1::cluster_server::SERVICE_NAME,
     covey_proto::v1::admin_server::SERVICE_NAME,
     covey_proto::v1::access_server::SERVICE_NAME,
-];
-
-/// Questions that a busy node has to answer, too: who asks them starts a node anew that does not.
-const PROBES: [&str; 8] = [
-    "health",
-    "inference.GRPCInferenceService/ServerLive",
-    "inference.GRPCInferenceService/ServerReady",
-    "inference.GRPCInferenceService/ModelReady",
-    "v2/health/live",
-    "v2/health/ready",
-    "v2/models/{model}/ready",
-    "v2/models/{model}/versions/{version}/ready",
 ];
 
 /// The beginning of the routes of MLflow's API. Several of its calls have the same path, and differ in their methods.
