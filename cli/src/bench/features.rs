@@ -6,6 +6,7 @@
 //! At last a training set is joined beside polars and DuckDB. The figures of a peer that is not installed are left out.
 
 mod feast;
+mod growth;
 mod join;
 mod load;
 mod numbers;
@@ -101,6 +102,7 @@ async fn all(systems: &Systems, root: &Path) -> Result<Vec<(String, f64)>> {
     println!("{}", table(&lines));
     let mut figures = figures(&lines);
     figures.extend(writes::measure(&systems.store, root).await?);
+    figures.extend(growth::measure(&systems.store, root).await.context("growing")?);
     Ok(figures)
 }
 

@@ -8,6 +8,7 @@ use anyhow::{Result, bail};
 use futures::future::try_join_all;
 
 use super::feast::FeastClient;
+use super::growth::WindowReader;
 use super::redis::RedisClient;
 use super::store::{Predictor, Reader};
 use super::{check, numbers};
@@ -22,6 +23,7 @@ const MEASURED: Duration = Duration::from_millis(1_500);
 pub(super) enum Session {
     Covey(Reader),
     Predict(Predictor),
+    Windows(WindowReader),
     Redis(RedisClient),
     RedisPacked(RedisClient),
     Feast(FeastClient),
@@ -33,6 +35,7 @@ impl Session {
         let entities: Vec<u64> = numbers::entities(request, count).collect();
         let (system, rows) = match self {
             Self::Predict(predictor) => return predictor.ask(request, count).await,
+            Self::Windows(reader) => return reader.ask(request, count).await,
             Self::Covey(reader) => ("covey", reader.ask(&entities).await?),
             Self::Redis(redis) => ("redis", redis.fields(&entities).await?),
             Self::RedisPacked(redis) => ("redis", redis.packed(&entities).await?),

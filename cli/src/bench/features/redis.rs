@@ -67,9 +67,10 @@ impl Redis {
         let mut client = self.connect().await?;
         for first in (0..ENTITIES).step_by(usize::try_from(WRITTEN_AT_ONCE)?) {
             let entities = first..(first + WRITTEN_AT_ONCE).min(ENTITIES);
+            let mut hashes = Hashes::default();
             for entity in entities.clone() {
                 let numbers = of(entity);
-                client.hash(entity, &numbers);
+                hashes.add(entity, &numbers);
                 let packed = numbers.map(f64::to_le_bytes);
                 client.command(&[
                     b"SET",
@@ -79,9 +80,9 @@ impl Redis {
             }
             client.send().await?;
             for _ in entities {
-                client.number().await?;
                 client.simple().await?;
             }
+            client.store(&hashes).await?;
         }
         Ok(())
     }
@@ -166,14 +167,14 @@ impl RedisClient {
         Ok(numbers)
     }
 
-    /// Adds the command that stores an entity as a hash. Its answer is a [`Self::number`].
-    pub(super) fn hash(&mut self, entity: u64, numbers: &[f64]) {
-        let mut command = vec!["HSET".to_owned(), format!("entity:{entity}")];
-        for (column, number) in numbers.iter().enumerate() {
-            command.extend([name(column), number.to_string()]);
+    /// Stores entities as hashes, and waits until Redis has answered for all of them.
+    pub(super) async fn store(&mut self, hashes: &Hashes) -> Result<()> {
+        self.commands.extend_from_slice(&hashes.commands);
+        self.send().await?;
+        for _ in 0..hashes.count {
+            self.header(b':').await?;
         }
-        let command: Vec<&[u8]> = command.iter().map(String::as_bytes).collect();
-        self.command(&command);
+        Ok(())
     }
 
     fn command(&mut self, words: &[&[u8]]) {
@@ -183,17 +184,12 @@ impl RedisClient {
     }
 
     /// Sends the commands.
-    pub(super) async fn send(&mut self) -> Result<()> {
+    async fn send(&mut self) -> Result<()> {
         self.answers.drain(..self.read);
         self.read = 0;
         self.stream.write_all(&self.commands).await?;
         self.commands.clear();
         Ok(())
-    }
-
-    /// The next answer, which has to be a number.
-    pub(super) async fn number(&mut self) -> Result<usize> {
-        self.header(b':').await
     }
 
     /// The next answer, which has to be a word.
@@ -248,9 +244,53 @@ impl RedisClient {
     }
 }
 
+/// Commands that store entities as hashes, with a field for each number.
+pub(super) struct Hashes {
+    commands: Vec<u8>,
+    count: usize,
+    /// The names of the fields, as words of a command.
+    names: [Vec<u8>; COLUMNS],
+}
+
+impl Default for Hashes {
+    fn default() -> Self {
+        let word = |column| {
+            let mut word = Vec::new();
+            bulk(&mut word, name(column).as_bytes());
+            word
+        };
+        Self {
+            commands: Vec::new(),
+            count: 0,
+            names: std::array::from_fn(word),
+        }
+    }
+}
+
+impl Hashes {
+    /// Adds the command for an entity.
+    pub(super) fn add(&mut self, entity: u64, numbers: &[f64; COLUMNS]) {
+        let (to, mut text) = (&mut self.commands, Vec::new());
+        append(to, format_args!("*{}\r\n", 2 + 2 * COLUMNS));
+        bulk(to, b"HSET");
+        bulk(to, format!("entity:{entity}").as_bytes());
+        for (name, number) in self.names.iter().zip(numbers) {
+            text.clear();
+            append(&mut text, format_args!("{number}"));
+            to.extend_from_slice(name);
+            bulk(to, &text);
+        }
+        self.count += 1;
+    }
+}
+
+fn append(to: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
+    std::io::Write::write_fmt(to, text).expect("a vector takes all bytes");
+}
+
 /// Adds a word of a command.
 fn bulk(to: &mut Vec<u8>, word: &[u8]) {
-    to.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+    append(to, format_args!("${}\r\n", word.len()));
     to.extend_from_slice(word);
     to.extend_from_slice(b"\r\n");
 }

@@ -37,15 +37,20 @@ impl Store {
         let nodes = Prepared::three_nodes(root).await?;
         let flights = Arc::new(nodes.questions(0, FLIGHTS, Vectors::Distinct));
         let store = Self { nodes, flights };
-        let endpoint = store.nodes.cluster().endpoints().first().cloned();
         let definitions = root.join("numbers.yaml");
         std::fs::write(&definitions, definition())?;
-        command::apply(&endpoint.context("there is no node")?, &definitions).await?;
+        command::apply(&store.endpoint()?, &definitions).await?;
         for first in (0..ENTITIES).step_by(usize::try_from(PUSHED_AT_ONCE)?) {
             let entities = first..(first + PUSHED_AT_ONCE).min(ENTITIES);
-            store.push(NUMBERS, table(entities, MEASURED_AT), first).await?;
+            store.push(NUMBERS, table(entities), first).await?;
         }
         Ok(store)
+    }
+
+    /// The address of a node.
+    pub(super) fn endpoint(&self) -> Result<String> {
+        let endpoints = self.nodes.cluster().endpoints();
+        endpoints.into_iter().next().context("there is no node")
     }
 
     /// Pushes rows of this number to a view.
@@ -57,7 +62,7 @@ impl Store {
             sequence: number + 1,
             ..v1::PushRequest::default()
         };
-        let pushed = self.nodes.connection()?.features().push(push).await?.into_inner();
+        let pushed = self.features()?.push(push).await?.into_inner();
         ensure!(
             pushed.refused.is_empty(),
             "rows were refused: {:?}",
@@ -66,9 +71,14 @@ impl Store {
         Ok(())
     }
 
+    /// A client of the feature store.
+    pub(super) fn features(&self) -> Result<FeaturesClient<Transport>> {
+        Ok(self.nodes.connection()?.features())
+    }
+
     /// A client that reads the numbers.
     pub(super) fn reader(&self) -> Result<Reader> {
-        Ok(Reader(self.nodes.connection()?.features()))
+        self.features().map(Reader)
     }
 
     /// A client that asks for predictions of flights.
@@ -92,14 +102,16 @@ impl Store {
 }
 
 /// The numbers of some entities as rows.
-pub(super) fn table(entities: std::ops::Range<u64>, at: i64) -> v1::Table {
+fn table(entities: std::ops::Range<u64>) -> v1::Table {
     let rows: Vec<[f64; COLUMNS]> = entities.clone().map(of).collect();
     let ids = entities.map(|entity| i64::try_from(entity).ok());
     let mut table = TableBuilder::default().integers("id", ids);
     for column in 0..COLUMNS {
         table = table.numbers(&name(column), rows.iter().map(|row| Some(row[column])));
     }
-    table.times("event_time", rows.iter().map(|_| at)).build()
+    table
+        .times("event_time", rows.iter().map(|_| MEASURED_AT))
+        .build()
 }
 
 fn definition() -> String {

@@ -1,32 +1,39 @@
-//! Rows that are durable when they are answered for: on two of three Covey nodes, which also keep a window over them, and in a Redis that
-//! syncs before it answers.
+//! A Parquet file whose rows are durable when they are answered for: on two of three Covey nodes, which also keep a window over them, and in
+//! a Redis that syncs before it answers. Both clients read the file while they are timed, with the same reader.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::Result;
-use covey_proto::v1;
-use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use anyhow::{Context, Result};
+use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch, TimestampMicrosecondArray};
+use covey_files::{Others, TableFile, Types, Wanted};
+use covey_state::Value;
+use tokio::sync::{Mutex, mpsc};
 
-use super::numbers::of;
-use super::redis::{Redis, RedisClient, Sync};
-use super::store::{Store, WRITTEN, table};
+use super::numbers::{COLUMNS, name, of};
+use super::redis::{Hashes, Redis, RedisClient, Sync};
+use super::store::{Store, WRITTEN};
+use crate::demo::command;
 
-/// Rows of a request.
-const ROWS: u64 = 1_000;
-/// Requests.
-const REQUESTS: u64 = 60;
-/// Clients that write at the same time.
-const CLIENTS: u64 = 6;
-/// The event time of the first request's rows: the beginning of 2024, in microseconds.
-const BEGIN: i64 = 1_704_067_200_000_000;
+/// Rows of the file, each of another entity.
+const ROWS: u32 = 100_000;
+/// Rows that Redis gets at once, and how many such batches are on their way: as `covey feature push` does it.
+const BATCH_ROWS: usize = 1_000;
+const CONNECTIONS: usize = 4;
+/// The event time of all rows: the beginning of 2024, in microseconds.
+const WRITTEN_AT: i64 = 1_704_067_200_000_000;
 
 /// Measures both and returns rows in a second, and first how many times as many Covey takes.
 pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f64)>> {
-    let ours = covey(store).await?;
+    let file = root.join("written.parquet");
+    std::fs::write(&file, covey_files::encode::parquet(&[rows()?])?)?;
+    let begun = Instant::now();
+    command::run_with(&store.endpoint()?, &["feature", "push", WRITTEN, "--file"], &file).await?;
+    let ours = per_second(begun);
     let mut figures = vec![("covey_written_per_second".to_owned(), ours)];
     if let Some(redis) = Redis::start(root, Sync::Always).await? {
-        let theirs = synced(&redis).await;
+        let theirs = synced(&redis, &file).await;
         redis.stop().await?;
         let theirs = theirs?;
         figures.insert(0, ("redis_write_ratio".to_owned(), ours / theirs));
@@ -35,46 +42,67 @@ pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f
     Ok(figures)
 }
 
-async fn covey(store: &Store) -> Result<f64> {
-    // Made beforehand: it would take the time of the servers.
-    let batches = (0..REQUESTS).map(|request| {
-        let first = request * ROWS;
-        (first, table(first..first + ROWS, BEGIN))
-    });
-    let batches: Vec<(u64, v1::Table)> = batches.collect();
-    let begun = Instant::now();
-    stream::iter(batches)
-        .map(|(first, rows)| store.push(WRITTEN, rows, first))
-        .buffer_unordered(usize::try_from(CLIENTS)?)
-        .try_collect::<()>()
-        .await?;
-    Ok(per_second(begun))
+/// The id, the numbers, and the time.
+fn rows() -> Result<RecordBatch> {
+    let numbers: Vec<[f64; COLUMNS]> = (0..u64::from(ROWS)).map(of).collect();
+    let ids: ArrayRef = Arc::new(Int64Array::from_iter_values(0..i64::from(ROWS)));
+    let mut columns = vec![("id".to_owned(), ids)];
+    for column in 0..COLUMNS {
+        let values = Float64Array::from_iter_values(numbers.iter().map(|row| row[column]));
+        columns.push((name(column), Arc::new(values)));
+    }
+    let times = TimestampMicrosecondArray::from_value(WRITTEN_AT, numbers.len());
+    columns.push(("event_time".to_owned(), Arc::new(times.with_timezone("UTC"))));
+    Ok(RecordBatch::try_from_iter(columns)?)
 }
 
-async fn synced(redis: &Redis) -> Result<f64> {
+async fn synced(redis: &Redis, file: &Path) -> Result<f64> {
     let mut clients = Vec::new();
-    for _ in 0..CLIENTS {
+    for _ in 0..CONNECTIONS {
         clients.push(redis.connect().await?);
     }
-    let numbers: Vec<_> = (0..ROWS).map(of).collect();
-    let write = async |(number, client): (u64, &mut RedisClient)| {
-        for request in (number..REQUESTS).step_by(usize::try_from(CLIENTS)?) {
-            for (row, numbers) in (0..).zip(&numbers) {
-                client.hash(request * ROWS + row, numbers);
-            }
-            client.send().await?;
-            for _ in 0..ROWS {
-                client.number().await?;
-            }
+    let (begun, file) = (Instant::now(), file.to_owned());
+    let (sender, batches) = mpsc::channel(CONNECTIONS);
+    let reading = tokio::task::spawn_blocking(move || read(&file, &sender));
+    let batches = Mutex::new(batches);
+    let next = async || batches.lock().await.recv().await;
+    let write = async |client: &mut RedisClient| {
+        while let Some(hashes) = next().await {
+            client.store(&hashes).await?;
         }
         anyhow::Ok(())
     };
-    let begun = Instant::now();
-    futures::future::try_join_all((0..).zip(&mut clients).map(write)).await?;
+    futures::future::try_join_all(clients.iter_mut().map(write)).await?;
+    reading.await??;
     Ok(per_second(begun))
 }
 
-#[allow(clippy::cast_precision_loss, reason = "far fewer rows than a float counts")]
+/// Makes commands of the rows of the file.
+fn read(file: &Path, batches: &mpsc::Sender<Hashes>) -> Result<()> {
+    let everything = Wanted {
+        types: Types::default(),
+        renames: Vec::new(),
+        others: Others::Keep,
+    };
+    let mut file = TableFile::open(file, everything, BATCH_ROWS)?;
+    let mut entities = 0..;
+    while let Some(batch) = file.next_batch()? {
+        let mut hashes = Hashes::default();
+        for (row, entity) in (0..batch.rows()).zip(&mut entities) {
+            let number = |column: &Vec<Value>| column[row].as_number().unwrap_or(f64::NAN);
+            hashes.add(
+                entity,
+                &std::array::from_fn(|column| number(&batch.columns[1 + column])),
+            );
+        }
+        batches
+            .blocking_send(hashes)
+            .ok()
+            .context("nobody writes any more")?;
+    }
+    Ok(())
+}
+
 fn per_second(begun: Instant) -> f64 {
-    (REQUESTS * ROWS) as f64 / begun.elapsed().as_secs_f64()
+    f64::from(ROWS) / begun.elapsed().as_secs_f64()
 }

@@ -1,0 +1,187 @@
+//! What a value of a window costs when there are ten times the rows of an entity, the entities, the windows of a view, or the views.
+//!
+//! Each shape has views of its own in the same cluster, and a request asks for all their windows of a hundred entities.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use covey_client::{TableBuilder, Transport};
+use covey_proto::v1;
+use covey_proto::v1::features_client::FeaturesClient;
+use covey_proto::v1::value::Kind;
+use covey_state::window::{DAY, HOUR, window_text};
+
+use super::load::{Cell, Session};
+use super::store::Store;
+use super::{MANY, TURNS};
+use crate::bench::process;
+use crate::demo::command;
+
+/// The moment of all reads, in microseconds: 10:07 on the first of February 2024, when no tile begins.
+const READ_AT: i64 = 1_706_782_020_000_000;
+/// The rows of an entity are spread evenly over so much time before it.
+const SPREAD: i64 = 7 * DAY;
+/// Rows of a push.
+const PUSHED_AT_ONCE: usize = 10_000;
+
+/// How much of everything there is.
+#[derive(Debug, Clone, Copy)]
+struct Shape {
+    name: &'static str,
+    /// Of an entity in a view.
+    rows: u32,
+    entities: u32,
+    /// Of a view.
+    windows: u32,
+    views: u32,
+}
+
+const SMALL: Shape = Shape {
+    name: "small",
+    rows: 20,
+    entities: 1_000,
+    windows: 3,
+    views: 1,
+};
+
+#[rustfmt::skip]
+const SHAPES: [Shape; 5] = [
+    SMALL,
+    Shape { name: "rows", rows: 10 * SMALL.rows, ..SMALL },
+    Shape { name: "entities", entities: 10 * SMALL.entities, ..SMALL },
+    Shape { name: "windows", windows: 10 * SMALL.windows, ..SMALL },
+    Shape { name: "views", views: 10 * SMALL.views, ..SMALL },
+];
+
+/// Measures each shape: the median time of a value in microseconds, that divided by the small shape's, and by how many MiB the memory of a
+/// node rises at most while it answers.
+pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f64)>> {
+    let definitions = root.join("growth.yaml");
+    let entity = "kind: Entity\nname: grown\njoin_keys: [{name: id, type: int64}]\n".to_owned();
+    std::fs::write(&definitions, entity + &SHAPES.map(Shape::definitions).concat())?;
+    command::apply(&store.endpoint()?, &definitions).await?;
+    for shape in SHAPES {
+        shape.fill(store).await?;
+    }
+    let processes = store.process_ids();
+    let mut measured = SHAPES.map(|shape| (shape, Cell::default(), 0.0_f64));
+    for _ in 0..TURNS {
+        for (shape, cell, risen) in &mut measured {
+            processes.iter().copied().try_for_each(process::forget_peak)?;
+            let before = peaks(&processes)?;
+            let reader = Session::Windows(WindowReader(store.features()?, *shape));
+            cell.measure(vec![reader], MANY, &processes).await?;
+            let rises = peaks(&processes)?.into_iter().zip(before);
+            *risen = rises.map(|(after, before)| after - before).fold(*risen, f64::max);
+        }
+    }
+    let micros = |shape: &Shape, cell: &Cell| {
+        cell.latency(0.5) * 1e3 / f64::from(shape.windows * shape.views) / MANY as f64
+    };
+    let small = micros(&SMALL, &measured[0].1);
+    let figures = measured.iter().flat_map(|(shape, cell, risen)| {
+        let (name, micros) = (shape.name, micros(shape, cell));
+        [
+            (format!("growth_{name}_value_us"), micros),
+            (format!("growth_{name}_times_small"), micros / small),
+            (format!("growth_{name}_memory_rise_mib"), *risen),
+        ]
+    });
+    Ok(figures.collect())
+}
+
+fn peaks(processes: &[u32]) -> Result<Vec<f64>> {
+    processes
+        .iter()
+        .map(|id| Ok(process::use_of(*id)?.peak_mib))
+        .collect()
+}
+
+impl Shape {
+    fn view_names(self) -> impl Iterator<Item = String> {
+        (0..self.views).map(move |view| format!("growth_{}_{view}", self.name))
+    }
+
+    /// Its views and its service. The first window is the longest, and counts all rows.
+    fn definitions(self) -> String {
+        let hours = (0..self.windows)
+            .map(|window| SPREAD / HOUR * i64::from(self.windows - window) / i64::from(self.windows));
+        let windows = listed(
+            hours
+                .clone()
+                .map(|hours| format!("{{column: x, function: count, window: {hours}h}}")),
+        );
+        let features = listed(hours.map(|hours| format!("x_count_{}", window_text(hours * HOUR))));
+        let views = self.view_names().map(|view| {
+            format!("---\nkind: FeatureView\nname: {view}\nentity: grown\ncolumns: [{{name: x, type: float64}}]\naggregates: {windows}\n")
+        });
+        let selected = listed(
+            self.view_names()
+                .map(|view| format!("{{view: {view}, features: {features}}}")),
+        );
+        let service = format!(
+            "---\nkind: FeatureService\nname: growth_{}\nviews: {selected}\n",
+            self.name
+        );
+        views.chain([service]).collect()
+    }
+
+    async fn fill(self, store: &Store) -> Result<()> {
+        let apart = SPREAD / i64::from(self.rows);
+        let of_all = |row: u32| {
+            let at = move |entity: u32| {
+                READ_AT - SPREAD + i64::from(row) * apart + i64::from(entity) * 7_919_000 % apart
+            };
+            (0..self.entities).map(move |entity| (i64::from(entity), at(entity)))
+        };
+        let rows: Vec<(i64, i64)> = (0..self.rows).flat_map(of_all).collect();
+        for view in self.view_names() {
+            for (number, rows) in (0..).zip(rows.chunks(PUSHED_AT_ONCE)) {
+                let table = TableBuilder::default()
+                    .integers("id", rows.iter().map(|(entity, _)| Some(*entity)))
+                    .numbers("x", rows.iter().map(|_| Some(1.5)))
+                    .times("event_time", rows.iter().map(|(_, at)| *at));
+                store.push(&view, table.build(), number).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A list in YAML.
+fn listed(items: impl Iterator<Item = String>) -> String {
+    format!("[{}]", items.collect::<Vec<_>>().join(", "))
+}
+
+/// A client that reads the windows of a shape.
+pub(super) struct WindowReader(FeaturesClient<Transport>, Shape);
+
+impl WindowReader {
+    /// Asks for so many entities, and checks that their longest window counts all their rows.
+    pub(super) async fn ask(&mut self, request: u64, count: usize) -> Result<()> {
+        let Self(client, shape) = self;
+        let numbers = (request * count as u64..).take(count);
+        let ids = numbers.map(|number| i64::try_from(number * 7_919 % u64::from(shape.entities)).ok());
+        let request = v1::GetOnlineFeaturesRequest {
+            service: format!("growth_{}", shape.name),
+            entities: Some(TableBuilder::default().integers("id", ids).build()),
+            as_of_micros: vec![READ_AT],
+            packed: true,
+            ..v1::GetOnlineFeaturesRequest::default()
+        };
+        let reply = client.get_online_features(request).await?.into_inner();
+        let longest = reply
+            .packed
+            .into_iter()
+            .next()
+            .and_then(|feature| feature.list?.kind);
+        let counts = longest.context("there is no window")?;
+        let expected = vec![i64::from(shape.rows); count];
+        ensure!(
+            matches!(&counts, Kind::Int64List(list) if list.values == expected),
+            "the windows count {counts:?} of {} rows",
+            shape.rows
+        );
+        Ok(())
+    }
+}
