@@ -1,5 +1,5 @@
 # Covey's everyday commands. `make` alone lists them.
-# Everything is built with --workspace and through deploy/cargo.sh, so that nothing is compiled twice.
+# Everything is built with --workspace and through deploy/cargo.sh, so that the targets share what they compile.
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 COVEY := $(TARGET_DIR)/debug/covey

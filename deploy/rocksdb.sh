@@ -6,7 +6,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 files_in_group=35
-# A compiler takes about 2 GiB for a group.
+# A compiler takes up to 2 GiB for a group.
 jobs_max=4
 flags=(
     -std=c++20 -O2 -w -fPIC -ffunction-sections -fdata-sections -include cstdint
