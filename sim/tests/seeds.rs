@@ -7,14 +7,8 @@
 
 use std::process::Command;
 
-/// The worlds that every `make test` runs; `make sim` runs as many as one likes.
-const SEEDS: u64 = 200;
-
-/// After so many seconds no more worlds are begun, on a test machine that is too slow for all of them.
-const PATIENCE_SECONDS: u64 = 60;
-
-/// The number of worlds that must have run for the test to be meaningful.
-const SEEDS_MIN: u64 = 10;
+/// The worlds that every `make test` runs, however long they take on a machine; `make sim` runs as many as one likes.
+const SEEDS: u64 = 12;
 
 /// The output of the program, provided that every world holds.
 fn held(arguments: &[String]) -> String {
@@ -45,12 +39,6 @@ fn a_seed_makes_the_same_world_every_time() {
 
 #[test]
 fn the_first_seeds_hold() {
-    let words = held(&arguments(&format!(
-        "many --seeds {SEEDS} --seconds {PATIENCE_SECONDS}"
-    )));
-    let ran: u64 = words.split(' ').next().unwrap().parse().unwrap();
-    assert!(
-        ran >= SEEDS_MIN,
-        "only {ran} seeds in {PATIENCE_SECONDS} s: {words}"
-    );
+    let words = held(&arguments(&format!("many --seeds {SEEDS}")));
+    assert!(words.starts_with(&format!("{SEEDS} seeds, 0 failed")), "{words}");
 }

@@ -21,6 +21,8 @@ use crate::{binary, budget, json, samples};
 const SECONDS: &str = "COVEY_FUZZ_SECONDS";
 /// What the changes follow from; 1 if it is not set.
 const SEED: &str = "COVEY_FUZZ_SEED";
+/// After so many files the changes must have reached behind the first checks, however long they take.
+const FILES_MAX: u64 = 20_000;
 /// The most documents that are kept of each sort.
 const KEPT_MAX: usize = 200;
 /// The largest of them.
@@ -114,7 +116,7 @@ impl Kept {
     }
 }
 
-/// Changes files until the time is over.
+/// Changes files until the time is over, and on a slow machine until they have reached behind the first checks.
 fn fuzz(target: &Target) {
     let (seed, time) = (setting(SEED), Duration::from_secs(setting(SECONDS)));
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
@@ -123,7 +125,8 @@ fn fuzz(target: &Target) {
     let mut kept = Kept::new(target);
     let (mut kinds, mut finds) = (HashSet::new(), BTreeMap::new());
     let (start, mut files, mut scored) = (Instant::now(), 0, 0);
-    while start.elapsed() < time {
+    let is_deep = |scored: u64, kinds: usize| scored > 0 && kinds > 10;
+    while start.elapsed() < time || (files < FILES_MAX && !is_deep(scored, kinds.len())) {
         let (document, file) = changed(&kept, target.odd, &mut random);
         // If the process dies of it, the file is still there.
         fs::write(&last, &file).unwrap();
@@ -152,7 +155,7 @@ fn fuzz(target: &Target) {
     println!("{name}: seed {seed}, {files} files, {scored} of them scored rows, {kinds} kinds of answers");
     assert!(finds.is_empty(), "{finds:#?}");
     assert!(
-        scored > 0 && kinds > 10,
+        is_deep(scored, kinds),
         "the changes reach behind the first checks"
     );
 }
