@@ -114,6 +114,11 @@ impl Hot {
         Writing { hot: self, group }
     }
 
+    /// Removes the records whose stored keys begin so, also the void ones. It looks at all records.
+    pub(super) fn remove_beginning_with(&self, prefix: &[u8]) {
+        self.records.retain(|key, _| !key.starts_with(prefix));
+    }
+
     fn writes(&self) -> RwLockReadGuard<'_, Writes> {
         self.writes.read().unwrap_or_else(PoisonError::into_inner)
     }

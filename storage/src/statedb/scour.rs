@@ -1,7 +1,7 @@
 //! Rewriting the files of a group, so that they hold nothing that was deleted.
 //!
 //! A deleted record stays in its file until a compaction comes by, which may take for ever where little is written. So this is asked for
-//! when entities were erased, and when a whole group was: its replica has moved to another node.
+//! when entities were erased, and when a whole group was: its replica has moved to another node. The group's hot records go, too.
 //!
 //! Invariant: a group counts as rewritten only if its files were written after what they must not hold was deleted.
 
@@ -90,6 +90,7 @@ fn rewrite(shared: &Shared, group: GroupId, scoured: Option<(u64, u64)>) -> Resu
         .and_then(|()| db.flush())
         .map_err(|source| shared.write_failed(source))?;
     let (start, end) = layout::group_bounds(group);
+    shared.hot.remove_beginning_with(&start);
     for table in TABLES {
         let options = files::rewriting();
         db.compact_range_cf_opt(family(db, table), Some(&start), Some(&end), &options);

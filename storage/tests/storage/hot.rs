@@ -59,6 +59,21 @@ fn assert_true_to_the_database(view: &GroupView) {
 }
 
 #[test]
+fn the_row_of_an_erased_entity_does_not_stay_in_memory() {
+    let (_directory, state) = open();
+    let (erased, other) = (state.group(GROUP), state.group(GroupId::new(2)));
+    let kept = newest(&other.read().session()).unwrap();
+    let of_other = state.memory().hot;
+    put(&erased, 0, 1);
+    newest(&erased.read().session()).unwrap();
+    apply(&erased, vec![Change::DeleteRange(key(0), key(1))], "applied");
+    assert!(state.memory().hot > of_other, "it is void, and still there");
+    erased.scour(1).unwrap();
+    assert_eq!(state.memory().hot, of_other);
+    assert_eq!(newest(&other.read().hot()).unwrap(), kept);
+}
+
+#[test]
 fn what_a_session_has_read_is_hot_until_it_is_changed() {
     let (_directory, state) = open();
     let group = state.group(GROUP);
