@@ -1,6 +1,7 @@
 //! `covey feature push`: writes the rows of a file, a folder or a table into a view, in batches. Each batch is applied exactly
 //! once.
 
+mod batch_size;
 mod files;
 mod load;
 mod reading;
@@ -29,8 +30,6 @@ use load::Load;
 use reading::{Read, Reader};
 use tally::{Sent, Tally};
 
-/// The usual rows of a batch.
-const BATCH_ROWS: u32 = 1000;
 /// Batches that may be in flight at the same time.
 const IN_FLIGHT_MAX: usize = 4;
 /// The pause before a batch is sent again because the cluster was unavailable.
@@ -67,9 +66,9 @@ pub struct Push {
     /// Read the whole file first, and push nothing if a value in it cannot be read
     #[arg(long)]
     check_first: bool,
-    /// Rows per batch
-    #[arg(long, default_value_t = BATCH_ROWS, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "ROWS")]
-    batch_size: u32,
+    /// Rows per batch [default: 1000; without --producer up to 10000 for a view of a few numbers]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "ROWS")]
+    batch_size: Option<u32>,
 }
 
 impl Push {
@@ -90,7 +89,7 @@ impl Push {
             count_again: false,
             replace: false,
             check_first: false,
-            batch_size: BATCH_ROWS,
+            batch_size: None,
         }
     }
 
@@ -184,13 +183,18 @@ impl Push {
 
     /// What reads the files.
     fn reader(&self, files: Files, wanted: Wanted, keys: Vec<String>) -> Reader {
+        let rows_per_batch = match (self.batch_size, &self.producer) {
+            (Some(rows), _) => rows as usize,
+            (None, Some(_)) => batch_size::NUMBERED_ROWS,
+            (None, None) => batch_size::fitting(&wanted.types, &keys),
+        };
         Reader {
             files,
             wanted,
             keys,
             view: self.view.clone(),
             event_time: self.event_time,
-            rows_per_batch: self.batch_size as usize,
+            rows_per_batch,
             producer: self.producer.clone(),
             first_sequence: self.first_sequence,
         }
