@@ -8,7 +8,13 @@
 use std::process::Command;
 
 /// The worlds that every `make test` runs, however long they take on a machine; `make sim` runs as many as one likes.
-const SEEDS: u64 = 12;
+const SEEDS_MIN: u64 = 12;
+
+/// The worlds that it runs on a machine that is fast enough.
+const SEEDS_MAX: u64 = 200;
+
+/// After so many seconds no more of these are begun.
+const PATIENCE_SECONDS: u64 = 60;
 
 /// The output of the program, provided that every world holds.
 fn held(arguments: &[String]) -> String {
@@ -39,6 +45,11 @@ fn a_seed_makes_the_same_world_every_time() {
 
 #[test]
 fn the_first_seeds_hold() {
-    let words = held(&arguments(&format!("many --seeds {SEEDS}")));
-    assert!(words.starts_with(&format!("{SEEDS} seeds, 0 failed")), "{words}");
+    let words = held(&arguments(&format!("many --seeds {SEEDS_MIN}")));
+    let all = format!("{SEEDS_MIN} seeds, 0 failed");
+    assert!(words.starts_with(&all), "{words}");
+    let (next, more) = (SEEDS_MIN + 1, SEEDS_MAX - SEEDS_MIN);
+    held(&arguments(&format!(
+        "many --first {next} --seeds {more} --seconds {PATIENCE_SECONDS}"
+    )));
 }
