@@ -150,7 +150,7 @@ pub(crate) async fn runs(
     let from = Key::PipelineRun(name.to_owned(), 0);
     let found = context.groups.list(caller, from).await?;
     let run = |(_, record)| match record {
-        Record::PipelineRun(run) => Some(run),
+        Record::PipelineRun(run) => Some(*run),
         _ => None,
     };
     let mut runs: Vec<PipelineRun> = found.into_iter().filter_map(run).collect();
@@ -174,7 +174,7 @@ async fn run(context: &Context, caller: &Caller, name: &str, number: u64) -> Res
         .get(caller, group, key, Consistency::Linearizable)
         .await?
     {
-        Some(Record::PipelineRun(run)) => Ok(run),
+        Some(Record::PipelineRun(run)) => Ok(*run),
         _ => Err(Failure::not_found("pipeline run", format!("{name}/{number}"))),
     }
 }

@@ -154,7 +154,7 @@ pub async fn version(
     )
     .await?
     {
-        Some(Record::ModelVersion(version)) => Ok(version),
+        Some(Record::ModelVersion(version)) => Ok(*version),
         _ => Err(Failure::not_found("model version", format!("{model}@{number}"))),
     }
 }
@@ -164,7 +164,7 @@ pub async fn versions(context: &Context, caller: &Caller, model: &str) -> Result
     let from = Key::ModelVersion(model.to_owned(), 0);
     let found = context.groups.list(caller, from).await?;
     let versions = found.into_iter().filter_map(|(_, record)| match record {
-        Record::ModelVersion(version) => Some(version),
+        Record::ModelVersion(version) => Some(*version),
         _ => None,
     });
     Ok(versions.collect())

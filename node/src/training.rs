@@ -114,7 +114,7 @@ pub async fn job(context: &Context, caller: &Caller, id: &str) -> Result<Job, Fa
         .get(caller, group, Key::Job(id.to_owned()), Consistency::Linearizable)
         .await?;
     match found {
-        Some(Record::Job(job)) => Ok(job),
+        Some(Record::Job(job)) => Ok(*job),
         _ => Err(Failure::not_found("job", id)),
     }
 }
@@ -143,7 +143,7 @@ pub async fn cancel(context: &Context, caller: &Caller, id: &str) -> Result<Job,
 
 fn job_of(record: Record) -> Option<Job> {
     match record {
-        Record::Job(job) => Some(job),
+        Record::Job(job) => Some(*job),
         _ => None,
     }
 }

@@ -7,7 +7,6 @@ use crate::record::Record;
 
 /// One change of a group's replicated map. Staging it cannot fail.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[allow(clippy::large_enum_variant)]
 pub enum Change {
     /// Stores the record under the key.
     Put(Key, Record),

@@ -1,5 +1,7 @@
 //! The values of a group's replicated map, one variant per kind of key.
 
+use std::convert::identity;
+
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
@@ -52,9 +54,8 @@ pub struct Answered {
     pub outcome: Result<Answer, Rejection>,
 }
 
-/// A value of a group's replicated map.
+/// A value of a group's replicated map. What is larger than a tile is boxed, because a push moves thousands of records.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
-#[allow(clippy::large_enum_variant)]
 pub enum Record {
     /// No value: the key says everything.
     #[n(0)]
@@ -82,19 +83,19 @@ pub enum Record {
     Entity(#[n(0)] Entity),
     /// See [`crate::Key::View`] and [`crate::Key::Schema`].
     #[n(8)]
-    View(#[n(0)] InstalledView),
+    View(#[n(0)] Box<InstalledView>),
     /// See [`crate::Key::Service`].
     #[n(9)]
     Service(#[n(0)] FeatureService),
     /// See [`crate::Key::Deployment`].
     #[n(10)]
-    Deployment(#[n(0)] DeploymentRecord),
+    Deployment(#[n(0)] Box<DeploymentRecord>),
     /// See [`crate::Key::Monitor`].
     #[n(11)]
     Monitor(#[n(0)] Monitor),
     /// See [`crate::Key::Pipeline`].
     #[n(12)]
-    Pipeline(#[n(0)] Pipeline),
+    Pipeline(#[n(0)] Box<Pipeline>),
     /// See [`crate::Key::Namespace`].
     #[n(13)]
     Namespace(#[n(0)] Namespace),
@@ -106,16 +107,16 @@ pub enum Record {
     Model(#[n(0)] Model),
     /// See [`crate::Key::ModelVersion`].
     #[n(16)]
-    ModelVersion(#[n(0)] ModelVersion),
+    ModelVersion(#[n(0)] Box<ModelVersion>),
     /// See [`crate::Key::Alias`] and [`crate::Key::AliasMove`].
     #[n(17)]
     AliasMove(#[n(0)] AliasMove),
     /// See [`crate::Key::Dataset`].
     #[n(18)]
-    Dataset(#[n(0)] DatasetManifest),
+    Dataset(#[n(0)] Box<DatasetManifest>),
     /// See [`crate::Key::Job`].
     #[n(19)]
-    Job(#[n(0)] Job),
+    Job(#[n(0)] Box<Job>),
     /// See [`crate::Key::DriftWindow`].
     #[n(20)]
     DriftWindow(#[n(0)] DriftWindow),
@@ -133,7 +134,7 @@ pub enum Record {
     Outcome(#[n(0)] Outcome),
     /// See [`crate::Key::PipelineRun`].
     #[n(25)]
-    PipelineRun(#[n(0)] PipelineRun),
+    PipelineRun(#[n(0)] Box<PipelineRun>),
     /// See [`crate::Key::Latest`] and [`crate::Key::History`].
     #[n(26)]
     Row(#[cbor(n(0), with = "crate::packed")] Row),
@@ -178,19 +179,19 @@ pub enum Record {
     RoleBinding(#[n(0)] RoleBinding),
     /// See [`crate::Key::Token`].
     #[n(38)]
-    Token(#[n(0)] ApiToken),
+    Token(#[n(0)] Box<ApiToken>),
     /// See [`crate::Key::AccessSettings`].
     #[n(39)]
     AccessSettings(#[n(0)] AccessSettings),
     /// See [`crate::Key::Audit`].
     #[n(42)]
-    Audit(#[n(0)] SealedRecord),
+    Audit(#[n(0)] Box<SealedRecord>),
     /// See [`crate::Key::AuditBook`].
     #[n(43)]
     AuditBook(#[n(0)] AuditBook),
     /// See [`crate::Key::AuditCount`].
     #[n(44)]
-    AuditCount(#[n(0)] AuditRecord),
+    AuditCount(#[n(0)] Box<AuditRecord>),
     /// A text, such as the value of a parameter.
     #[n(45)]
     Text(#[n(0)] String),
@@ -202,7 +203,7 @@ pub enum Record {
     Experiment(#[n(0)] Experiment),
     /// See [`crate::tracking::RunPart::Head`].
     #[n(48)]
-    Run(#[n(0)] Run),
+    Run(#[n(0)] Box<Run>),
     /// See [`crate::Key::RunPoint`] and [`crate::tracking::RunPart::Metric`].
     #[n(49)]
     Point(#[n(0)] Point),
@@ -220,7 +221,7 @@ pub enum Record {
     AlertRule(#[n(0)] AlertBook),
     /// See [`crate::Key::Source`].
     #[n(54)]
-    Source(#[n(0)] SourceBook),
+    Source(#[n(0)] Box<SourceBook>),
     /// See [`crate::Key::SourceMark`].
     #[n(55)]
     SourceMark(#[n(0)] Mark),
@@ -235,10 +236,16 @@ pub struct WrongKind {
 }
 
 macro_rules! kinds {
-    ($($variant:ident($inner:ty);)*) => {$(
+    ($($variant:ident($inner:ty);)*) => {
+        kinds!(@held identity, identity, $($variant($inner);)*);
+    };
+    (boxed: $($variant:ident($inner:ty);)*) => {
+        kinds!(@held Box::new, |boxed: Box<_>| *boxed, $($variant($inner);)*);
+    };
+    (@held $wrap:expr, $unwrap:expr, $($variant:ident($inner:ty);)*) => {$(
         impl From<$inner> for Record {
             fn from(inner: $inner) -> Self {
-                Self::$variant(inner)
+                Self::$variant($wrap(inner))
             }
         }
 
@@ -247,7 +254,7 @@ macro_rules! kinds {
 
             fn try_from(record: Record) -> Result<Self, WrongKind> {
                 if let Record::$variant(inner) = record {
-                    Ok(inner)
+                    Ok($unwrap(inner))
                 } else {
                     Err(WrongKind { expected: stringify!($variant) })
                 }
@@ -264,18 +271,12 @@ kinds! {
     Node(Node);
     Placement(Placement);
     Entity(Entity);
-    View(InstalledView);
     Service(FeatureService);
-    Deployment(DeploymentRecord);
     Monitor(Monitor);
-    Pipeline(Pipeline);
     Namespace(Namespace);
     DeadLetter(DeadLetter);
     Model(Model);
-    ModelVersion(ModelVersion);
     AliasMove(AliasMove);
-    Dataset(DatasetManifest);
-    Job(Job);
     DriftWindow(DriftWindow);
     DriftReport(DriftReport);
     Alert(Alert);
@@ -283,7 +284,6 @@ kinds! {
     DriftBook(DriftBook);
     DriftFlush(FlushMark);
     Outcome(Outcome);
-    PipelineRun(PipelineRun);
     Row(Row);
     Tile(Tile);
     Plain(Vec<u8>);
@@ -295,20 +295,33 @@ kinds! {
     EarlyLabel(EarlyLabel);
     Role(Role);
     RoleBinding(RoleBinding);
-    Token(ApiToken);
     AccessSettings(AccessSettings);
-    Audit(SealedRecord);
     AuditBook(AuditBook);
-    AuditCount(AuditRecord);
     Text(String);
     Step(i64);
     Experiment(Experiment);
-    Run(Run);
     Point(Point);
     DatasetInput(DatasetInput);
     RunFile(RunFile);
     Notes(Notes);
     AlertRule(AlertBook);
-    Source(SourceBook);
     SourceMark(Mark);
 }
+
+kinds! {
+    boxed:
+    View(InstalledView);
+    Deployment(DeploymentRecord);
+    Pipeline(Pipeline);
+    ModelVersion(ModelVersion);
+    Dataset(DatasetManifest);
+    Job(Job);
+    PipelineRun(PipelineRun);
+    Token(ApiToken);
+    Audit(SealedRecord);
+    AuditCount(AuditRecord);
+    Run(Run);
+    Source(SourceBook);
+}
+
+const _: () = assert!(size_of::<Record>() <= size_of::<Tile>() + size_of::<u64>());

@@ -93,7 +93,7 @@ pub async fn tokens(context: &Context, caller: &Caller) -> Result<Vec<v1::Token>
         context.clock.now(),
     );
     let tokens = found.into_iter().filter_map(|record| match record {
-        Record::Token(known) => Some(token(known, now)),
+        Record::Token(known) => Some(token(*known, now)),
         _ => None,
     });
     Ok(tokens.collect())
@@ -105,7 +105,7 @@ async fn token_named(context: &Context, caller: &Caller, name: &str) -> Result<v
         .get(caller, GroupId::CONTROL, key, Consistency::Linearizable)
         .await?;
     match found {
-        Some(Record::Token(known)) => Ok(token(known, context.clock.now())),
+        Some(Record::Token(known)) => Ok(token(*known, context.clock.now())),
         _ => Err(Failure::not_found("token", name)),
     }
 }

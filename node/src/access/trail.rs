@@ -101,7 +101,7 @@ fn show(group: GroupId, wanted: &Wanted, key: &Key, record: Record) -> Option<v1
             Some(audit_record(group, sealed.record, Some((*number, sealed.seal))))
         }
         (Key::AuditCount(..), Record::AuditCount(record)) if wanted.includes(&record) => {
-            Some(audit_record(group, record, None))
+            Some(audit_record(group, *record, None))
         }
         _ => None,
     }

@@ -22,7 +22,7 @@ impl AccessState {
         let mut tokens = HashMap::new();
         view.scan(&Key::Token(String::new()), &mut |_, record| match record {
             Record::Token(token) => {
-                tokens.insert(token.spec.secret, token);
+                tokens.insert(token.spec.secret, *token);
                 ControlFlow::Continue(())
             }
             _ => ControlFlow::Break(()),

@@ -94,13 +94,13 @@ impl ControlState {
             }
             (Key::Namespace(name), Record::Namespace(space)) => drop(self.namespaces.insert(name, space)),
             (Key::Entity(name), Record::Entity(entity)) => drop(self.entities.insert(name, entity)),
-            (Key::View(name), Record::View(view)) => drop(self.views.insert(name, view)),
+            (Key::View(name), Record::View(view)) => drop(self.views.insert(name, *view)),
             (Key::Service(name), Record::Service(service)) => drop(self.services.insert(name, service)),
             (Key::Deployment(name), Record::Deployment(deployment)) => {
-                self.deployments.insert(name, deployment);
+                self.deployments.insert(name, *deployment);
             }
             (Key::Monitor(name), Record::Monitor(monitor)) => drop(self.monitors.insert(name, monitor)),
-            (Key::Pipeline(name), Record::Pipeline(pipeline)) => drop(self.pipelines.insert(name, pipeline)),
+            (Key::Pipeline(name), Record::Pipeline(pipeline)) => drop(self.pipelines.insert(name, *pipeline)),
             // Only the kinds above have keys between that of the cluster and the first schema.
             (key, record) => tracing::error!(?key, ?record, "key and record of the catalog do not fit"),
         }

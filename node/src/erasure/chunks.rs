@@ -189,7 +189,7 @@ mod tests {
     /// What goes of these files two days later, if all of them were stored last at that moment.
     fn removed(jobs: &[Job], stored: u64) -> Vec<&'static str> {
         let (mut to_go, now) = (Moments::new(), at(200_000));
-        let records: Vec<Record> = jobs.iter().cloned().map(Record::Job).collect();
+        let records: Vec<Record> = jobs.iter().cloned().map(Record::from).collect();
         for record in &records {
             note(record, now, &mut to_go).unwrap();
         }
@@ -229,6 +229,6 @@ mod tests {
             checkpoint: vec![255],
             ..job(JobState::Cancelled, "piece")
         };
-        assert!(note(&Record::Job(damaged), at(200_000), &mut Moments::new()).is_err());
+        assert!(note(&damaged.into(), at(200_000), &mut Moments::new()).is_err());
     }
 }

@@ -129,7 +129,7 @@ pub(crate) async fn read(ctx: &Context, caller: &Caller) -> Result<Declared, Fai
         for (_, record) in scan(start).await? {
             match record {
                 Record::Entity(entity) => declared.entities.push(entity),
-                Record::View(view) => declared.views.push(view),
+                Record::View(view) => declared.views.push(*view),
                 Record::Service(service) => declared.services.push(service),
                 other => {
                     return Err(Failure::internal(

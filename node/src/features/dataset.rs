@@ -211,7 +211,7 @@ pub(crate) async fn manifest(
         .get(caller, group, key, Consistency::Linearizable)
         .await?
     {
-        Some(Record::Dataset(manifest)) => readable(manifest),
+        Some(Record::Dataset(manifest)) => readable(*manifest),
         _ => Err(Failure::not_found("dataset", format!("{name} version {version}"))),
     }
 }
@@ -238,7 +238,7 @@ pub(crate) async fn list(
     let from = Key::Dataset(name.to_owned(), 0);
     let found = ctx.groups.list(caller, from).await?;
     let manifest = |record| match record {
-        Record::Dataset(manifest) => Some(manifest),
+        Record::Dataset(manifest) => Some(*manifest),
         _ => None,
     };
     Ok(found

@@ -114,7 +114,7 @@ async fn declared(ctx: &Context, caller: &Caller, name: &str) -> Result<Installe
         .get(caller, GroupId::CONTROL, key, Consistency::Linearizable)
         .await?
     {
-        Some(Record::View(view)) => Ok(view),
+        Some(Record::View(view)) => Ok(*view),
         _ => Err(Failure::not_found("view", name)),
     }
 }

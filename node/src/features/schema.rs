@@ -61,7 +61,7 @@ pub(crate) async fn version(
         .expect("a namespace has groups");
     let key = Key::Schema(view.id, schema_version);
     match ctx.groups.get(caller, group, key, Consistency::Local).await? {
-        Some(Record::View(view)) => Ok(Arc::new(view)),
+        Some(Record::View(view)) => Ok(view.into()),
         _ => Err(Failure::not_found(
             "schema version",
             format!("{} version {schema_version}", view.id),

@@ -181,7 +181,7 @@ async fn one_flipped_bit_in_an_audit_record_is_named() {
             panic!("three changes have three records");
         };
         sealed.record.times ^= 2;
-        batch.stage(Change::Put(place, sealed.into()));
+        batch.stage(Change::Put(place, Record::Audit(sealed)));
         batch.commit(group.applied().unwrap().unwrap()).unwrap();
     }
     nodes.node_mut(0).start(None);

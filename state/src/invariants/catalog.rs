@@ -115,7 +115,7 @@ pub(super) fn schema_head_is_newest(view: &MemoryState) -> Result<(), String> {
 fn views(view: &MemoryState) -> impl Iterator<Item = (&String, &InstalledView)> {
     view.entries().filter_map(|(key, record)| {
         if let (Key::View(name), Record::View(installed)) = (key, record) {
-            return Some((name, installed));
+            return Some((name, &**installed));
         }
         None
     })

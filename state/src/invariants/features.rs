@@ -141,7 +141,7 @@ fn heads(view: &MemoryState) -> BTreeMap<ViewId, &InstalledView> {
     let mut heads = BTreeMap::new();
     for (key, record) in view.entries() {
         if let (Key::Schema(id, _), Record::View(installed)) = (key, record) {
-            heads.insert(*id, installed);
+            heads.insert(*id, &**installed);
         }
     }
     heads

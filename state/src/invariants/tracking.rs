@@ -28,7 +28,7 @@ pub(super) fn experiments_have_their_names(view: &MemoryState) -> Result<(), Str
 /// The runs that are not deleted; of those that are, some parts may be gone already.
 fn runs(view: &MemoryState) -> impl Iterator<Item = &Run> {
     let runs = view.entries().filter_map(|(_, record)| match record {
-        Record::Run(run) => Some(run),
+        Record::Run(run) => Some(&**run),
         _ => None,
     });
     runs.filter(|run| run.deleted_at.is_none())

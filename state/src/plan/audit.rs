@@ -129,7 +129,7 @@ impl Trail {
                     if more {
                         return ControlFlow::Break(());
                     }
-                    counted.push((common, record));
+                    counted.push((common, *record));
                     ControlFlow::Continue(())
                 }
                 (_, _) => ControlFlow::Break(()),

@@ -240,7 +240,7 @@ fn a_token_needs_an_end_a_name_and_a_secret_of_its_own() {
 /// The token of this name.
 fn stored(world: &World, name: &str) -> Option<ApiToken> {
     match world.get(&Key::Token(name.to_owned())) {
-        Some(Record::Token(token)) => Some(token),
+        Some(Record::Token(token)) => Some(*token),
         None => None,
         Some(other) => panic!("{other:?}"),
     }

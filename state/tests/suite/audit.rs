@@ -30,7 +30,7 @@ fn trail(world: &World) -> Vec<(u64, SealedRecord)> {
         .map
         .entries()
         .filter_map(|(key, record)| match (key, record) {
-            (Key::Audit(number), Record::Audit(sealed)) => Some((*number, sealed.clone())),
+            (Key::Audit(number), Record::Audit(sealed)) => Some((*number, (**sealed).clone())),
             _ => None,
         });
     entries.collect()

@@ -37,7 +37,7 @@ pub(crate) fn steps() -> impl Strategy<Value = Command> {
 
 fn view(world: &World) -> InstalledView {
     match world.get(&Key::View(name())) {
-        Some(Record::View(view)) => view,
+        Some(Record::View(view)) => *view,
         other => panic!("{other:?}"),
     }
 }

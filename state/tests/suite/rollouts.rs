@@ -69,7 +69,7 @@ fn steer(order: Order) -> Command {
 
 fn record(world: &World) -> DeploymentRecord {
     match world.get(&Key::Deployment("fraud-live".to_owned())) {
-        Some(Record::Deployment(record)) => record,
+        Some(Record::Deployment(record)) => *record,
         other => panic!("{other:?}"),
     }
 }

@@ -145,7 +145,7 @@ fn newest_schema(group: &dyn StateReader, view: ViewId) -> Result<Option<Install
     };
     let schema = Key::Schema(view, u32::try_from(head).unwrap_or(u32::MAX));
     match group.get(&schema)? {
-        Some(Record::View(schema)) => Ok(Some(schema)),
+        Some(Record::View(schema)) => Ok(Some(*schema)),
         _ => Ok(None),
     }
 }

@@ -171,7 +171,7 @@ impl Shown {
             .get(caller, group, key, Consistency::Linearizable)
             .await?
         {
-            Some(Record::Run(run)) => Ok(Some(run)),
+            Some(Record::Run(run)) => Ok(Some(*run)),
             _ => Ok(None),
         }
     }

@@ -88,6 +88,7 @@ pub(super) fn put(
     for (tile, replacement) in replaced {
         tiles[tile].replace(replacement);
     }
+    draft.reserve(keys.len() + batch.rows.len());
     for (key, tile) in keys.into_iter().zip(tiles) {
         draft.put(key, tile);
     }

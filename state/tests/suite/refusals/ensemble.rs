@@ -131,7 +131,7 @@ fn an_ensemble_waits_for_the_cluster_version_and_is_kept_whole() {
     assert_eq!(record.spec, deployment);
     let bytes = minicbor::to_vec(&record).expect("records can be written");
     let again: DeploymentRecord = minicbor::decode(&bytes).expect("and read again");
-    assert_eq!(again, record);
+    assert_eq!(again, *record);
     assert!(deployment.follows("risk", "champion") && deployment.follows("fraud", "champion"));
     assert!(
         !deployment.follows("fraud_nz", "champion"),

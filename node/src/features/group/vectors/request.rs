@@ -84,7 +84,7 @@ impl ViewRead {
     pub(in crate::features::group) fn use_schema_of(&mut self, group: &dyn StateReader) -> Result<(), Fault> {
         let schema = Key::Schema(self.view.id, self.view.schema_version);
         if let Some(Record::View(schema)) = group.get(&schema)? {
-            self.view = Arc::new(schema);
+            self.view = schema.into();
         }
         Ok(())
     }
