@@ -9,8 +9,10 @@ mod cover;
 mod history;
 mod known;
 mod moment;
+mod sums;
 mod sweep;
 mod walk;
+mod window_plan;
 mod windows;
 
 use std::ops::ControlFlow;
@@ -31,8 +33,10 @@ use self::history::{History, typed};
 pub(crate) use self::known::Known;
 use self::known::Steady;
 pub use self::moment::{AsOf, Cutoff, Moment};
+pub use self::sums::WindowSums;
 pub use self::sweep::{Sweep, VisitSwept};
-pub use self::windows::{WindowPlan, Windows, aggregates};
+pub use self::window_plan::WindowPlan;
+pub use self::windows::{Windows, aggregates};
 
 /// The entity and the view whose rows are read.
 pub type Of<'a> = (&'a EntityKey, &'a InstalledView);

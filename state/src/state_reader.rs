@@ -7,6 +7,7 @@ use crate::change::Change;
 use crate::entity::EntityKey;
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
+use crate::read::WindowSums;
 use crate::record::{Record, WrongKind};
 use crate::row::{Columns, Row};
 use crate::tile::{StoredTile, Tile};
@@ -28,7 +29,7 @@ pub type VisitNewest<'a> = &'a mut dyn FnMut(usize, Option<&Row>) -> Result<(), 
 
 /// A consistent view of one group's map.
 ///
-/// The last three reads serve feature vectors. A store that has rows and tiles as bytes carries them out without making records.
+/// The reads from [`Self::newest_rows`] on serve feature vectors. A store that has rows and tiles as bytes carries them out without making records.
 pub trait StateReader {
     /// The record at `key`, if there is one.
     fn get(&self, key: &Key) -> Result<Option<Record>, Fault>;
@@ -118,6 +119,14 @@ pub trait StateReader {
         })?;
         outcome
     }
+
+    /// The sums of an entity in a view that were kept, if nothing that they count differs in this view of the map.
+    fn window_sums(&self, _of: (&EntityKey, ViewId)) -> Result<Option<WindowSums>, Fault> {
+        Ok(None)
+    }
+
+    /// Offers sums that were counted from this view of the map for later reads.
+    fn keep_window_sums(&self, _of: (&EntityKey, ViewId), _sums: WindowSums) {}
 }
 
 /// A map in memory: the model against which the laws are tested.

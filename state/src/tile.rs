@@ -148,6 +148,27 @@ impl Tile {
         }
     }
 
+    /// About how much memory it takes, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let Details {
+            squares,
+            distinct,
+            ranked,
+            lists,
+        } = &self.details;
+        let sketches = distinct
+            .iter()
+            .map(Distinct::bytes)
+            .chain(ranked.iter().map(Ranked::bytes));
+        let lists = lists
+            .frequent
+            .iter()
+            .map(Frequent::bytes)
+            .chain(lists.recent.iter().map(Recent::bytes));
+        let sums = size_of_val(self.columns.as_slice()) + size_of_val(squares.as_slice());
+        size_of::<Self>() + sums + sketches.chain(lists).sum::<usize>()
+    }
+
     /// Counts `row`.
     pub fn observe(&mut self, row: &Row, layout: &Layout<'_>) {
         self.count_rows((row.log_index, Some(row.created_time)), 1);

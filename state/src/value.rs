@@ -242,6 +242,16 @@ impl Value {
         }
     }
 
+    /// The bytes of a text, a list or a vector; 0 for all other values.
+    #[inline]
+    pub fn content_bytes(&self) -> usize {
+        match self.content() {
+            Content::Nothing | Content::Bits(_) => 0,
+            Content::Text(text) => text.len(),
+            Content::Bytes(bytes) => bytes.len(),
+        }
+    }
+
     /// The type of this value, or `None` for null.
     #[inline]
     pub fn data_type(&self) -> Option<DataType> {

@@ -12,6 +12,7 @@ use covey_state::Timestamp;
 
 pub use decode::decode;
 pub use encode::encode;
+pub(crate) use encode::history_start;
 
 /// The time at the end of a stored key whose last field is one.
 pub(crate) fn last_time(stored: &[u8]) -> Option<Timestamp> {

@@ -4,6 +4,7 @@
 
 mod definitions;
 mod erasure;
+mod hot;
 mod loads;
 #[path = "../support/nodes.rs"]
 mod nodes;

@@ -21,8 +21,10 @@ pub struct Cover {
     pub(super) begins: Vec<Timestamp>,
     /// The scans of tiles.
     pub(super) tiles: Vec<(Hop, Vec<Stretch>)>,
-    /// The scans of rows. The last one ends at the moment.
+    /// The scans of rows before the head.
     pub(super) rows: Vec<Vec<Stretch>>,
+    /// The scan of the rows after the last whole tile, until the moment. It is empty if that tile ends there.
+    pub(super) head: Vec<Stretch>,
 }
 
 /// Some time within a part, from one moment until before another one.
@@ -62,16 +64,20 @@ impl Cover {
             rest = edges;
         }
         let mut rows: Vec<Vec<Stretch>> = scans(&rest, 0).collect();
-        if rest.last().is_none_or(|last| last.until < end) {
-            // Nothing is counted there, but the scan finds the newest row.
-            rows.push(Vec::new());
-        }
+        let head = rows.pop_if(|scan| scan.last().is_some_and(|last| last.until == end));
         Self {
             moment,
             begins,
             tiles,
             rows,
+            head: head.unwrap_or_default(),
         }
+    }
+
+    /// When the head begins.
+    pub(super) fn head_from(&self) -> Timestamp {
+        let end = self.moment.newest().plus_micros(1);
+        self.head.first().map_or(end, |first| first.from)
     }
 }
 
@@ -141,7 +147,8 @@ mod tests {
             (Hop::FiveMinutes, 12),
         ];
         assert_eq!(tiles.collect::<Vec<_>>(), expected);
-        assert_eq!(cover.rows.len(), 1, "only what has come in the last two minutes");
+        assert!(cover.rows.is_empty());
+        assert_eq!(cover.head_from(), at(now - 2 * MINUTE - 1));
     }
 
     proptest! {
@@ -158,7 +165,7 @@ mod tests {
                 prop_assert_eq!(stretch.until.floor_to(hop.micros()), stretch.until);
             }
             let tiles = cover.tiles.iter().map(|(_, scan)| scan);
-            let mut all: Vec<Stretch> = tiles.chain(&cover.rows).flatten().copied().collect();
+            let mut all: Vec<Stretch> = tiles.chain(&cover.rows).chain([&cover.head]).flatten().copied().collect();
             all.sort_by_key(|stretch| stretch.from);
             let mut reached = *begins.iter().min().unwrap();
             for stretch in all {

@@ -21,6 +21,11 @@ impl Steady {
     pub(super) fn holds(self, moment: Moment) -> bool {
         moment.knows(self.after) && !moment.knows(self.until)
     }
+
+    /// Whether the read has passed no record that a later one will see.
+    pub(super) fn has_no_end(self) -> bool {
+        self.until == Timestamp::MAX
+    }
 }
 
 /// Tells a read which records it sees, and narrows the range of moments for which all these answers hold.

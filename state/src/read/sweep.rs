@@ -16,7 +16,7 @@ use crate::read::{AsOf, Moment, WindowPlan};
 use crate::row::{Columns, Row};
 use crate::state_reader::{Fault, StateReader};
 use crate::tile::Tile;
-use crate::value::{Content, Value};
+use crate::value::Value;
 use crate::window::Aggregate;
 
 /// So many rows are read in the time that one moment takes from tiles.
@@ -153,12 +153,8 @@ impl<'a> Sweep<'a> {
 
 /// The memory of a row.
 fn weight(row: &Row) -> usize {
-    let content = |value: &Value| match value.content() {
-        Content::Nothing | Content::Bits(_) => 0,
-        Content::Text(text) => text.len(),
-        Content::Bytes(bytes) => bytes.len(),
-    };
-    size_of::<Row>() + size_of_val(row.values.as_slice()) + row.values.iter().map(content).sum::<usize>()
+    let content: usize = row.values.iter().map(Value::content_bytes).sum();
+    size_of::<Row>() + size_of_val(row.values.as_slice()) + content
 }
 
 /// A window while it slides. Rows are known by their places in the sweep.

@@ -1,6 +1,7 @@
 //! Aggregates over windows, put together from tiles and single rows.
 //!
 //! [`WindowPlan`] is made once for a read of many entities, [`Cover`] once for each moment, and [`Windows`] for each entity.
+//! A store may keep [`WindowSums`] between reads, which then count only the newest minutes.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -14,15 +15,17 @@ use crate::id::Timestamp;
 use crate::key::Key;
 use crate::read::cover::{Cover, Stretch};
 use crate::read::history::{History, typed};
-use crate::read::known::Steady;
+use crate::read::known::{Known, Steady};
+use crate::read::sums::{WindowSums, known_at};
 use crate::read::walk::Walk;
+use crate::read::window_plan::WindowPlan;
 use crate::read::{AsOf, Moment, recounted_tile};
 use crate::row::{Columns, Row};
 use crate::state_reader::{Fault, StateReader};
-use crate::tile::{Layout, StoredTile, Tile};
+use crate::tile::{StoredTile, Tile};
 use crate::value::Value;
 use crate::version::ClusterVersion;
-use crate::window::{Aggregate, Hop};
+use crate::window::Hop;
 
 /// The most computed tiles that are cached; the longest windows of a view have fewer.
 const RECOUNTED_MAX: usize = 1_024;
@@ -38,69 +41,6 @@ pub fn aggregates(
 ) -> Result<Vec<Value>, Fault> {
     let plan = WindowPlan::new(view, installed, wanted, &[])?;
     Windows::new(view, entity, &plan, as_of.through).at(&plan.cover(as_of.moment))
-}
-
-/// The windows of a view that a read wants, and what it takes to compute them.
-pub struct WindowPlan<'a> {
-    pub(super) installed: &'a InstalledView,
-    /// What the tiles hold.
-    pub(super) layout: Layout<'a>,
-    /// The widths of tiles that the view keeps, the narrowest first.
-    hops: Vec<Hop>,
-    pub(super) wanted: Vec<Option<&'a Aggregate>>,
-    /// The positions of the columns that are read.
-    pub(super) columns: Vec<usize>,
-}
-
-impl<'a> WindowPlan<'a> {
-    /// Wants the aggregates at positions `wanted` of the view's definition, and of the newest row the columns at `columns`.
-    pub fn new(
-        view: &dyn StateReader,
-        installed: &'a InstalledView,
-        wanted: &[usize],
-        columns: &[usize],
-    ) -> Result<Self, Fault> {
-        let layout = Layout::of(&installed.definition);
-        let mut columns: Vec<usize> = layout.positions().chain(columns.iter().copied()).collect();
-        columns.sort_unstable();
-        columns.dedup();
-        let aggregate = |position: &usize| installed.definition.aggregates.get(*position);
-        Ok(Self {
-            installed,
-            layout,
-            hops: kept_hops(view, installed)?,
-            wanted: wanted.iter().map(aggregate).collect(),
-            columns,
-        })
-    }
-
-    /// The length of the longest window, in microseconds; 0 if there is none.
-    pub fn reach_micros(&self) -> i64 {
-        let lengths = self.wanted.iter().flatten().map(|window| window.window_micros);
-        lengths.max().unwrap_or(0)
-    }
-
-    /// What these windows need as of a moment.
-    pub fn cover(&self, moment: Moment) -> Cover {
-        let windows = self.wanted.iter().flatten();
-        let begins = windows.map(|window| window.span(moment.at()).tail);
-        Cover::new(moment, begins.collect(), &self.hops)
-    }
-}
-
-/// The widths of a view's tiles. A later version of the view may have given up some, which then lack its newest rows.
-fn kept_hops(view: &dyn StateReader, installed: &InstalledView) -> Result<Vec<Hop>, Fault> {
-    let mut hops = installed.definition.hops();
-    let newest = view.get(&Key::SchemaHead(installed.id))?;
-    let newest: Option<u64> = newest.map(typed).transpose()?;
-    let newest = newest.and_then(|version| u32::try_from(version).ok());
-    if let Some(version) = newest.filter(|version| *version != installed.schema_version)
-        && let Some(record) = view.get(&Key::Schema(installed.id, version))?
-    {
-        let kept = typed::<InstalledView>(record)?.definition.hops();
-        hops.retain(|hop| kept.contains(hop));
-    }
-    Ok(hops)
 }
 
 /// The windows of one entity, read as of several moments in turn; cheapest from the newest moment to the oldest.
@@ -174,51 +114,78 @@ impl<'a> Windows<'a> {
 
     /// The values of the plan's aggregates as of the moment of a cover, which the same plan has made.
     pub fn at(&mut self, cover: &Cover) -> Result<Vec<Value>, Fault> {
-        let layout = &self.plan.layout;
-        let (head, others) = cover.rows.split_last().expect("a cover reaches its moment");
-        let mut parts = vec![Tile::empty(layout); cover.begins.len()];
-        let mut walk = self.walks.then(|| Walk::new(cover, layout));
+        let (plan, of) = (self.plan, (self.entity, self.plan.installed.id));
+        let shares = self.shares_sums(cover)?;
+        let shared = match shares {
+            true => self.view.window_sums(of)?,
+            false => None,
+        };
+        let mut parts = vec![Tile::empty(&plan.layout); cover.begins.len()];
         self.newest = None;
-        self.count_rows(cover.moment, head, &mut parts, walk.as_mut())?;
-        let older = match walk.and_then(Walk::finish) {
-            Some(older) => older,
-            None => {
-                self.walks = false;
-                for scan in others.iter().rev() {
-                    self.count_rows(cover.moment, scan, &mut parts, None)?;
-                }
-                self.tile_sums(cover)?
+        if let Some(older) = shared.as_ref().and_then(|sums| sums.parts(plan, cover)) {
+            self.count_head(cover, &mut parts)?;
+            add(&mut parts, older);
+        } else {
+            let (older, has_all_rows) = self.count_cover(cover, &mut parts)?;
+            add(&mut parts, &older);
+            if shares && has_all_rows {
+                let sums = WindowSums::with(shared, (plan, cover), older);
+                self.view.keep_window_sums(of, sums);
             }
-        };
-        parts
-            .iter_mut()
-            .zip(&older)
-            .for_each(|(part, older)| part.merge(older));
-        // From here on each part has all that came after it, too, and so is a window.
-        for place in (1..parts.len()).rev() {
-            let (longer, shorter) = parts.split_at_mut(place);
-            longer[place - 1].merge(&shorter[0]);
         }
-        let value = |wanted: &Option<&Aggregate>| {
-            let window = wanted.as_ref()?;
-            let begin = window.span(cover.moment.at()).tail;
-            let place = cover.begins.binary_search(&begin).ok()?;
-            Some(layout.value(window, &parts[place]))
-        };
-        let values = self.plan.wanted.iter();
-        Ok(values
-            .map(|wanted| value(wanted).unwrap_or(Value::Null))
-            .collect())
+        Ok(plan.values(cover, parts))
     }
 
-    /// For each part of the time what its tiles hold.
-    fn tile_sums(&mut self, cover: &Cover) -> Result<Vec<Tile>, Fault> {
+    /// Whether this read has the same sums as others may have: it is of one moment, and of the rows that are in force.
+    fn shares_sums(&self, cover: &Cover) -> Result<bool, Fault> {
+        let (moment, through) = (cover.moment, self.history.through);
+        let is_online = through.is_none() && matches!(moment, Moment::Before(_)) && !self.keeps;
+        let known = Known::new(AsOf { moment, through });
+        Ok(is_online && !cover.begins.is_empty() && self.history.knew_all_replacements(&known)?)
+    }
+
+    /// Counts the rows of a cover's head. It has none if the entity's newest row is older, which then spares the scan.
+    fn count_head(&mut self, cover: &Cover, parts: &mut [Tile]) -> Result<(), Fault> {
+        // A row from before all windows may have left history already.
+        let older = cover.begins[0]..cover.head_from();
+        let is_older = |row: &Row| older.contains(&row.event_time) && cover.moment.sees(row);
+        let (entity, columns) = (self.entity, Columns::Only(&self.plan.columns));
+        let (newest, mut is_empty) = (&mut self.newest, false);
+        self.view
+            .newest_rows((&[entity], self.plan.installed.id), columns, &mut |_, row| {
+                is_empty = row.is_none_or(is_older);
+                *newest = row.filter(|_| is_empty).cloned();
+                Ok(())
+            })?;
+        if !is_empty {
+            self.count_rows(cover.moment, &cover.head, parts, None)?;
+        }
+        Ok(())
+    }
+
+    /// Counts the rows of a cover's head, and returns for each part what lies before it, and whether no stored row is left out there.
+    fn count_cover(&mut self, cover: &Cover, parts: &mut [Tile]) -> Result<(Vec<Tile>, bool), Fault> {
+        let mut walk = self.walks.then(|| Walk::new(cover, &self.plan.layout));
+        let mut has_all_rows = self.count_rows(cover.moment, &cover.head, parts, walk.as_mut())?;
+        if let Some(older) = walk.and_then(Walk::finish) {
+            return Ok((older, has_all_rows));
+        }
+        self.walks = false;
+        let (mut older, is_as_stored) = self.tile_sums(cover)?;
+        for scan in cover.rows.iter().rev() {
+            has_all_rows &= self.count_rows(cover.moment, scan, &mut older, None)?;
+        }
+        Ok((older, has_all_rows && is_as_stored))
+    }
+
+    /// For each part of the time what its tiles hold, and whether all of them were valid as they are stored.
+    fn tile_sums(&mut self, cover: &Cover) -> Result<(Vec<Tile>, bool), Fault> {
         let is_same = |kept: &&Kept| {
             let is_known = cover.moment.knows(kept.known);
             is_known && kept.parts.len() == cover.begins.len() && kept.tiles == cover.tiles
         };
         if let Some(kept) = self.kept.as_ref().filter(is_same) {
-            return Ok(kept.parts.clone());
+            return Ok((kept.parts.clone(), true));
         }
         let mut parts = vec![Tile::empty(&self.plan.layout); cover.begins.len()];
         let mut is_as_stored = true;
@@ -226,32 +193,31 @@ impl<'a> Windows<'a> {
             is_as_stored &= self.count_tiles(cover.moment, (*hop, scan), &mut parts)?;
         }
         if self.keeps && is_as_stored {
-            // Tiles that do not say when their rows were known are read again for the next moment.
-            let known = parts.iter().map(|part| part.known.unwrap_or(Timestamp::MAX));
             self.kept = Some(Kept {
                 tiles: cover.tiles.clone(),
-                known: known.max().unwrap_or(Timestamp::MAX),
+                known: known_at(&parts),
                 parts: parts.clone(),
             });
         }
-        Ok(parts)
+        Ok((parts, is_as_stored))
     }
 
     /// Counts the rows of one scan, newest first, and shows older ones to a walk. An empty scan looks for the newest row only.
+    /// Returns whether all rows that it came by were known.
     fn count_rows(
         &mut self,
         moment: Moment,
         scan: &[Stretch],
         parts: &mut [Tile],
         mut walk: Option<&mut Walk<'_>>,
-    ) -> Result<(), Fault> {
+    ) -> Result<bool, Fault> {
         let (layout, newest) = (&self.plan.layout, &mut self.newest);
         let from = match scan.last() {
             Some(last) => last.until.plus_micros(-1),
             None => moment.newest(),
         };
         let mut left = scan;
-        self.history.visit(from, moment, &mut |row| {
+        let steady = self.history.visit(from, moment, &mut |row| {
             newest.get_or_insert_with(|| row.clone());
             while let [older @ .., stretch] = left {
                 if stretch.from <= row.event_time {
@@ -263,7 +229,7 @@ impl<'a> Windows<'a> {
             walk.as_mut()
                 .map_or(ControlFlow::Break(()), |walk| walk.count(row))
         })?;
-        Ok(())
+        Ok(steady.has_no_end())
     }
 
     /// Counts the tiles of one scan. Returns whether all of them were valid as they are stored.
@@ -355,5 +321,12 @@ impl<'a> Windows<'a> {
         let known = raised.map_or(Timestamp::MAX, |clock| clock.raised_at);
         self.early_known.set(Some(known));
         Ok(known)
+    }
+}
+
+/// Adds to each part what another count has for it.
+fn add(parts: &mut [Tile], others: &[Tile]) {
+    for (part, other) in parts.iter_mut().zip(others) {
+        part.merge(other);
     }
 }

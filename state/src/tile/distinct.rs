@@ -21,6 +21,11 @@ pub struct Distinct {
 }
 
 impl Distinct {
+    /// Its memory, in bytes.
+    pub(super) const fn bytes(&self) -> usize {
+        size_of::<Self>() + self.hashes.capacity() * size_of::<u64>()
+    }
+
     /// Counts a value.
     pub(super) fn add(&mut self, value: &Value) {
         let hash = hash_of(value);

@@ -23,6 +23,12 @@ pub struct Frequent {
 }
 
 impl Frequent {
+    /// Its memory, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        let content: usize = self.counts.iter().map(|(value, _)| value.content_bytes()).sum();
+        size_of::<Self>() + self.counts.capacity() * size_of::<(Value, u64)>() + content
+    }
+
     /// Counts a value.
     pub(super) fn add(&mut self, value: &Value) {
         self.add_many(value, 1);

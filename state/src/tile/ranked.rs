@@ -28,6 +28,11 @@ pub struct Ranked {
 }
 
 impl Ranked {
+    /// Its memory, in bytes.
+    pub(super) const fn bytes(&self) -> usize {
+        size_of::<Self>() + self.counts.capacity() * size_of::<(u64, u64)>()
+    }
+
     /// Counts a value.
     pub(super) fn add(&mut self, number: f64) {
         let bits = ordered(number) >> self.cut;

@@ -16,6 +16,12 @@ pub struct Recent {
 }
 
 impl Recent {
+    /// Its memory, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        let content: usize = self.values.iter().map(|(_, value)| value.content_bytes()).sum();
+        size_of::<Self>() + self.values.capacity() * size_of::<(RowVersion, Value)>() + content
+    }
+
     /// Counts the value of a row; so many are wanted.
     pub(super) fn add(&mut self, version: RowVersion, value: &Value, most: u16) {
         self.most = most;

@@ -1,6 +1,7 @@
 //! Reads of rows and windows against the simplest computation: over all rows, one by one.
 
 mod later;
+mod summed;
 mod swept;
 mod walked;
 

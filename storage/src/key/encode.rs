@@ -18,6 +18,13 @@ pub fn encode(prefix: Vec<u8>, key: &Key) -> Vec<u8> {
     out.finish()
 }
 
+/// The bytes after `prefix` with which the keys of an entity's rows in a view begin. They are no whole key.
+pub(crate) fn history_start(prefix: Vec<u8>, (of, view): (&EntityKey, ViewId)) -> Vec<u8> {
+    let mut out = Writer::after(prefix);
+    entity(out.u8(tag::HISTORY), of).u32(view.get());
+    out.finish()
+}
+
 #[rustfmt::skip]
 fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
     match key {

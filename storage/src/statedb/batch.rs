@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use covey_state::clock::GroupClock;
 use covey_state::key::Table;
-use covey_state::{Change, ClusterVersion, Fault, GroupId, Key, Record, StateReader};
+use covey_state::read::WindowSums;
+use covey_state::{Change, ClusterVersion, Fault, GroupId, Key, Record, StateReader, Timestamp};
 use rocksdb::{WriteBatch, WriteOptions};
 
 use super::hot::{Writing, may_be_hot};
@@ -37,6 +38,8 @@ pub struct GroupBatch {
     staged: BTreeMap<Place, Staged>,
     /// Deleted ranges: only keys that were staged afterwards exist in them.
     cleared: Vec<Range<Place>>,
+    /// For each staged row and tile the key of the window sums that may count it, and its last event time.
+    counted: Vec<(Vec<u8>, Timestamp)>,
     /// The cluster version that the group is at, which determines how records are encoded; `None` until it is needed.
     version: Option<ClusterVersion>,
     starts: Arc<Mutex<Starts>>,
@@ -62,6 +65,7 @@ impl GroupBatch {
             erasures,
             staged: BTreeMap::new(),
             cleared: Vec::new(),
+            counted: Vec::new(),
             version: None,
         }
     }
@@ -73,6 +77,10 @@ impl GroupBatch {
             Change::Delete(key) => (key, None),
             Change::DeleteRange(from, to) => return self.clear(from, to),
         };
+        if let Some((of, event_time)) = WindowSums::counting(key) {
+            self.counted
+                .push((layout::window_sums_key(self.group, of), event_time));
+        }
         let place = self.place(key);
         let staged = Staged {
             value: record.map(|record| record::encode(&place.1, record, self.version_with(key, record))),
@@ -204,7 +212,11 @@ impl GroupBatch {
         }
         let changed = self.staged.iter().filter(|(_, staged)| staged.may_be_hot);
         let keys = changed.map(|((_, key), _)| key.as_slice());
-        self.shared.hot.changing(self.group, keys)
+        let writing = self.shared.hot.changing(self.group, keys);
+        for (key, event_time) in &self.counted {
+            writing.outdate_sums(key, *event_time);
+        }
+        writing
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), Error> {

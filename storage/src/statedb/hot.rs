@@ -1,20 +1,24 @@
-//! Hot records: those that reads of features look up again and again stay in memory, above all the newest rows of entities.
+//! Hot records: those that reads of features look up again and again stay in memory, above all the newest rows of entities,
+//! and the sums of their windows.
 //!
 //! The batches of all groups are numbered as they are written, which in each group is the order of its log, and a view knows how many had
 //! been written before it was taken. A batch removes the records that it changes before it is written, and a record is kept only by a
 //! view that has every batch of its group. So nothing expires, and nothing has to be told to anybody.
 //!
-//! Invariant: a view finds here exactly the bytes that it would read from the database, or nothing.
+//! Invariant: a view finds here exactly what it would read or count from the database, or nothing.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use covey_state::{GroupId, Key};
+use covey_state::read::WindowSums;
+use covey_state::{GroupId, Key, Timestamp};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
 /// Larger values are left to the cache of blocks.
 const VALUE_BYTES_MAX: usize = 16 << 10;
+/// Larger sums are counted anew by every read.
+const SUMS_BYTES_MAX: usize = 256 << 10;
 /// The memory of a record besides its key and its value: its place in the cache, and what the allocator adds.
 const RECORD_BYTES: usize = 160;
 /// The memory of a record as it is expected, by which the cache plans.
@@ -53,9 +57,15 @@ pub(super) struct Writing<'a> {
 
 #[derive(Clone)]
 struct Kept {
-    stored: Stored,
+    held: Held,
     /// The number of the group's last write before it was read.
     since: u64,
+}
+
+#[derive(Clone)]
+enum Held {
+    Record(Stored),
+    Sums(WindowSums),
 }
 
 #[derive(Default)]
@@ -128,6 +138,14 @@ impl Hot {
     }
 }
 
+impl Writing<'_> {
+    /// Removes the sums under a key if they count what the write changes at an event time. It has to be called before the write.
+    pub(super) fn outdate_sums(&self, key: &[u8], event_time: Timestamp) {
+        let counts = |kept: &Kept| matches!(&kept.held, Held::Sums(sums) if sums.reach(event_time));
+        self.hot.records.remove_if(key, counts);
+    }
+}
+
 impl Drop for Writing<'_> {
     fn drop(&mut self) {
         let mut writes = self.hot.writes_mut();
@@ -142,24 +160,55 @@ impl Drop for Writing<'_> {
 impl Seen {
     /// Looks up records of a group: what is stored under a key, if that is known here.
     pub(super) fn finder(&self, group: GroupId) -> impl Fn(&[u8]) -> Option<Stored> {
-        let valid = self.hot.writes().of(group).valid_since..=self.written;
-        move |key| {
-            let kept = self.hot.records.get(key)?;
-            valid.contains(&kept.since).then_some(kept.stored)
+        let find = self.held(group);
+        move |key| match find(key)? {
+            Held::Record(stored) => Some(stored),
+            Held::Sums(_) => None,
+        }
+    }
+
+    /// The window sums under a key.
+    pub(super) fn sums(&self, group: GroupId, key: &[u8]) -> Option<WindowSums> {
+        match self.held(group)(key)? {
+            Held::Sums(sums) => Some(sums),
+            Held::Record(_) => None,
         }
     }
 
     /// Keeps what the view has read under a key, unless its group may have been written to since the view was taken.
     pub(super) fn keep(&self, group: GroupId, key: &[u8], value: Option<&[u8]>) {
-        if value.is_some_and(|value| value.len() > VALUE_BYTES_MAX) {
-            return;
+        if value.is_none_or(|value| value.len() <= VALUE_BYTES_MAX) {
+            self.hold(group, key, || Held::Record(value.map(Arc::from)));
         }
+    }
+
+    /// Keeps what the view has counted, on the same condition.
+    pub(super) fn keep_sums(&self, group: GroupId, key: &[u8], sums: WindowSums) {
+        if sums.bytes() <= SUMS_BYTES_MAX {
+            self.hold(group, key, || Held::Sums(sums));
+        }
+    }
+
+    fn held(&self, group: GroupId) -> impl Fn(&[u8]) -> Option<Held> {
+        let valid = self.hot.writes().of(group).valid_since..=self.written;
+        move |key| {
+            let kept = self.hot.records.get(key)?;
+            valid.contains(&kept.since).then_some(kept.held)
+        }
+    }
+
+    fn hold(&self, group: GroupId, key: &[u8], held: impl FnOnce() -> Held) {
         // The lock is held until the record is there, so that a write that begins meanwhile finds and removes it.
         let writes = self.hot.writes();
         let GroupWrites { open, last, .. } = writes.of(group);
         if open == 0 && last <= self.written {
-            let stored = value.map(Arc::from);
-            self.hot.records.insert(key.into(), Kept { stored, since: last });
+            self.hot.records.insert(
+                key.into(),
+                Kept {
+                    held: held(),
+                    since: last,
+                },
+            );
         }
     }
 }
@@ -175,7 +224,11 @@ struct ByMemory;
 
 impl Weighter<Box<[u8]>, Kept> for ByMemory {
     fn weight(&self, key: &Box<[u8]>, kept: &Kept) -> u64 {
-        (RECORD_BYTES + key.len() + kept.stored.as_ref().map_or(0, |value| value.len())) as u64
+        let held = match &kept.held {
+            Held::Record(stored) => stored.as_ref().map_or(0, |value| value.len()),
+            Held::Sums(sums) => sums.bytes(),
+        };
+        (RECORD_BYTES + key.len() + held) as u64
     }
 }
 

@@ -2,8 +2,9 @@
 //! `[kind u8][group u64]`.
 
 use bytes::Bytes;
+use covey_state::entity::EntityKey;
 use covey_state::key::Table;
-use covey_state::{GroupId, Key};
+use covey_state::{GroupId, Key, ViewId};
 use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
 
 use super::family;
@@ -58,9 +59,18 @@ pub(super) const fn table_name(table: Table) -> &'static str {
 
 /// The bytes under which a key of a group is stored.
 pub(super) fn stored_key(group: GroupId, key: &Key) -> Vec<u8> {
+    key::encode(begun_key(group), key)
+}
+
+/// The key of an entity's window sums among the hot records. No stored key equals it.
+pub(super) fn window_sums_key(group: GroupId, of: (&EntityKey, ViewId)) -> Vec<u8> {
+    key::history_start(begun_key(group), of)
+}
+
+fn begun_key(group: GroupId) -> Vec<u8> {
     let mut prefix = Vec::with_capacity(KEY_BYTES_USUAL);
     prefix.extend_from_slice(&group.get().to_be_bytes());
-    key::encode(prefix, key)
+    prefix
 }
 
 /// The key in stored bytes, or an error that names their place.

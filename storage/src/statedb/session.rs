@@ -2,7 +2,7 @@
 //!
 //! RocksDB takes several times as long to make an iterator as to move one, and a feature vector takes a scan or two per
 //! window. So the iterators of a session stay open and go from scan to scan. Rows and tiles are read where they lie,
-//! and single records are looked for among the hot ones first.
+//! and single records and the sums of windows are looked for among the hot ones first.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -10,6 +10,7 @@ use std::ops::{ControlFlow, Range};
 
 use covey_state::entity::EntityKey;
 use covey_state::key::Table;
+use covey_state::read::WindowSums;
 use covey_state::row::{Columns, RowVersion};
 use covey_state::state_reader::VisitNewest;
 use covey_state::tile::StoredTile;
@@ -210,5 +211,13 @@ impl StateReader for Session<'_> {
             })
         })?;
         outcome
+    }
+
+    fn window_sums(&self, of: (&EntityKey, ViewId)) -> Result<Option<WindowSums>, Fault> {
+        Ok(self.view.hot_sums(of)?)
+    }
+
+    fn keep_window_sums(&self, of: (&EntityKey, ViewId), sums: WindowSums) {
+        self.view.keep_hot_sums(of, sums);
     }
 }

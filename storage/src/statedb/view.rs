@@ -4,9 +4,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use covey_state::entity::EntityKey;
 use covey_state::key::Table;
+use covey_state::read::WindowSums;
 use covey_state::row::Columns;
-use covey_state::{Fault, GroupId, Key, Record, Row, StateReader};
+use covey_state::{Fault, GroupId, Key, Record, Row, StateReader, ViewId};
 use rocksdb::{DB, DBPinnableSlice, ReadOptions};
 
 use super::hot::{Seen, Stored};
@@ -56,6 +58,20 @@ impl GroupView {
     /// Keeps what it has read under a stored key among the hot records.
     pub(super) fn keep_hot(&self, stored_key: &[u8], value: Option<&[u8]>) {
         self.hot.keep(self.group, stored_key, value);
+    }
+
+    /// The hot window sums of an entity in a view.
+    pub(super) fn hot_sums(&self, of: (&EntityKey, ViewId)) -> Result<Option<WindowSums>, Error> {
+        self.check()?;
+        Ok(self
+            .hot
+            .sums(self.group, &layout::window_sums_key(self.group, of)))
+    }
+
+    /// Keeps window sums that were counted from it.
+    pub(super) fn keep_hot_sums(&self, of: (&EntityKey, ViewId), sums: WindowSums) {
+        self.hot
+            .keep_sums(self.group, &layout::window_sums_key(self.group, of), sums);
     }
 
     /// The group that it shows.

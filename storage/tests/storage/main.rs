@@ -9,6 +9,7 @@ mod data_dir;
 mod encryption;
 mod flipped_tail;
 mod hot;
+mod hot_windows;
 mod in_place;
 mod install;
 mod keys;

@@ -208,18 +208,19 @@ impl<'a> Reader<'a> {
         answer: &mut Answer<'_>,
     ) -> Result<(), Fault> {
         let (rows, view) = (&self.wanted.rows, &*self.wanted.view);
-        let nearby = Nearby::new(group);
-        let group: &dyn StateReader = match places.len() < KEEP_MOMENTS_MIN {
+        let moments = places.chunk_by(|one, other| rows[*one].1 == rows[*other].1);
+        let (count, nearby) = (moments.clone().count(), Nearby::new(group));
+        let group: &dyn StateReader = match count < KEEP_MOMENTS_MIN {
             true => group,
             false => &nearby,
         };
         let entity = self.wanted.entity(places[0]);
         let windows = Windows::new(group, entity, plan, self.through).walking();
-        let mut windows = match places.len() {
+        let mut windows = match count {
             1 => windows,
             _ => windows.keeping(),
         };
-        for same in places.chunk_by(|one, other| rows[*one].1 == rows[*other].1).rev() {
+        for same in moments.rev() {
             let (place, moment) = (same[0], rows[same[0]].1);
             if cover.moment() != moment {
                 *cover = plan.cover(moment);

@@ -6,7 +6,7 @@ use crate::id::Timestamp;
 use crate::plan::field::quoted;
 use crate::row::IncomingRow;
 use crate::tile::SQUARED_MAGNITUDE_MAX;
-use crate::value::{Content, DataType, Value};
+use crate::value::{DataType, Value};
 use crate::version::ClusterVersion;
 use crate::window::Function;
 
@@ -217,11 +217,7 @@ fn stored(column: &Column, value: &Value, limits: Limits) -> Result<Value, Strin
             .stored_as(expected)
             .ok_or_else(|| format!("column `{name}` must be {expected}, found {}", shown(found)))?,
     };
-    let bytes = match stored.content() {
-        Content::Text(text) => text.len(),
-        Content::Bytes(bytes) => bytes.len(),
-        Content::Nothing | Content::Bits(_) => 0,
-    };
+    let bytes = stored.content_bytes();
     if bytes > limits.bytes {
         let most = limits.bytes;
         return Err(format!(

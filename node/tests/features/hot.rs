@@ -1,0 +1,23 @@
+//! Windows of an entity that is read again and again.
+
+use crate::definitions::{float, integer, push, winds};
+use crate::{column, read, ready};
+
+#[tokio::test]
+async fn the_same_read_again_counts_rows_that_came_on_time_and_rows_that_came_late() {
+    let (_server, mut features) = ready().await;
+    for (count, (hours, wind, mean)) in (1..).zip([(-1, 2.0, 2.0), (0, 4.0, 3.0), (-2, 9.0, 5.0)]) {
+        features
+            .push(push("weather", winds(&[("JFK", hours, wind)])))
+            .await
+            .unwrap();
+        for _ in 0..2 {
+            let reply = read(&mut features, &["JFK", "JFK"], &[0]).await;
+            assert_eq!(
+                column(&reply, "weather__wind_mean_3h"),
+                [float(mean), float(mean)]
+            );
+            assert_eq!(column(&reply, "weather__wind_count_3h")[0], integer(count));
+        }
+    }
+}

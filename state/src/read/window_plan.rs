@@ -1,0 +1,93 @@
+//! What a read of windows knows before it looks at any entity: which windows are wanted, and what the view's tiles hold.
+
+use crate::catalog::InstalledView;
+use crate::key::Key;
+use crate::read::Moment;
+use crate::read::cover::Cover;
+use crate::read::history::typed;
+use crate::state_reader::{Fault, StateReader};
+use crate::tile::{Layout, Tile};
+use crate::value::Value;
+use crate::window::{Aggregate, Hop};
+
+/// The windows of a view that a read wants, and what it takes to compute them.
+pub struct WindowPlan<'a> {
+    pub(super) installed: &'a InstalledView,
+    /// What the tiles hold.
+    pub(super) layout: Layout<'a>,
+    /// The widths of tiles that the view keeps, the narrowest first.
+    pub(super) hops: Vec<Hop>,
+    pub(super) wanted: Vec<Option<&'a Aggregate>>,
+    /// The positions of the columns that are read.
+    pub(super) columns: Vec<usize>,
+}
+
+impl<'a> WindowPlan<'a> {
+    /// Wants the aggregates at positions `wanted` of the view's definition, and of the newest row the columns at `columns`.
+    pub fn new(
+        view: &dyn StateReader,
+        installed: &'a InstalledView,
+        wanted: &[usize],
+        columns: &[usize],
+    ) -> Result<Self, Fault> {
+        let layout = Layout::of(&installed.definition);
+        let mut columns: Vec<usize> = layout.positions().chain(columns.iter().copied()).collect();
+        columns.sort_unstable();
+        columns.dedup();
+        let aggregate = |position: &usize| installed.definition.aggregates.get(*position);
+        Ok(Self {
+            installed,
+            layout,
+            hops: kept_hops(view, installed)?,
+            wanted: wanted.iter().map(aggregate).collect(),
+            columns,
+        })
+    }
+
+    /// The length of the longest window, in microseconds; 0 if there is none.
+    pub fn reach_micros(&self) -> i64 {
+        let lengths = self.wanted.iter().flatten().map(|window| window.window_micros);
+        lengths.max().unwrap_or(0)
+    }
+
+    /// What these windows need as of a moment.
+    pub fn cover(&self, moment: Moment) -> Cover {
+        let windows = self.wanted.iter().flatten();
+        let begins = windows.map(|window| window.span(moment.at()).tail);
+        Cover::new(moment, begins.collect(), &self.hops)
+    }
+
+    /// The values of the windows, from what was counted in each part of a cover.
+    pub(super) fn values(&self, cover: &Cover, mut parts: Vec<Tile>) -> Vec<Value> {
+        // From here on each part has all that came after it, too, and so is a window.
+        for place in (1..parts.len()).rev() {
+            let (longer, shorter) = parts.split_at_mut(place);
+            longer[place - 1].merge(&shorter[0]);
+        }
+        let value = |wanted: &Option<&Aggregate>| {
+            let window = wanted.as_ref()?;
+            let begin = window.span(cover.moment.at()).tail;
+            let place = cover.begins.binary_search(&begin).ok()?;
+            Some(self.layout.value(window, &parts[place]))
+        };
+        let values = self.wanted.iter();
+        values
+            .map(|wanted| value(wanted).unwrap_or(Value::Null))
+            .collect()
+    }
+}
+
+/// The widths of a view's tiles. A later version of the view may have given up some, which then lack its newest rows.
+fn kept_hops(view: &dyn StateReader, installed: &InstalledView) -> Result<Vec<Hop>, Fault> {
+    let mut hops = installed.definition.hops();
+    let newest = view.get(&Key::SchemaHead(installed.id))?;
+    let newest: Option<u64> = newest.map(typed).transpose()?;
+    let newest = newest.and_then(|version| u32::try_from(version).ok());
+    if let Some(version) = newest.filter(|version| *version != installed.schema_version)
+        && let Some(record) = view.get(&Key::Schema(installed.id, version))?
+    {
+        let kept = typed::<InstalledView>(record)?.definition.hops();
+        hops.retain(|hop| kept.contains(hop));
+    }
+    Ok(hops)
+}

@@ -1,0 +1,202 @@
+//! Hot sums of windows: a session reads through them what its view reads without them, whatever the log has brought meanwhile.
+
+use std::collections::BTreeMap;
+
+use covey_state::catalog::{Column, FeatureView, InstalledView, JoinKey, Phase};
+use covey_state::entity::EntityKey;
+use covey_state::read::{AsOf, Moment, aggregates};
+use covey_state::row::IncomingRow;
+use covey_state::slot::Span;
+use covey_state::window::{Aggregate, DAY, Function, HOUR, Hop, MINUTE};
+use covey_state::{
+    Change, ClusterVersion, Command, DataType, GroupId, Key, Position, Request, RequestId, StateReader,
+    Timestamp, Value, ViewId, plan,
+};
+use covey_storage::{GroupState, GroupView, StateDb, StateDbConfig};
+use proptest::prelude::*;
+use tempfile::TempDir;
+
+use crate::sample::apply;
+
+const VIEW: ViewId = ViewId::new(2);
+/// When a tile of five minutes begins. All other times are counted from here.
+const HEAD: i64 = 1_000 * DAY + 7 * HOUR + 10 * MINUTE;
+
+const fn at(after: i64) -> Timestamp {
+    Timestamp::from_micros(HEAD + after)
+}
+
+/// Payments that can be corrected, with their sums over an hour and over a week.
+fn payments() -> InstalledView {
+    let column = |name: &str| Column {
+        name: name.to_owned(),
+        data_type: DataType::Int64,
+        nullable: false,
+        rules: Vec::new(),
+        pii: false,
+    };
+    let sum = |length| Aggregate::new("amount", Function::Sum, length);
+    InstalledView {
+        id: VIEW,
+        schema_version: 1,
+        phase: Phase::Active,
+        join_keys: vec![JoinKey {
+            name: "id".to_owned(),
+            data_type: DataType::Int64,
+        }],
+        span: Span::initial(1),
+        definition: FeatureView {
+            name: "payments".to_owned(),
+            description: String::new(),
+            entity: "card".to_owned(),
+            columns: vec![column("payment"), column("amount")],
+            ttl_micros: None,
+            future_tolerance_micros: 0,
+            retention_micros: None,
+            event_key: vec!["payment".to_owned()],
+            aggregates: vec![sum(HOUR), sum(7 * DAY)],
+            annotations: Default::default(),
+        },
+        changed_at: Timestamp::from_micros(0),
+        kept_since: None,
+        loads: Default::default(),
+    }
+}
+
+/// A group that applies a log, with the payments of one card.
+struct Replica {
+    group: GroupState,
+    index: u64,
+    _files: (StateDb, TempDir),
+}
+
+impl Replica {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let state = StateDb::open(&directory.path().join("state"), StateDbConfig::default()).unwrap();
+        let mut replica = Self {
+            group: state.group(GroupId::new(1)),
+            index: 0,
+            _files: (state, directory),
+        };
+        replica.apply(Command::InstallSchema(payments()));
+        replica
+    }
+
+    fn apply(&mut self, command: Command) {
+        self.index += 1;
+        let (group, index) = (self.group.id(), self.index);
+        let request = Request {
+            id: RequestId::Unique(u128::from(index), 0),
+            at: at(HOUR),
+            by: "test".to_owned(),
+            version: ClusterVersion::CURRENT,
+            origin: None,
+            command,
+        };
+        let decision = plan(&self.group.read(), Position { group, index }, &request).unwrap();
+        decision.outcome.unwrap();
+        apply(&self.group, decision.changes, "applied");
+    }
+
+    /// Tells when a payment happened, when that became known, and its amount; without one it is deleted.
+    fn tell(&mut self, payment: i64, (happened, known): (i64, i64), amount: Option<i64>) {
+        let row = IncomingRow {
+            key: vec![Value::Int64(1)],
+            event_time: at(happened),
+            created_time: at(known),
+            values: vec![Value::Int64(payment), Value::Int64(amount.unwrap_or(0))],
+        };
+        self.apply(Command::PushRows {
+            view: VIEW,
+            schema_version: 1,
+            rows: vec![row],
+            faults: BTreeMap::new(),
+            copies: Vec::new(),
+            deleted: amount.is_none().then_some(0).into_iter().collect(),
+        });
+    }
+
+    fn has_sums(&self) -> bool {
+        let view = self.group.read();
+        let sums = view.session().window_sums((&EntityKey::integer(1), VIEW));
+        sums.unwrap().is_some()
+    }
+}
+
+/// The wanted windows as of a moment, which have to be the same with the hot sums and without them.
+fn read(view: &GroupView, wanted: &[usize], after: i64) -> Vec<Value> {
+    let as_of = AsOf {
+        moment: Moment::Before(at(after)),
+        through: None,
+    };
+    let through = |reader: &dyn StateReader| {
+        aggregates(reader, &payments(), &EntityKey::integer(1), as_of, wanted).unwrap()
+    };
+    let values = through(&view.session());
+    assert_eq!(values, through(view));
+    values
+}
+
+#[test]
+fn a_row_that_comes_on_time_leaves_the_sums_and_a_late_one_removes_them() {
+    let mut replica = Replica::new();
+    let sums = |replica: &Replica| read(&replica.group.read(), &[0, 1], MINUTE);
+    replica.tell(1, (-DAY, -HOUR), Some(1));
+    assert!(!replica.has_sums());
+    assert_eq!(sums(&replica), [0.0, 1.0].map(Value::Float64));
+    replica.tell(2, (0, 1), Some(10));
+    assert!(replica.has_sums());
+    assert_eq!(sums(&replica), [10.0, 11.0].map(Value::Float64));
+    replica.tell(3, (-1, 1), Some(100));
+    assert!(!replica.has_sums());
+    assert_eq!(sums(&replica), [110.0, 111.0].map(Value::Float64));
+}
+
+#[test]
+fn sums_go_with_a_tile_that_they_count() {
+    let mut replica = Replica::new();
+    replica.tell(1, (-1, 0), Some(1));
+    read(&replica.group.read(), &[0], MINUTE);
+    assert!(replica.has_sums());
+    let tile = Key::Tile(EntityKey::integer(1), VIEW, Hop::FiveMinutes, at(-5 * MINUTE));
+    apply(&replica.group, vec![Change::Delete(tile)], "applied");
+    assert!(!replica.has_sums());
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Tell(i64, (i64, i64), Option<i64>),
+    TakeView,
+    Read(prop::sample::Index, Vec<usize>, i64),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let happened = prop::sample::select(vec![-3 * DAY, -2 * HOUR, -20 * MINUTE, -1, 0, 5, MINUTE]);
+    let times =
+        (happened, 1..3 * MINUTE).prop_map(|(happened, late)| (happened, happened.max(-MINUTE) + late));
+    let wanted = prop::sample::subsequence(vec![0, 1], 1..=2);
+    let after = prop_oneof![1 => Just(0), 6 => 0..5 * MINUTE, 1 => 5 * MINUTE..6 * MINUTE];
+    prop_oneof![
+        2 => (0i64..8, times, prop::option::weighted(0.8, 1i64..1_000)).prop_map(|(payment, times, amount)| Step::Tell(payment, times, amount)),
+        3 => Just(Step::TakeView),
+        9 => (any::<prop::sample::Index>(), wanted, after).prop_map(|(which, wanted, after)| Step::Read(which, wanted, after)),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn old_and_new_views_read_what_the_database_has_between_late_rows_and_corrections(steps in prop::collection::vec(step(), 300)) {
+        let mut replica = Replica::new();
+        let mut views = vec![replica.group.read()];
+        for step in steps {
+            match step {
+                Step::Tell(payment, times, amount) => replica.tell(payment, times, amount),
+                Step::TakeView => views.push(replica.group.read()),
+                Step::Read(which, wanted, after) => drop(read(which.get(&views[views.len().saturating_sub(3)..]), &wanted, after)),
+            }
+        }
+    }
+}
