@@ -92,10 +92,17 @@ class Reader:
         """Puts a file into the folder."""
         (self.folder / name).write_text(text)
 
-    def until(self, command: str, part: str) -> None:
-        """Types a command again and again, until it prints this."""
+    def until(self, command: str, part: str, *, progress: str | None = None) -> None:
+        """Types a command again and again, until it prints this.
+
+        The time begins anew whenever the pattern `progress` finds something that it has not found before.
+        """
         deadline = time.monotonic() + _SECONDS_MAX
+        seen: set[str] = set()
         while part not in (printed := self.type(command)):
+            if progress and not seen.issuperset(found := re.findall(progress, printed)):
+                seen.update(found)
+                deadline = time.monotonic() + _SECONDS_MAX
             assert time.monotonic() < deadline, f"{command} still prints\n{printed}"
             time.sleep(_LOOK_EVERY)
 

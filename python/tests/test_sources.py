@@ -150,7 +150,7 @@ def test_every_message_counts_once_although_the_readers_are_killed(reader: Reade
         lake(reader, f"produce {brokers} {compression} 30000")
         reader.kill(1 + number)
         start(reader, number, allowed)
-    reader.until("covey source list --output json", '"rows": 90100,')
+    reader.until("covey source list --output json", '"rows": 90100,', progress=r'"rows": \d+')
     reader.until("covey source list --output json", '"refused": 8,')
     assert total(reader) == 90_100
 
