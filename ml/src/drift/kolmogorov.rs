@@ -11,8 +11,10 @@
 
 use std::f64::consts::PI;
 
-/// Sample size up to which the one-sided tail is summed term by term.
+/// Sample size up to which the one-sided tail is summed.
 const SUMMED_ROWS_MAX: u64 = 1_000_000;
+/// Of a longer sum between so many terms and twice as many are computed.
+const SUMMED_TERMS: u64 = 512;
 /// Scaling that keeps the Durbin matrix within the range of f64.
 const BIG: f64 = 340_282_366_920_938_463_463_374_607_431_768_211_456.0;
 const BIG_EXPONENT: i32 = 128;
@@ -31,7 +33,7 @@ pub fn survival(rows: u64, statistic: f64) -> f64 {
     } else if t >= n - 1.0 {
         2.0 * libm::pow(1.0 - statistic, n)
     } else if statistic >= 0.5 || squared > (if rows <= 140 { 4.0 } else { 2.2 }) {
-        2.0 * one_sided(rows, statistic)
+        2.0 * one_sided(rows, statistic, (rows / SUMMED_TERMS).max(1))
     } else if rows <= 140 || (rows <= 100_000 && n * libm::pow(statistic, 1.5) <= 1.4) {
         1.0 - durbin(rows, statistic)
     } else {
@@ -42,7 +44,10 @@ pub fn survival(rows: u64, statistic: f64) -> f64 {
 
 /// P(D⁺ ≥ d) = d Σ C(n, j) (d + j/n)^(j−1) (1 − d − j/n)^(n−j) over j ≤ n(1 − d) (Birnbaum and Tingey 1951).
 /// Every term is positive, so nothing cancels.
-fn one_sided(rows: u64, d: f64) -> f64 {
+///
+/// Every `stride`-th term stands for its neighbours. In the tail the terms are a smooth hill that vanishes at both ends, for which the
+/// error of this trapezoidal rule falls exponentially (Trefethen and Weideman 2014, SIAM Review 56/3).
+fn one_sided(rows: u64, d: f64, stride: u64) -> f64 {
     let n = rows as f64;
     if rows > SUMMED_ROWS_MAX {
         let shifted = 6.0 * n * d + 1.0;
@@ -50,7 +55,7 @@ fn one_sided(rows: u64, d: f64) -> f64 {
     }
     let all = libm::lgamma(n + 1.0);
     let mut sum = 0.0;
-    for term in 0..=(n * (1.0 - d)).floor() as u64 {
+    for term in (0..=(n * (1.0 - d)).floor() as u64).step_by(stride as usize) {
         let j = term as f64;
         let up = d + j / n;
         let down = 1.0 - up;
@@ -60,7 +65,7 @@ fn one_sided(rows: u64, d: f64) -> f64 {
         let choose = all - libm::lgamma(j + 1.0) - libm::lgamma(n - j + 1.0);
         sum += libm::exp(choose + (j - 1.0) * libm::log(up) + (n - j) * libm::log(down));
     }
-    d * sum
+    d * sum * stride as f64
 }
 
 /// P(D < d) as an element of the n-th power of a small matrix.
@@ -199,4 +204,23 @@ fn pelz_good(n: f64, d: f64) -> f64 {
     k2 = k2 * root / (72.0 * z6 * z) - extra2 * pi2 * root / (36.0 * z2 * z);
     k3 = k3 * root / (6480.0 * z6 * z4) + extra3 * pi2 * root / (216.0 * z6);
     k0 + k1 / n.sqrt() + k2 / n + k3 / (n * n.sqrt())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tail_of_a_large_sample_needs_no_term_for_every_row() {
+        for rows in [1_024, 1_479, 5_000, 30_011, SUMMED_ROWS_MAX] {
+            for squared in [2.21, 5.0, 30.0, 300.0] {
+                let statistic = (squared / rows as f64).sqrt();
+                let (found, summed) = (survival(rows, statistic), 2.0 * one_sided(rows, statistic, 1));
+                assert!(
+                    (found / summed - 1.0).abs() < 1e-9,
+                    "n={rows} d={statistic}: {found} is not {summed}"
+                );
+            }
+        }
+    }
 }
