@@ -57,6 +57,8 @@ pub struct Windows<'a> {
     /// What the tiles of the last read have yielded, if it is kept.
     kept: Option<Kept>,
     keeps: bool,
+    /// Whether the store is asked for [`WindowSums`], and given them.
+    shares: bool,
     /// Whether single rows are tried before tiles.
     walks: bool,
     newest: Option<Row>,
@@ -88,6 +90,7 @@ impl<'a> Windows<'a> {
             early_known: Cell::new(None),
             kept: None,
             keeps: false,
+            shares: true,
             walks: false,
             newest: None,
         }
@@ -97,6 +100,13 @@ impl<'a> Windows<'a> {
     #[must_use]
     pub const fn keeping(mut self) -> Self {
         self.keeps = true;
+        self.unshared()
+    }
+
+    /// Neither uses nor replaces the sums that a store keeps, which are for moments that many reads have in common.
+    #[must_use]
+    pub const fn unshared(mut self) -> Self {
+        self.shares = false;
         self
     }
 
@@ -139,7 +149,7 @@ impl<'a> Windows<'a> {
     /// Whether this read has the same sums as others may have: it is of one moment, and of the rows that are in force.
     fn shares_sums(&self, cover: &Cover) -> Result<bool, Fault> {
         let (moment, through) = (cover.moment, self.history.through);
-        let is_online = through.is_none() && matches!(moment, Moment::Before(_)) && !self.keeps;
+        let is_online = through.is_none() && matches!(moment, Moment::Before(_)) && self.shares;
         let known = Known::new(AsOf { moment, through });
         Ok(is_online && !cover.begins.is_empty() && self.history.knew_all_replacements(&known)?)
     }

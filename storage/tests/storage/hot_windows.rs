@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use covey_state::catalog::{Column, FeatureView, InstalledView, JoinKey, Phase};
 use covey_state::entity::EntityKey;
-use covey_state::read::{AsOf, Moment, aggregates};
+use covey_state::erasure::Erasure;
+use covey_state::read::{AsOf, Moment, WindowPlan, Windows, aggregates};
 use covey_state::row::IncomingRow;
 use covey_state::slot::Span;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, Hop, MINUTE};
@@ -162,6 +163,35 @@ fn sums_go_with_a_tile_that_they_count() {
     let tile = Key::Tile(EntityKey::integer(1), VIEW, Hop::FiveMinutes, at(-5 * MINUTE));
     apply(&replica.group, vec![Change::Delete(tile)], "applied");
     assert!(!replica.has_sums());
+}
+
+#[test]
+fn an_erased_entity_leaves_no_sums() {
+    let mut replica = Replica::new();
+    replica.tell(1, (-DAY, -HOUR), Some(1));
+    assert_eq!(read(&replica.group.read(), &[1], MINUTE), [Value::Float64(1.0)]);
+    assert!(replica.has_sums());
+    replica.apply(Command::Erase(Erasure::Rows {
+        view: VIEW,
+        entity: EntityKey::integer(1),
+    }));
+    assert!(!replica.has_sums());
+    assert_eq!(read(&replica.group.read(), &[1], MINUTE), [Value::Float64(0.0)]);
+}
+
+#[test]
+fn a_replay_of_the_past_leaves_the_sums_of_the_present() {
+    let mut replica = Replica::new();
+    replica.tell(1, (-2 * DAY, -2 * DAY), Some(1));
+    let (view, payments, card) = (replica.group.read(), payments(), EntityKey::integer(1));
+    read(&view, &[1], MINUTE);
+    let session = view.session();
+    let present = session.window_sums((&card, VIEW)).unwrap().unwrap();
+    let plan = WindowPlan::new(&session, &payments, &[1], &[]).unwrap();
+    let mut windows = Windows::new(&session, &card, &plan, None).unshared();
+    let past = windows.at(&plan.cover(Moment::Before(at(-DAY)))).unwrap();
+    assert_eq!(past, [Value::Float64(1.0)]);
+    assert_eq!(session.window_sums((&card, VIEW)).unwrap(), Some(present));
 }
 
 #[derive(Debug, Clone)]

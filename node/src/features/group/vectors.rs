@@ -10,6 +10,7 @@ use std::iter::repeat_with;
 use covey_state::entity::EntityKey;
 use covey_state::read::{self, AsOf, Cover, Moment, Sweep, WindowPlan, Windows};
 use covey_state::row::Columns;
+use covey_state::window::Hop;
 use covey_state::{Fault, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +91,8 @@ struct Reader<'a> {
     /// The positions of the wanted columns, and those of the wanted aggregates, in feature order.
     columns: Vec<usize>,
     aggregates: Vec<usize>,
+    /// Whether other reads are likely to need the same sums of windows. One that replays the past would only push out theirs.
+    shares_sums: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -106,6 +109,7 @@ impl<'a> Reader<'a> {
             wanted,
             through,
             columns,
+            shares_sums: !aggregates.is_empty() && wanted.is_within(Hop::FiveMinutes.micros()),
             aggregates,
         }
     }
@@ -217,7 +221,8 @@ impl<'a> Reader<'a> {
         let entity = self.wanted.entity(places[0]);
         let windows = Windows::new(group, entity, plan, self.through).walking();
         let mut windows = match count {
-            1 => windows,
+            1 if self.shares_sums => windows,
+            1 => windows.unshared(),
             _ => windows.keeping(),
         };
         for same in moments.rev() {

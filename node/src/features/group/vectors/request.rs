@@ -74,6 +74,13 @@ impl ViewRead {
         order
     }
 
+    /// Whether no two of its times are more than so many microseconds apart.
+    pub(super) fn is_within(&self, micros: i64) -> bool {
+        let times = self.rows.iter().map(|(_, moment)| moment.at());
+        let ends = times.clone().min().zip(times.max());
+        ends.is_none_or(|(first, last)| last <= first.plus_micros(micros))
+    }
+
     /// Whether one of the features is a window.
     pub(crate) fn has_windows(&self) -> bool {
         let mut sources = self.sources.iter();
@@ -115,6 +122,14 @@ mod tests {
     use super::*;
     use crate::group_client::{decode, encode};
     use crate::service_plan::sample;
+
+    #[test]
+    fn its_times_are_as_far_apart_as_the_first_and_the_last_of_all_entities() {
+        let row = |(name, at): (&str, i64)| (EntityKey::text(name), Moment::AsOf(Timestamp::from_micros(at)));
+        let rows = [("JFK", 5), ("LGA", 9), ("BOS", 2)].map(row).into();
+        let read = ViewRead::of_rows(Arc::new(sample::weather()), [].into(), rows);
+        assert!(read.is_within(7) && !read.is_within(6));
+    }
 
     #[test]
     fn it_travels_in_the_bytes_of_release_0_1() {
