@@ -1,7 +1,8 @@
 //! Reads features from a group's state on disk, and prints how long it takes, without a node around it.
 //!
 //! `cargo run --release -p covey-storage --example reads`. A read is 50 columns of one view, or three windows of another one, for one or a
-//! hundred entities. Beside the way that nodes read stands that over whole records, which any other view of a group takes.
+//! hundred entities. Beside the way that nodes read, with hot rows and sums, stands that over whole records, which any other view of a group
+//! takes.
 #![allow(
     clippy::unwrap_used,
     clippy::print_stdout,

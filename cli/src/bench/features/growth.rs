@@ -1,6 +1,7 @@
 //! What a value of a window costs when there are ten times the rows of an entity, the entities, the windows of a view, or the views.
 //!
-//! Each shape has views of its own in the same cluster, and a request asks for all their windows of a hundred entities.
+//! Each shape has views of its own in the same cluster, and a request asks for all their windows of a hundred entities. It is measured with the sums of
+//! the windows in memory, and again without them (ADR 0045).
 
 use std::path::Path;
 
@@ -17,10 +18,12 @@ use super::{MANY, TURNS};
 use crate::bench::process;
 use crate::demo::command;
 
-/// The moment of all reads, in microseconds: 10:07 on the first of February 2024, when no tile begins.
+/// The moment of reads, in microseconds: 10:07 on the first of February 2024, when no tile begins.
 const READ_AT: i64 = 1_706_782_020_000_000;
-/// The rows of an entity are spread evenly over so much time before it.
-const SPREAD: i64 = 7 * DAY;
+/// The longest window.
+const LONGEST: i64 = 7 * DAY;
+/// The rows of an entity are spread evenly over so much time before the reads; an hour later the longest window still has all of them.
+const SPREAD: i64 = LONGEST - HOUR;
 /// Rows of a push.
 const PUSHED_AT_ONCE: usize = 10_000;
 
@@ -53,8 +56,17 @@ const SHAPES: [Shape; 5] = [
     Shape { name: "views", views: 10 * SMALL.views, ..SMALL },
 ];
 
-/// Measures each shape: the median time of a value in microseconds, that divided by the small shape's, and by how many MiB the memory of a
-/// node rises at most while it answers.
+/// Whether a read finds the sums that the one before has left.
+#[derive(Debug, Clone, Copy)]
+enum Sums {
+    /// All reads are of the same moment.
+    Hot,
+    /// Each read of an entity is an hour away from the one before, so it merges all tiles.
+    Cold,
+}
+
+/// Fills and measures each shape: the median time of a value in microseconds, that divided by the small shape's, and by how many MiB the
+/// memory of a node rises at most while it answers.
 pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f64)>> {
     let definitions = root.join("growth.yaml");
     let entity = "kind: Entity\nname: grown\njoin_keys: [{name: id, type: int64}]\n".to_owned();
@@ -63,13 +75,19 @@ pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f
     for shape in SHAPES {
         shape.fill(store).await?;
     }
+    let mut figures = read(store, Sums::Hot).await?;
+    figures.extend(read(store, Sums::Cold).await?);
+    Ok(figures)
+}
+
+async fn read(store: &Store, sums: Sums) -> Result<Vec<(String, f64)>> {
     let processes = store.process_ids();
     let mut measured = SHAPES.map(|shape| (shape, Cell::default(), 0.0_f64));
     for _ in 0..TURNS {
         for (shape, cell, risen) in &mut measured {
             processes.iter().copied().try_for_each(process::forget_peak)?;
             let before = peaks(&processes)?;
-            let reader = Session::Windows(WindowReader(store.features()?, *shape));
+            let reader = Session::Windows(WindowReader(store.features()?, *shape, sums));
             cell.measure(vec![reader], MANY, &processes).await?;
             let rises = peaks(&processes)?.into_iter().zip(before);
             *risen = rises.map(|(after, before)| after - before).fold(*risen, f64::max);
@@ -80,7 +98,11 @@ pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f
     };
     let small = micros(&SMALL, &measured[0].1);
     let figures = measured.iter().flat_map(|(shape, cell, risen)| {
-        let (name, micros) = (shape.name, micros(shape, cell));
+        let name = match sums {
+            Sums::Hot => shape.name.to_owned(),
+            Sums::Cold => format!("cold_{}", shape.name),
+        };
+        let micros = micros(shape, cell);
         [
             (format!("growth_{name}_value_us"), micros),
             (format!("growth_{name}_times_small"), micros / small),
@@ -105,7 +127,7 @@ impl Shape {
     /// Its views and its service. The first window is the longest, and counts all rows.
     fn definitions(self) -> String {
         let hours = (0..self.windows)
-            .map(|window| SPREAD / HOUR * i64::from(self.windows - window) / i64::from(self.windows));
+            .map(|window| LONGEST / HOUR * i64::from(self.windows - window) / i64::from(self.windows));
         let windows = listed(
             hours
                 .clone()
@@ -154,18 +176,25 @@ fn listed(items: impl Iterator<Item = String>) -> String {
 }
 
 /// A client that reads the windows of a shape.
-pub(super) struct WindowReader(FeaturesClient<Transport>, Shape);
+pub(super) struct WindowReader(FeaturesClient<Transport>, Shape, Sums);
 
 impl WindowReader {
     /// Asks for so many entities, and checks that their longest window counts all their rows.
     pub(super) async fn ask(&mut self, request: u64, count: usize) -> Result<()> {
-        let Self(client, shape) = self;
-        let numbers = (request * count as u64..).take(count);
+        let Self(client, shape, sums) = self;
+        let first = request * count as u64;
+        // A round asks for every entity once.
+        let round = i64::try_from(first / u64::from(shape.entities))?;
+        let at = match sums {
+            Sums::Hot => READ_AT,
+            Sums::Cold => READ_AT + round % 2 * HOUR,
+        };
+        let numbers = (first..).take(count);
         let ids = numbers.map(|number| i64::try_from(number * 7_919 % u64::from(shape.entities)).ok());
         let request = v1::GetOnlineFeaturesRequest {
             service: format!("growth_{}", shape.name),
             entities: Some(TableBuilder::default().integers("id", ids).build()),
-            as_of_micros: vec![READ_AT],
+            as_of_micros: vec![at],
             packed: true,
             ..v1::GetOnlineFeaturesRequest::default()
         };
