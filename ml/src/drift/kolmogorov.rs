@@ -13,7 +13,7 @@ use std::f64::consts::PI;
 
 /// Sample size up to which the one-sided tail is summed.
 const SUMMED_ROWS_MAX: u64 = 1_000_000;
-/// Of a longer sum between so many terms and twice as many are computed.
+/// A long sum is thinned out to a stride that leaves about so many terms, and at most twice as many.
 const SUMMED_TERMS: u64 = 512;
 /// Scaling that keeps the Durbin matrix within the range of f64.
 const BIG: f64 = 340_282_366_920_938_463_463_374_607_431_768_211_456.0;
