@@ -13,7 +13,7 @@ use covey_state::clock::GroupClock;
 use covey_state::key::Table;
 use covey_state::read::WindowSums;
 use covey_state::{Change, ClusterVersion, Fault, GroupId, Key, Record, StateReader, Timestamp};
-use rocksdb::{WriteBatch, WriteOptions};
+use rocksdb::WriteBatch;
 
 use super::hot::{Writing, may_be_hot};
 use super::layout::{self, Marker};
@@ -223,10 +223,9 @@ impl GroupBatch {
         fail::fail_point!("statedb::write", |_| Err(self
             .shared
             .stop(Error::Injected("statedb::write"))));
-        let mut options = WriteOptions::default();
-        // The keys are in their order, so the place of one in the memtable is searched from that of the one before.
-        options.set_memtable_insert_hint_per_batch(true);
-        let written = self.shared.db.write_opt(batch, &options);
+        // Without `memtable_insert_hint_per_batch`: RocksDB 11.8 has one hint for the keys and the deleted ranges of a memtable, and
+        // with writers in parallel it links keys into the list of ranges.
+        let written = self.shared.db.write(batch);
         written.map_err(|source| self.shared.write_failed(source))
     }
 }

@@ -20,6 +20,7 @@ mod log_sizes;
 mod raftdb;
 mod sample;
 mod scour;
+mod side_by_side;
 mod statedb;
 mod sums;
 mod torn_tail;
