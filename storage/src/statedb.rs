@@ -347,7 +347,8 @@ fn open_database(database: &Path, config: &StateDbConfig, expired: &Arc<Expired>
     let path = || Place::Database {
         path: database.to_owned(),
     };
-    DB::open_cf_descriptors(&database_options(config), database, families)
+    let chains_logs = !wal::has_none(database)?;
+    DB::open_cf_descriptors(&database_options(config, chains_logs), database, families)
         .map_err(|source| Error::reading(path, source))
 }
 

@@ -50,6 +50,12 @@ pub(crate) fn check(directory: &Path, encryption: &Encryption, unwritten: Unwrit
     Ok(())
 }
 
+/// Whether a database exists and has no write-ahead log, as after a crash while it was made. RocksDB refuses to open such a database
+/// if it is to verify that its logs follow each other.
+pub(crate) fn has_none(directory: &Path) -> Result<bool, Error> {
+    Ok(directory.join("CURRENT").exists() && logs(directory)?.is_empty())
+}
+
 fn is_unwritten(path: &Path, unwritten: Unwritten) -> io::Result<bool> {
     let file = File::open(path)?;
     let length = file.metadata()?.len();

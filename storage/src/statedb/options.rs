@@ -11,8 +11,14 @@ const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 
 /// The options of the database as a whole.
-pub(super) fn database_options(config: &StateDbConfig) -> Options {
-    let mut options = Options::default();
+///
+/// With `chains_logs`, each write-ahead log says where the one before it ends. Otherwise RocksDB cannot tell that a log has lost whole
+/// records, and goes on with the next one.
+pub(super) fn database_options(config: &StateDbConfig, chains_logs: bool) -> Options {
+    // The binding has no setter for this option. It comes first, because the copy that is made here would not keep an environment alive.
+    let mut options = Options::default()
+        .get_options_from_string(format!("track_and_verify_wals={chains_logs}"))
+        .expect("RocksDB knows this option");
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // The end of the write-ahead log is not synced, so a power loss may leave holes in it. Recovery stops at the first hole, and

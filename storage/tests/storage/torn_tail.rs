@@ -5,21 +5,29 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use covey_state::{Change, GroupId, Key, Record, StateReader};
-use covey_storage::{RaftDb, RaftDbConfig, StateDb, StateDbConfig};
+use covey_storage::{Encryption, RaftDb, RaftDbConfig, StateDb, StateDbConfig};
 use tempfile::TempDir;
 
-use crate::sample::{contents, durably, log_entries};
+use crate::data_dir::{DataDir, key};
+use crate::sample::{apply, contents, durably, log_entries};
 
 const ID: GroupId = GroupId::new(1);
 const JOBS: u64 = 20;
 
-/// The write-ahead log in a directory that holds one.
-fn write_ahead_log(directory: &Path) -> PathBuf {
+/// The write-ahead logs in a directory, the oldest first.
+fn write_ahead_logs(directory: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|ending| ending == "log"))
         .collect();
+    files.sort();
+    files
+}
+
+/// The write-ahead log in a directory that holds one.
+fn write_ahead_log(directory: &Path) -> PathBuf {
+    let mut files = write_ahead_logs(directory);
     assert_eq!(files.len(), 1, "{files:?}");
     files.remove(0)
 }
@@ -65,38 +73,115 @@ fn changes(batch: u64) -> Vec<Change> {
     changes
 }
 
+fn commit(db: &StateDb, number: u64) {
+    let mut batch = db.group(ID).batch();
+    changes(number).into_iter().for_each(|change| batch.stage(change));
+    batch
+        .commit(Bytes::copy_from_slice(&number.to_be_bytes()))
+        .unwrap();
+}
+
+/// Opens a state, and checks that it holds all batches up to the one that its marker names, and no other. Returns that number.
+fn batches_in(directory: &Path, config: StateDbConfig) -> u64 {
+    let group = StateDb::open(directory, config).unwrap().group(ID);
+    let applied = group.applied().unwrap().map_or(0, |marker| {
+        marker.as_ref().try_into().map(u64::from_be_bytes).unwrap()
+    });
+    let mut expected = covey_state::MemoryState::default();
+    (1..=applied)
+        .flat_map(changes)
+        .for_each(|change| expected.apply(change));
+    let found = contents(&group.read()).unwrap();
+    assert!(found.iter().eq(expected.entries()), "with {applied} batches");
+    let counter = group.read().get(&Key::Job("counter".to_owned())).unwrap();
+    assert_eq!(counter, (applied > 0).then_some(Record::Number(applied)));
+    applied
+}
+
 #[test]
 fn whatever_a_power_loss_takes_the_state_is_the_one_its_marker_names() {
     for bytes in (0..4000).step_by(173) {
         let directory = TempDir::new().unwrap();
-        {
-            let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
-            for number in 1..=JOBS {
-                let mut batch = db.group(ID).batch();
-                changes(number).into_iter().for_each(|change| batch.stage(change));
-                batch
-                    .commit(Bytes::copy_from_slice(&number.to_be_bytes()))
-                    .unwrap();
-            }
-        }
+        let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
+        (1..=JOBS).for_each(|number| commit(&db, number));
+        drop(db);
         cut(&write_ahead_log(&directory.path().join("db")), bytes);
-        let group = StateDb::open(directory.path(), StateDbConfig::default())
-            .unwrap()
-            .group(ID);
-        let applied = group.applied().unwrap().map_or(0, |marker| {
-            marker.as_ref().try_into().map(u64::from_be_bytes).unwrap()
-        });
+        let applied = batches_in(directory.path(), StateDbConfig::default());
         assert!(
             applied <= JOBS && (bytes > 0 || applied == JOBS),
             "{applied} batches after losing {bytes} bytes"
         );
-        let mut expected = covey_state::MemoryState::default();
-        (1..=applied)
-            .flat_map(changes)
-            .for_each(|change| expected.apply(change));
-        let found = contents(&group.read()).unwrap();
-        assert!(found.iter().eq(expected.entries()), "after losing {bytes} bytes");
-        let counter = group.read().get(&Key::Job("counter".to_owned())).unwrap();
-        assert_eq!(counter, (applied > 0).then_some(Record::Number(applied)));
     }
+}
+
+/// Copies a file into another directory.
+fn copy(file: &Path, into: &Path) {
+    fs::create_dir_all(into).unwrap();
+    fs::copy(file, into.join(file.file_name().unwrap())).unwrap();
+}
+
+/// Configurations with memtables that are soon full, without and with encryption.
+fn small_memtables() -> [StateDbConfig; 2] {
+    let encrypted = DataDir::new().unlock(&[key(1)]).unwrap();
+    [Encryption::default(), encrypted].map(|encryption| StateDbConfig {
+        memtable_bytes: 256 << 10,
+        encryption,
+        ..StateDbConfig::default()
+    })
+}
+
+/// Commits the batches after `done` until a full memtable begins a new log. Returns the last batch, which is in that log, and the log.
+fn commit_until_next_log(db: &StateDb, files: &Path, done: u64) -> (u64, PathBuf) {
+    let newest = || write_ahead_logs(files).pop().unwrap();
+    let (before, mut number) = (newest(), done);
+    while newest() == before {
+        number += 1;
+        commit(db, number);
+    }
+    (number, newest())
+}
+
+#[test]
+fn a_log_that_has_lost_whole_records_is_not_continued_by_the_next_one() {
+    for config in small_memtables() {
+        for kept in [0, 5] {
+            let (running, left) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+            let (files, left_files) = (running.path().join("db"), left.path().join("db"));
+            let db = StateDb::open(running.path(), config.clone()).unwrap();
+            (1..=kept).for_each(|number| commit(&db, number));
+            for file in fs::read_dir(&files).unwrap() {
+                copy(&file.unwrap().path(), &left_files);
+            }
+            // The disk gets the next log, and no more of the first one.
+            copy(&commit_until_next_log(&db, &files, kept).1, &left_files);
+            assert_eq!(batches_in(left.path(), config.clone()), kept);
+        }
+    }
+}
+
+#[test]
+fn whole_logs_are_all_read_though_snapshots_were_installed_between_their_records() {
+    for config in small_memtables() {
+        let (directory, mut done) = (TempDir::new().unwrap(), 0);
+        for _start in 0..3 {
+            let db = StateDb::open(directory.path(), config.clone()).unwrap();
+            for _log in 0..3 {
+                let (other, exported) = (db.group(GroupId::new(2)), TempDir::new().unwrap());
+                apply(&other, changes(0), "other");
+                let manifest = other.export(exported.path()).unwrap();
+                other.install(&manifest, exported.path()).unwrap();
+                (done, _) = commit_until_next_log(&db, &directory.path().join("db"), done);
+            }
+            drop(db);
+            assert_eq!(batches_in(directory.path(), config.clone()), done);
+        }
+    }
+}
+
+#[test]
+fn a_state_opens_if_a_crash_came_before_its_first_log_was_made() {
+    let directory = TempDir::new().unwrap();
+    drop(StateDb::open(directory.path(), StateDbConfig::default()).unwrap());
+    fs::remove_file(write_ahead_log(&directory.path().join("db"))).unwrap();
+    assert_eq!(batches_in(directory.path(), StateDbConfig::default()), 0);
 }
