@@ -85,7 +85,10 @@ impl Membership {
             this.members.change_led()
         });
         self.repeat(root, ("founding", FOUND_EVERY), async |this| {
-            this.members.found().await
+            // A catalog that is being read anew passes through the time before a group was made, and its maker would make it again.
+            if this.context.control.is_caught_up() {
+                this.members.found().await;
+            }
         });
         self.repeat(root, ("repair", REPAIR_EVERY), async |this| {
             this.members.repair().await
