@@ -164,8 +164,10 @@ def test_a_restored_cluster_takes_what_it_lacks_of_a_topic_and_nothing_twice(rea
     reader.until("covey source list --output json", '"rows": 100,')
     reader.type("covey backup create backups")
     reader.kill(1)
-    lake(reader, f"produce {brokers} snappy 200")
+    # Equal messages in batches of their own.
+    for _ in range(2):
+        lake(reader, f"produce {brokers} snappy 200")
     reader.type("rm -r n0 && covey restore backups --data-dir n0")
     start(reader, 0, allowed)
-    reader.until("covey source list --output json", '"rows": 400,')
-    assert total(reader) == 300
+    reader.until("covey source list --output json", '"rows": 600,')
+    assert total(reader) == 500

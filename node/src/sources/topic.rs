@@ -11,6 +11,7 @@ use covey_sources::{Message, Partition, Topic, TopicName};
 use covey_state::source::{Mark, Offsets, Reached};
 use covey_state::{Rejection, Value};
 use futures::future::try_join_all;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -24,6 +25,15 @@ const IDLE: Duration = Duration::from_millis(100);
 const BATCH_MESSAGES_MAX: usize = 5_000;
 /// Partitions whose batches are in memory at the same time.
 const TOGETHER: usize = 16;
+/// Compared rows after which the numbering of equal ones begins anew, so that its memory is bounded.
+const NUMBERED_ROWS_MAX: usize = 1_000_000;
+
+/// The rows that a round has compared with the stored ones. Equal messages are different events, in whichever batches they come.
+#[derive(Default)]
+struct Compared {
+    copies: Copies,
+    rows: usize,
+}
 
 /// A partition with the messages that are being written.
 struct Reading {
@@ -33,7 +43,7 @@ struct Reading {
     messages: Vec<Message>,
 }
 
-/// Reads until a moment, after which new partitions are looked for.
+/// Reads until a moment, after which new partitions are looked for, or longer while rows are compared.
 pub(super) async fn read(ledger: &mut Ledger<'_>, name: &TopicName, until: Instant) -> Result<(), Trouble> {
     let topic = Topic::connect(name).await?;
     let mut readings = Vec::new();
@@ -45,15 +55,16 @@ pub(super) async fn read(ledger: &mut Ledger<'_>, name: &TopicName, until: Insta
         readings.iter().for_each(|reading| reading.mark(ledger));
         ledger.report().await?;
     }
+    let mut compared = Mutex::new(Compared::default());
     loop {
-        let mut is_idle = true;
+        let (mut is_idle, before) = (true, compared.get_mut().rows);
         for some in readings.chunks_mut(TOGETHER) {
-            is_idle &= !step(ledger, some).await?;
+            is_idle &= !step(ledger, some, &compared).await?;
         }
         if !ledger.book.trouble.is_empty() {
             ledger.note("").await?;
         }
-        if Instant::now() >= until {
+        if Instant::now() >= until && compared.get_mut().rows == before {
             return Ok(());
         }
         if is_idle {
@@ -64,12 +75,16 @@ pub(super) async fn read(ledger: &mut Ledger<'_>, name: &TopicName, until: Insta
 }
 
 /// Writes one batch of each partition that has one, and says whether any had.
-async fn step(ledger: &mut Ledger<'_>, readings: &mut [Reading]) -> Result<bool, Trouble> {
+async fn step(
+    ledger: &mut Ledger<'_>,
+    readings: &mut [Reading],
+    compared: &Mutex<Compared>,
+) -> Result<bool, Trouble> {
     try_join_all(readings.iter_mut().map(Reading::fetch)).await?;
     let mut open: Vec<&mut Reading> = readings.iter_mut().filter(|it| it.is_open()).collect();
     open.iter().for_each(|reading| reading.mark(ledger));
     ledger.report().await?;
-    let writes = open.iter().map(|reading| reading.write(ledger));
+    let writes = open.iter().map(|reading| reading.write(ledger, compared));
     let written = try_join_all(writes).await?;
     for (reading, (rows, refused, unreadable)) in open.iter_mut().zip(written) {
         (reading.offsets.next, reading.offsets.messages) = (reading.offsets.until, 0);
@@ -82,6 +97,23 @@ async fn step(ledger: &mut Ledger<'_>, readings: &mut [Reading]) -> Result<bool,
         }
     }
     Ok(!open.is_empty())
+}
+
+/// Writes the rows of a batch that are not stored yet. Batches take turns, because the second of two equal rows is missing only if the
+/// first is there.
+async fn write_missing(
+    ledger: &Ledger<'_>,
+    compared: &Mutex<Compared>,
+    batch: Batch,
+) -> Result<(u64, u64), Failure> {
+    let mut compared = compared.lock().await;
+    if compared.rows >= NUMBERED_ROWS_MAX {
+        *compared = Compared::default();
+    }
+    compared.rows += batch.rows();
+    let copies = compared.copies.number(&batch).copies;
+    let id = PushId::Unique(Uuid::new_v4().as_u128());
+    ledger.write(batch, id, copies).await
 }
 
 impl Reading {
@@ -151,7 +183,11 @@ impl Reading {
     }
 
     /// Writes the batch. Returns how many rows are in and how many were refused, and the last offset that could not be read.
-    async fn write(&self, ledger: &Ledger<'_>) -> Result<(u64, u64, Option<i64>), Failure> {
+    async fn write(
+        &self,
+        ledger: &Ledger<'_>,
+        compared: &Mutex<Compared>,
+    ) -> Result<(u64, u64, Option<i64>), Failure> {
         let Sifted { batch, refused } = self.rows(ledger);
         let (source, offsets) = (&ledger.book, self.offsets);
         let producer = format!(
@@ -159,18 +195,14 @@ impl Reading {
             source.source.name, source.id, self.number
         );
         let id = PushId::Producer(producer, offsets.next.unsigned_abs() + 1);
-        let compared = |batch: Batch| {
-            let copies = Copies::default().number(&batch).copies;
-            ledger.write(batch, PushId::Unique(Uuid::new_v4().as_u128()), copies)
-        };
         // A compaction of the topic may have taken messages out of a batch that was begun.
         let is_certain = offsets.next >= offsets.inherited && offsets.messages == self.messages.len() as u64;
         let (rows, letters) = match is_certain {
-            false => compared(batch).await?,
+            false => write_missing(ledger, compared, batch).await?,
             true => match ledger.write(batch.clone(), id, Vec::new()).await {
                 // After more than a day a group has forgotten its answer.
                 Err(failure) if matches!(cause(&failure), Failure::Rejected(Rejection::TooOld(_))) => {
-                    compared(batch).await?
+                    write_missing(ledger, compared, batch).await?
                 }
                 written => written?,
             },
