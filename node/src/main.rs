@@ -14,13 +14,17 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn bound_arenas() {
     const ARENAS: libc::c_int = 2;
-    // Larger allocations, above all memtables, are returned to the system at once. Setting the limit also keeps it from growing.
-    const RETURNED_FROM: libc::c_int = 128 << 10;
+    // Larger allocations are returned to the system at once: the blocks of memtables, which have 512 KiB or more. Smaller ones, such as
+    // most batches of writes, are used again without a fault for every page. Setting the limit also keeps it from growing.
+    const RETURNED_FROM: libc::c_int = 448 << 10;
+    // So much may stay free at the end of an arena, for the next batches.
+    const KEPT: libc::c_int = 4 << 20;
     #[allow(unsafe_code, reason = "the standard library has no such setting")]
-    // SAFETY: both settings take any positive number, and no other thread runs yet.
+    // SAFETY: these settings take any positive number, and no other thread runs yet.
     unsafe {
         libc::mallopt(libc::M_ARENA_MAX, ARENAS);
         libc::mallopt(libc::M_MMAP_THRESHOLD, RETURNED_FROM);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, KEPT);
     }
 }
 
