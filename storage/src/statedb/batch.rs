@@ -246,10 +246,8 @@ impl StateReader for GroupBatch {
             .iter()
             .zip(&changed)
             .filter(|(_, changed)| changed.is_none());
-        let mut below = self
-            .base
-            .read_many_stored(below.map(|(place, _)| place))?
-            .into_iter();
+        let below: Vec<&Place> = below.map(|(place, _)| place).collect();
+        let mut below = self.base.read_many_stored(&below)?.into_iter();
         let mut records = Vec::with_capacity(keys.len());
         for (place, changed) in places.iter().zip(changed) {
             let stored = changed.is_none().then(|| below.next()).flatten().flatten();

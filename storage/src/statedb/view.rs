@@ -19,6 +19,9 @@ use super::session::Session;
 use crate::error::Error;
 use crate::record::{self, Unreadable};
 
+/// Values that are read at once. Each holds its block in the cache until it is copied.
+const PINNED_MAX: usize = 256;
+
 /// A consistent view of one group. Clones share the moment; it is `Send`, `Sync` and borrows nothing.
 #[derive(Clone)]
 pub struct GroupView {
@@ -153,29 +156,33 @@ impl GroupView {
     pub(super) fn read_many(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, Error> {
         let place = |key: &Key| (key.table(), layout::stored_key(self.group, key));
         let places: Vec<_> = keys.iter().map(place).collect();
-        let values = places.iter().zip(self.read_many_stored(places.iter())?);
+        let values = places
+            .iter()
+            .zip(self.read_many_stored(&Vec::from_iter(&places))?);
         values
             .map(|((table, key), value)| value.map(|value| self.decode(*table, key, &value)).transpose())
             .collect()
     }
 
     /// The bytes under stored keys of any tables.
-    pub(super) fn read_many_stored<'k>(
+    pub(super) fn read_many_stored(
         &self,
-        places: impl Iterator<Item = &'k (Table, Vec<u8>)> + Clone,
+        places: &[&(Table, Vec<u8>)],
     ) -> Result<Vec<Option<Vec<u8>>>, Error> {
         self.check()?;
-        let addressed = places
-            .clone()
-            .map(|(table, key)| (super::family(self.db(), *table), key));
-        let values = self.db().multi_get_cf_opt(addressed, &self.read_options());
-        let failed = |(table, key): &(Table, Vec<u8>), source| {
-            Error::reading(|| layout::place(self.group, *table, key), source)
-        };
-        let values = places.zip(values);
-        values
-            .map(|(place, value)| value.map_err(|source| failed(place, source)))
-            .collect()
+        let (db, options) = (self.db(), self.read_options());
+        let mut values = Vec::with_capacity(places.len());
+        let runs = places.chunk_by(|one, next| one.0 == next.0);
+        for run in runs.flat_map(|run| run.chunks(PINNED_MAX)) {
+            let (table, keys) = (run[0].0, run.iter().map(|(_, key)| key));
+            let read = db.batched_multi_get_cf_opt(super::family(db, table), keys.clone(), false, &options);
+            for (key, value) in keys.zip(read) {
+                let place = || layout::place(self.group, table, key);
+                let value = value.map_err(|source| Error::reading(place, source))?;
+                values.push(value.map(|value| value.to_vec()));
+            }
+        }
+        Ok(values)
     }
 
     /// Visits a table's stored bytes from `start` on, within the group.
