@@ -296,13 +296,19 @@ pub(crate) fn read(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Ce
 }
 
 /// A value that has a type in its file, as `wanted`.
+#[inline]
 fn typed(value: Value, wanted: Option<DataType>) -> Cell {
     // Most values have the wanted type already and need no conversion.
-    if wanted.is_some() && value.data_type() == wanted && !matches!(value, Value::Float64(_)) {
-        return Ok(value);
+    match value {
+        Value::Float64(number) if !number.is_finite() => Ok(Value::Null),
+        value if wanted.is_some() && value.data_type() == wanted => Ok(value),
+        value => converted(&value, wanted),
     }
+}
+
+fn converted(value: &Value, wanted: Option<DataType>) -> Cell {
     cell::of_value(value.clone(), wanted).map_err(|reason| Unread {
-        text: cell::plain(&value),
+        text: cell::plain(value),
         reason,
     })
 }

@@ -40,6 +40,8 @@ struct Limits {
     magnitude: Option<f64>,
     /// The longest text, in bytes.
     bytes: usize,
+    /// The largest magnitude of a float that needs no other check; negative if the column has rules or another type.
+    unchecked: f64,
 }
 
 impl<'a> Checker<'a> {
@@ -50,10 +52,7 @@ impl<'a> Checker<'a> {
         (now, version): (Timestamp, ClusterVersion),
     ) -> Self {
         let columns = &schema.definition.columns;
-        let limits = columns
-            .iter()
-            .map(|column| Limits::of(head, &column.name))
-            .collect();
+        let limits = columns.iter().map(|column| Limits::of(head, column)).collect();
         let latest = now.plus_micros(schema.definition.future_tolerance_micros);
         Self {
             schema,
@@ -123,6 +122,13 @@ impl<'a> Checker<'a> {
                 values.push(Value::Null);
                 continue;
             }
+            if let Value::Float64(number) = value
+                && number.abs() <= limits.unchecked
+            {
+                // Adding zero makes both zeros one, as `Value::stored_as` does.
+                values.push(Value::Float64(number + 0.0));
+                continue;
+            }
             values.push(stored(column, value, *limits)?);
             if let (true, Value::String(text)) = (names_event, value)
                 && text.len() > KEY_BYTES_MAX
@@ -174,8 +180,12 @@ fn key_part(key: &JoinKey, value: &Value) -> Result<KeyPart, String> {
 }
 
 impl Limits {
-    fn of(head: &FeatureView, column: &str) -> Self {
-        let windows = || head.aggregates.iter().filter(|window| window.column == column);
+    fn of(head: &FeatureView, column: &Column) -> Self {
+        let windows = || {
+            head.aggregates
+                .iter()
+                .filter(|window| window.column == column.name)
+        };
         let magnitudes = windows().filter_map(|window| match window.function {
             Function::Variance | Function::Stddev => Some(SQUARED_MAGNITUDE_MAX),
             Function::DistinctCount | Function::TopK | Function::LastN => None,
@@ -188,8 +198,13 @@ impl Limits {
             | Function::Quantile => Some(AGGREGATED_MAGNITUDE_MAX),
         });
         let is_listed = windows().any(|window| window.function.yields_list());
+        let magnitude = magnitudes.reduce(f64::min);
         Self {
-            magnitude: magnitudes.reduce(f64::min),
+            magnitude,
+            unchecked: match column.data_type == DataType::Float64 && column.rules.is_empty() {
+                true => magnitude.unwrap_or(f64::MAX),
+                false => -1.0,
+            },
             bytes: if is_listed {
                 LISTED_BYTES_MAX
             } else {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::answer::{Answer, RefusedRow};
+use covey_state::entity::EntityKey;
 use covey_state::row::IncomingRow;
 use covey_state::{Command, Key, Record, Value};
 
@@ -216,7 +217,7 @@ fn an_integer_fits_a_float_column_and_minus_zero_becomes_zero() {
     let rows = vec![integer, samples::payment("c2", 0, -0.0)];
     world.ask(samples::push(rows)).expect("the rows are good");
     let amount = |card: &str| {
-        let entity = covey_state::entity::EntityKey::text(card);
+        let entity = EntityKey::text(card);
         match world.get(&Key::Latest(entity, samples::VIEW)) {
             Some(Record::Row(row)) => row.values[0].clone(),
             other => panic!("{other:?}"),
@@ -224,4 +225,27 @@ fn an_integer_fits_a_float_column_and_minus_zero_becomes_zero() {
     };
     assert!(amount("c1").same_bits(&Value::Float64(5.0)));
     assert!(amount("c2").same_bits(&Value::Float64(0.0)));
+}
+
+#[test]
+fn floats_of_a_column_without_rules_are_checked_all_the_same() {
+    let numbers = [-0.0, 1e290, -1e300, f64::MAX, f64::INFINITY, f64::NAN];
+    let stored = |definition| {
+        let mut world = World::after([Command::InstallSchema(samples::installed(definition, 1))]);
+        numbers.map(|number| {
+            let card = number.to_bits().to_string();
+            let push = samples::push(vec![samples::payment(&card, 0, number)]);
+            world.ask(push).expect("a push with bad rows is carried out");
+            match world.get(&Key::Latest(EntityKey::text(&card), samples::VIEW))? {
+                Record::Row(row) => row.values[0].as_number().map(f64::to_bits),
+                other => panic!("{other:?}"),
+            }
+        })
+    };
+    let [zero, large, larger, largest] = [0.0, 1e290, -1e300, f64::MAX].map(|number| Some(number.to_bits()));
+    let mut definition = samples::payments();
+    definition.columns[0].rules.clear();
+    assert_eq!(stored(definition.clone()), [zero, large, None, None, None, None]);
+    definition.aggregates.clear();
+    assert_eq!(stored(definition), [zero, large, larger, largest, None, None]);
 }
