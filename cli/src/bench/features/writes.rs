@@ -18,8 +18,8 @@ use crate::demo::command;
 
 /// Rows of the file, each of another entity.
 const ROWS: u32 = 100_000;
-/// Rows that Redis gets at once, and how many such batches are on their way: as `covey feature push` does it.
-const BATCH_ROWS: usize = 1_000;
+/// Rows that Redis gets at once, and how many such batches are on their way: as `covey feature push` does it for these rows.
+const BATCH_ROWS: usize = 3_000;
 const CONNECTIONS: usize = 4;
 /// The event time of all rows: the beginning of 2024, in microseconds.
 const WRITTEN_AT: i64 = 1_704_067_200_000_000;

@@ -66,7 +66,7 @@ pub struct Push {
     /// Read the whole file first, and push nothing if a value in it cannot be read
     #[arg(long)]
     check_first: bool,
-    /// Rows per batch [default: 1000; without --producer up to 10000 for a view of a few numbers]
+    /// Rows per batch [default: 1000; without --producer up to 10000 for a view of numbers]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "ROWS")]
     batch_size: Option<u32>,
 }

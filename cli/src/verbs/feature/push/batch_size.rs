@@ -11,8 +11,8 @@ pub(super) const NUMBERED_ROWS: usize = 1_000;
 
 const ROWS_MIN: usize = 1_000;
 const ROWS_MAX: usize = 10_000;
-/// The values that a batch grows to.
-const VALUES: usize = 40_000;
+/// The values that a batch grows to. A node reserves some 100 bytes for each, so the smallest one has room for all batches in flight.
+const VALUES: usize = 160_000;
 
 /// The rows of a batch with these columns, some of which are join keys. Keys are short; other texts and lists may have 64 KiB each.
 pub(super) fn fitting(columns: &Types, keys: &[String]) -> usize {
@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn the_fewer_numbers_a_row_has_the_more_rows_go_at_once() {
-        let sizes = [1, 3, 9, 100].map(|count| rows(count, DataType::Float64));
+        let sizes = [1, 15, 39, 200].map(|count| rows(count, DataType::Float64));
         assert_eq!(sizes, [10_000, 10_000, 4_000, 1_000]);
     }
 
