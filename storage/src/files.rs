@@ -20,6 +20,13 @@ pub(crate) fn write_steadily(options: &mut rocksdb::Options) {
     options.set_bytes_per_sync(STEADY_BYTES);
 }
 
+/// Makes a database compress its tables from the first compaction on. What is in the newest ones is soon deleted or written again.
+pub(crate) fn compress_settled(options: &mut rocksdb::Options) {
+    use rocksdb::DBCompressionType::{Lz4, None};
+    // The last entry counts for all further levels, and for files that are made to be ingested.
+    options.set_compression_per_level(&[None, Lz4]);
+}
+
 /// How a range of a database is rewritten so that nothing deleted is left in its files.
 pub(crate) fn rewriting() -> rocksdb::CompactOptions {
     let mut options = rocksdb::CompactOptions::default();

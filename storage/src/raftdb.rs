@@ -24,7 +24,7 @@ use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
 use covey_state::GroupId;
-use rocksdb::{BlockBasedOptions, Cache, DB, DBCompressionType, DBRecoveryMode, Options};
+use rocksdb::{BlockBasedOptions, Cache, DB, DBRecoveryMode, Options};
 
 use crate::encryption::Encryption;
 use crate::error::{Error, Place};
@@ -325,7 +325,7 @@ fn open_options(config: &RaftDbConfig) -> Options {
     options.set_write_buffer_size(config.memtable_bytes);
     options.set_max_write_buffer_number(4);
     options.set_max_total_wal_size(4 * config.memtable_bytes as u64);
-    options.set_compression_type(DBCompressionType::Lz4);
+    files::compress_settled(&mut options);
     options.set_max_background_jobs(2);
     // Each table of a log begins with its markers and ends with its newest entries, so a compaction writes all of that log anew.
     // Twice as many tables at once halve what is written, and a reader of a range finds it in one or two of them.

@@ -1,6 +1,6 @@
 //! How RocksDB is set up for the state.
 
-use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, DBRecoveryMode, Options};
+use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBRecoveryMode, Options};
 
 use super::StateDbConfig;
 use crate::{files, footprint};
@@ -52,7 +52,7 @@ pub(super) fn table_options(config: &StateDbConfig) -> Options {
     blocks.set_format_version(5);
     let mut options = Options::default();
     options.set_block_based_table_factory(&blocks);
-    options.set_compression_type(DBCompressionType::Lz4);
+    files::compress_settled(&mut options);
     options.set_write_buffer_size(config.memtable_bytes);
     options.set_max_write_buffer_number(3);
     // Most keys that are looked up while an entry is applied do not exist: those of new events, requests and predictions.
