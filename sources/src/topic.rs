@@ -113,7 +113,7 @@ impl Partition {
         asked(self.0.topic(), self.0.get_offset(OffsetAt::Latest)).await
     }
 
-    /// Some messages from an offset on, without waiting for any; none at the end.
+    /// Some messages from an offset on, with rising offsets and without waiting for any; none at the end.
     ///
     /// # Errors
     /// If the broker does not answer, or does not have this offset.
@@ -144,11 +144,18 @@ impl Partition {
                     at: Timestamp::from_micros(found.record.timestamp.timestamp_micros()),
                     value: found.record.value,
                 };
-                return Ok(records.into_iter().map(message).collect());
+                return Ok(each_once(records.into_iter().map(message)));
             }
         }
         Ok(Vec::new())
     }
+}
+
+/// Leaves out what a broker repeats within one answer.
+fn each_once(messages: impl Iterator<Item = Message>) -> Vec<Message> {
+    let mut messages: Vec<Message> = messages.collect();
+    messages.dedup_by(|next, kept| next.offset <= kept.offset);
+    messages
 }
 
 fn sasl() -> Result<Option<SaslConfig>, Fault> {
@@ -178,4 +185,20 @@ async fn asked<T>(topic: &str, request: impl Future<Output = Result<T, Error>>) 
 fn failed(topic: &str, error: &dyn std::error::Error) -> Fault {
     let next = "check the brokers, and the variables that begin with COVEY_KAFKA_";
     Fault::new(format!("topic `{topic}`: {error}"), next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_that_a_broker_sends_twice_counts_once() {
+        let message = |offset| Message {
+            offset,
+            at: Timestamp::from_micros(0),
+            value: None,
+        };
+        let sent = [3, 4, 7, 4, 7, 7, 8].map(message);
+        assert_eq!(each_once(sent.into_iter()), [3, 4, 7, 8].map(message));
+    }
 }
