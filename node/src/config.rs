@@ -56,8 +56,9 @@ const DISK_FULL_AT_RANGE: RangeInclusive<u8> = 50..=100;
 const VERIFY_EVERY: Duration = Duration::from_secs(3_600);
 
 /// The default log filter: events on which an operator should act. The consensus library logs every step of every group at
-/// `info`, and every failed attempt to reach a node at `warn`; the node logs its own summary of both.
-const LOG_FILTER: &str = "info,openraft=error";
+/// `info`, and every failed attempt to reach a node at `warn`; the node logs its own summary of both. The Kafka client does the same
+/// with brokers.
+const LOG_FILTER: &str = "info,openraft=error,rskafka=error";
 
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, clap::ValueEnum)]

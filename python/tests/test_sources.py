@@ -155,6 +155,15 @@ def test_every_message_counts_once_although_the_readers_are_killed(reader: Reade
     assert total(reader) == 90_100
 
 
+def test_connections_to_brokers_do_not_fill_the_log(reader: Reader) -> None:
+    brokers = start_brokers(reader)
+    start(reader, 0, f"--init lake --allow-source kafka://{brokers}")
+    lake(reader, f"produce {brokers} none 10")
+    declare(reader, f"kafka://{brokers}/payments")
+    reader.until("covey source list --output json", '"rows": 10,')
+    assert "INFO rskafka" not in reader.type("cat node-1.log")
+
+
 def test_a_restored_cluster_takes_what_it_lacks_of_a_topic_and_nothing_twice(reader: Reader) -> None:
     brokers = start_brokers(reader)
     allowed = f"--allow-source kafka://{brokers}"

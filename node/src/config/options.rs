@@ -139,7 +139,7 @@ pub struct Options {
     /// How log lines look [default: text]
     #[arg(long, env = "COVEY_LOG_FORMAT", value_enum)]
     pub log_format: Option<LogFormat>,
-    /// Which log lines are written, for instance `info,covey_cluster=debug` [default: info,openraft=error]
+    /// Which log lines are written, for instance `info,covey_cluster=debug` [default: info,openraft=error,rskafka=error]
     #[arg(long, env = "COVEY_LOG", value_name = "FILTER")]
     pub log_filter: Option<String>,
     /// YAML file with any of the options above, named as here without the dashes in front
