@@ -35,6 +35,7 @@ mod packed;
 pub mod pipeline;
 pub mod placement;
 pub mod plan;
+pub mod producer;
 pub mod program;
 pub mod read;
 pub mod record;

@@ -32,3 +32,37 @@ pub(crate) fn decode<'b, C, T: DeserializeOwned>(
         None => Err(decode::Error::end_of_input()),
     }
 }
+
+/// The encoding of rows, which has a second format for a row with a producer.
+pub(crate) mod row {
+    use minicbor::decode::{self, Decoder};
+    use minicbor::encode::{self, Encoder, Write};
+
+    use crate::row::Row;
+
+    /// Postcard of the row, followed by its producer.
+    const WITH_PRODUCER: u8 = 2;
+
+    /// Writes a row as one byte string.
+    pub(crate) fn encode<C, W: Write>(
+        row: &Row,
+        to: &mut Encoder<W>,
+        context: &mut C,
+    ) -> Result<(), encode::Error<W::Error>> {
+        if row.producer.is_none() {
+            return super::encode(row, to, context);
+        }
+        let bytes = postcard::to_extend(&(row, row.producer), vec![WITH_PRODUCER]);
+        to.bytes(&bytes.map_err(encode::Error::message)?)?.ok()
+    }
+
+    /// Reads a row in either format.
+    pub(crate) fn decode<C>(from: &mut Decoder<'_>, context: &mut C) -> Result<Row, decode::Error> {
+        let Some((&WITH_PRODUCER, body)) = from.probe().bytes()?.split_first() else {
+            return super::decode(from, context);
+        };
+        from.skip()?;
+        let (row, producer): (Row, _) = postcard::from_bytes(body).map_err(decode::Error::message)?;
+        Ok(Row { producer, ..row })
+    }
+}

@@ -100,7 +100,7 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
     let mut draft = Draft::new(view, position, clock, &request.by);
     draft.is_of_client = request.origin.is_some();
     let decided = audit::check(request).map_err(Stop::Rejected);
-    let outcome = match decided.and_then(|()| decide(&mut draft, &request.command)) {
+    let outcome = match decided.and_then(|()| decide(&mut draft, request)) {
         Ok(answer) => {
             stored_rows::count(&mut draft, request, &answer)?;
             Ok(answer)
@@ -121,8 +121,8 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
 
 /// One line per command, with the function that decides it. Laid out by hand as a table.
 #[rustfmt::skip]
-fn decide(draft: &mut Draft<'_>, command: &Command) -> Decided {
-    match command {
+fn decide(draft: &mut Draft<'_>, request: &Request) -> Decided {
+    match &request.command {
         Command::InitCluster { id, name, groups, replication_factor: factor, first } => {
             topology::init(draft, topology::founded(draft, *id, name, (*groups, *factor)), first)
         }
@@ -159,7 +159,7 @@ fn decide(draft: &mut Draft<'_>, command: &Command) -> Decided {
         Command::Remove(Removable::Pipeline, name) => pipeline::remove(draft, name),
         Command::InstallSchema(schema) => catalog::install_schema(draft, schema),
         Command::PushRows { view, schema_version, rows, faults, copies, deleted } => {
-            rows::push(draft, (*view, *schema_version), &Incoming { rows, faults, copies, deleted })
+            rows::push(draft, (*view, *schema_version), &Incoming { request: &request.id, rows, faults, copies, deleted })
         }
         Command::CreateModel { name, description } => registry::create_model(draft, name, description),
         Command::CreateVersion { model, spec } => registry::create_version(draft, model, spec),

@@ -137,7 +137,7 @@ pub enum Record {
     PipelineRun(#[n(0)] Box<PipelineRun>),
     /// See [`crate::Key::Latest`] and [`crate::Key::History`].
     #[n(26)]
-    Row(#[cbor(n(0), with = "crate::packed")] Row),
+    Row(#[cbor(n(0), with = "crate::packed::row")] Row),
     /// See [`crate::Key::Tile`].
     #[n(27)]
     Tile(#[cbor(n(0), with = "crate::packed")] Tile),

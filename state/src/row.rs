@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
+use crate::producer::ProducerId;
 use crate::value::Value;
 
 /// One version of an entity's row. Values follow the columns of the schema version it was written under.
@@ -20,6 +21,9 @@ pub struct Row {
     pub ordinal: u32,
     /// One value per column of the schema version.
     pub values: Vec<Value>,
+    /// The named producer that pushed it; recorded since cluster version 3.
+    #[serde(skip)]
+    pub producer: Option<ProducerId>,
 }
 
 /// The columns of a row that a read needs.

@@ -30,11 +30,13 @@ impl ClusterVersion {
     /// Since release 0.2: records and entries with numbered fields, answers that are deleted by half-day spans, the expiry of
     /// finished work and dead letters, the retention of a view, the record of served predictions, and roles, tokens and audit.
     pub const V2: Self = Self(2);
+    /// Since release 0.3: a row records its producer, and equal rows from different producers are separate events.
+    pub const V3: Self = Self(3);
     /// The newest that this binary understands.
-    pub const CURRENT: Self = Self::V2;
+    pub const CURRENT: Self = Self::V3;
 
     /// The release, major and minor number, that each version came with, newest first.
-    const SINCE: [(Self, (u64, u64)); 2] = [(Self::V2, (0, 2)), (Self::V1, (0, 1))];
+    const SINCE: [(Self, (u64, u64)); 3] = [(Self::V3, (0, 3)), (Self::V2, (0, 2)), (Self::V1, (0, 1))];
 
     /// The newest version that a binary understands, by its package version such as `0.2.0`. A binary newer than this one is
     /// known to understand only what this one does.
@@ -153,6 +155,7 @@ mod tests {
             ("0.1.0", ClusterVersion::V1),
             ("0.1.9", ClusterVersion::V1),
             ("0.2.0", ClusterVersion::V2),
+            ("0.3.0", ClusterVersion::V3),
             ("1.0.0-rc.1", ClusterVersion::CURRENT),
             ("unknown", ClusterVersion::V1),
         ] {

@@ -150,6 +150,7 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, Unreadable> {
 
 #[cfg(test)]
 mod tests {
+    use covey_state::producer::ProducerId;
     use covey_state::tile::{Distinct, Frequent};
     use covey_state::value::list::{Element, List};
     use covey_state::value::vector::Vector;
@@ -196,10 +197,11 @@ mod tests {
             times in any::<(i64, i64)>(),
             log_index in any::<u64>(),
             ordinal in any::<u32>(),
+            producer in prop::option::of(any::<[u8; 8]>().prop_map(ProducerId)),
             values in prop::collection::vec(value(), 0..40),
         ) -> Row {
             let (event_time, created_time) = (Timestamp::from_micros(times.0), Timestamp::from_micros(times.1));
-            Row { schema_version, event_time, created_time, log_index, ordinal, values }
+            Row { schema_version, event_time, created_time, log_index, ordinal, values, producer }
         }
     }
 
@@ -240,6 +242,7 @@ mod tests {
             created_time: Timestamp::default(),
             log_index: 1,
             ordinal: 0,
+            producer: None,
             values: vec![
                 Value::Null,
                 Value::Bool(true),

@@ -113,7 +113,7 @@ mod tests {
             .enumerate()
             .map(|(place, told)| node(place + 1, told));
         Facts {
-            version: ClusterVersion::V2,
+            version: ClusterVersion::CURRENT,
             nodes: nodes.collect(),
             ..Facts::default()
         }
@@ -121,26 +121,26 @@ mod tests {
 
     #[test]
     fn settings_that_differ_are_named_with_the_nodes_that_have_them() {
-        assert_eq!(examine(&facts(&[("0.2.0", "10s"), ("0.2.0", "10s")])), []);
-        let found = examine(&facts(&[("0.2.0", "10s"), ("0.2.0", "1s"), ("0.2.0", "10s")]));
+        assert_eq!(examine(&facts(&[("0.3.0", "10s"), ("0.3.0", "10s")])), []);
+        let found = examine(&facts(&[("0.3.0", "10s"), ("0.3.0", "1s"), ("0.3.0", "10s")]));
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!(found[0].what, "--max-clock-skew differs: 10s on n1, n3; 1s on n2");
     }
 
     #[test]
     fn releases_that_differ_and_an_upgrade_that_was_not_ended_are_told() {
-        let found = examine(&facts(&[("0.2.0", "10s"), ("0.2.1", "10s")]));
-        assert!(found[0].what.contains("0.2.1 on n2"), "{found:?}");
+        let found = examine(&facts(&[("0.3.0", "10s"), ("0.3.1", "10s")]));
+        assert!(found[0].what.contains("0.3.1 on n2"), "{found:?}");
         let old = Facts {
             version: ClusterVersion::V1,
-            ..facts(&[("0.2.0", "10s")])
+            ..facts(&[("0.3.0", "10s")])
         };
         assert!(examine(&old)[0].next.contains("covey upgrade finalize"));
     }
 
     #[test]
     fn a_node_without_authentication_is_found_only_where_there_should_be_some() {
-        let mut facts = facts(&[("0.2.0", "10s")]);
+        let mut facts = facts(&[("0.3.0", "10s")]);
         let settings = &mut facts.nodes[0].1.as_mut().unwrap().settings;
         settings.insert("without-authentication".to_owned(), "on".to_owned());
         assert_eq!(examine(&facts), []);

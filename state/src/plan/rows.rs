@@ -23,9 +23,12 @@ use crate::key::Key;
 use crate::plan::draft::{Decided, Draft, Stop};
 use crate::plan::field::within;
 use crate::plan::load;
+use crate::producer::ProducerId;
 use crate::record::DeadLetter;
 use crate::rejection::Rejection;
+use crate::request::RequestId;
 use crate::row::{IncomingRow, Row, RowVersion};
+use crate::version::ClusterVersion;
 
 use self::events::Settled;
 
@@ -36,6 +39,8 @@ pub const ROWS_MAX: usize = 10_000;
 
 /// The rows of a command.
 pub(super) struct Incoming<'a> {
+    /// The id of the request, which may name a producer.
+    pub(super) request: &'a RequestId,
     /// See [`crate::Command::PushRows`].
     pub(super) rows: &'a [IncomingRow],
     /// Likewise.
@@ -106,6 +111,7 @@ fn sort_out(
     incoming: &Incoming<'_>,
 ) -> (Batch, Vec<RefusedRow>) {
     let checker = check::Checker::new(schema, &head.definition, (draft.now, draft.version));
+    let producer = ProducerId::of(incoming.request).filter(|_| draft.version >= ClusterVersion::V3);
     let mut batch = Batch {
         entities: Vec::new(),
         rows: Vec::with_capacity(incoming.rows.len()),
@@ -134,6 +140,7 @@ fn sort_out(
                     log_index: draft.position.index,
                     ordinal,
                     values,
+                    producer,
                 };
                 batch.rows.push(GoodRow { entity, row });
             }

@@ -58,9 +58,11 @@ pub(crate) fn log(length: usize) -> impl Strategy<Value = Vec<Request>> {
                 Entry::New(command, time, numbered) => {
                     let at = clock.plus_micros(time);
                     clock = clock.max(at);
-                    let version = match requests.len() < raised {
-                        true => ClusterVersion::V1,
-                        false => ClusterVersion::CURRENT,
+                    let version = match requests.len().checked_sub(raised) {
+                        None => ClusterVersion::V1,
+                        // Half of the logs skip version 2.
+                        Some(since) if since < raised && raised % 2 == 1 => ClusterVersion::V2,
+                        Some(_) => ClusterVersion::CURRENT,
                     };
                     Request {
                         id: id(requests.len(), numbered),

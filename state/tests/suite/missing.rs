@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use covey_state::answer::Answer;
 use covey_state::row::IncomingRow;
-use covey_state::{Command, Key, Record};
+use covey_state::{ClusterVersion, Command, Key, Record, Request, RequestId};
 
 use crate::samples;
 use crate::world::World;
@@ -54,6 +54,51 @@ fn stored(world: &World) -> usize {
     let is_row =
         |(key, record): &(&Key, &Record)| matches!((key, record), (Key::History(..), Record::Row(_)));
     world.map.entries().filter(is_row).count()
+}
+
+/// Pushes the same row once for each cluster version and producer. Returns the number of stored rows after each push.
+fn counts(pushes: &[(u32, Option<&str>)]) -> Vec<usize> {
+    let mut world = World::default();
+    let schema = Command::InstallSchema(samples::installed(samples::payments(), 1));
+    world.carry_out(&Request {
+        version: ClusterVersion::V2,
+        ..world.request(schema)
+    });
+    let push = |(sequence, (version, producer)): (u64, &(u32, Option<&str>))| {
+        let mut request = world.request(Command::PushRows {
+            view: samples::VIEW,
+            schema_version: 1,
+            rows: vec![row(&(0, 0, 1))],
+            faults: BTreeMap::new(),
+            copies: vec![1],
+            deleted: BTreeSet::new(),
+        });
+        request.version = ClusterVersion::new(*version);
+        if let Some(name) = producer {
+            request.id = RequestId::Producer((*name).to_owned(), sequence, 0);
+        }
+        assert!(world.carry_out(&request).outcome.is_ok());
+        stored(&world)
+    };
+    (1..).zip(pushes).map(push).collect()
+}
+
+#[test]
+fn equal_rows_of_different_producers_are_separate_events_since_version_3() {
+    let (north, south) = (Some("north"), Some("south"));
+    assert_eq!(
+        counts(&[(3, north), (3, south), (3, north), (3, south)]),
+        [1, 2, 2, 2]
+    );
+    assert_eq!(counts(&[(2, north), (2, south)]), [1, 1]);
+}
+
+#[test]
+fn a_row_or_push_without_a_producer_matches_every_producer() {
+    let north = Some("north");
+    assert_eq!(counts(&[(2, north), (3, north), (3, None)]), [1, 1, 1]);
+    assert_eq!(counts(&[(3, None), (3, north)]), [1, 1]);
+    assert_eq!(counts(&[(3, north), (3, None)]), [1, 1]);
 }
 
 proptest! {

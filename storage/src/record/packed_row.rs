@@ -2,24 +2,28 @@
 //!
 //! ```text
 //! flags u8 | schema version u32 | event time i64 | created time i64 | log index u64 | ordinal u32 | columns u32
+//! | producer id, 8 bytes, if flagged
 //! | a half-byte per column: 0 null, else its type | 8 bytes per column: the value, or offset u32 and length u32 | texts and bytes
 //! ```
 //!
 //! All numbers are little-endian. The half-bytes are null bitmap and types (see [`DataType::number`]) in one, so that a row can be
 //! read without its schema.
 
+use covey_state::producer::ProducerId;
 use covey_state::row::Columns;
 use covey_state::value::Content;
 use covey_state::{DataType, Row, Timestamp, Value};
 
 use crate::checksum::CHECKSUM_BYTES;
 
-/// The bytes before the half-bytes.
+/// The size of the fixed fields.
 const HEADER_BYTES: usize = 37;
 /// The bytes of a column's slot.
 const SLOT_BYTES: usize = 8;
-/// No flag is in use yet.
+/// The flags of a row without optional fields.
 const NO_FLAGS: u8 = 0;
+/// A producer id follows the header. Written since cluster version 3.
+const HAS_PRODUCER: u8 = 1;
 
 /// The half-byte of a null.
 const NULL: u8 = 0;
@@ -27,15 +31,20 @@ const NULL: u8 = 0;
 /// Packs `row` after `prefix`, and leaves room for the checksum unless there are texts.
 pub(super) fn pack(prefix: &[u8], row: &Row) -> Vec<u8> {
     let columns = row.values.len() * (SLOT_BYTES + 1);
-    let mut out = Vec::with_capacity(prefix.len() + HEADER_BYTES + columns + CHECKSUM_BYTES);
+    let (flags, producer) = match &row.producer {
+        Some(ProducerId(id)) => (HAS_PRODUCER, id.as_slice()),
+        None => (NO_FLAGS, [].as_slice()),
+    };
+    let mut out = Vec::with_capacity(prefix.len() + HEADER_BYTES + producer.len() + columns + CHECKSUM_BYTES);
     out.extend_from_slice(prefix);
-    out.push(NO_FLAGS);
+    out.push(flags);
     out.extend_from_slice(&row.schema_version.to_le_bytes());
     out.extend_from_slice(&row.event_time.micros().to_le_bytes());
     out.extend_from_slice(&row.created_time.micros().to_le_bytes());
     out.extend_from_slice(&row.log_index.to_le_bytes());
     out.extend_from_slice(&row.ordinal.to_le_bytes());
     out.extend_from_slice(&small(row.values.len()).to_le_bytes());
+    out.extend_from_slice(producer);
     for pair in row.values.chunks(2) {
         let high = pair.get(1).map_or(NULL, type_number);
         out.push(high << 4 | type_number(&pair[0]));
@@ -77,6 +86,7 @@ fn long_slot(bytes: &[u8], texts: &mut Vec<u8>) -> [u8; SLOT_BYTES] {
 #[derive(Debug, Clone, Copy)]
 pub struct PackedRow<'a> {
     header: &'a [u8; HEADER_BYTES],
+    producer: Option<ProducerId>,
     types: &'a [u8],
     slots: &'a [u8],
     texts: &'a [u8],
@@ -88,10 +98,17 @@ impl<'a> PackedRow<'a> {
         let parts = || {
             let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
             let columns = usize::try_from(u32::from_le_bytes(*header.last_chunk()?)).ok()?;
+            let (producer, rest) = match header[0] {
+                HAS_PRODUCER => rest
+                    .split_first_chunk()
+                    .map(|(id, rest)| (Some(ProducerId(*id)), rest))?,
+                _ => (None, rest),
+            };
             let (types, rest) = rest.split_at_checked(columns.div_ceil(2))?;
             let (slots, texts) = rest.split_at_checked(columns.checked_mul(SLOT_BYTES)?)?;
             Some(Self {
                 header,
+                producer,
                 types,
                 slots,
                 texts,
@@ -99,7 +116,7 @@ impl<'a> PackedRow<'a> {
         };
         let row = parts().ok_or_else(|| format!("its row of {} bytes ends too early", bytes.len()))?;
         match row.header[0] {
-            NO_FLAGS => Ok(row),
+            NO_FLAGS | HAS_PRODUCER => Ok(row),
             flags => Err(format!("its row has the unknown flags {flags:#04x}")),
         }
     }
@@ -160,6 +177,7 @@ impl<'a> PackedRow<'a> {
         row.created_time = Timestamp::from_micros(i64::from_le_bytes(self.field(13)));
         row.log_index = u64::from_le_bytes(self.field(21));
         row.ordinal = u32::from_le_bytes(self.field(29));
+        row.producer = self.producer;
         row.values.clear();
         row.values.resize_with(self.columns(), || Value::Null);
         let unpack = |(position, value): (usize, &mut Value)| {

@@ -167,6 +167,7 @@ mod tests {
             created_time: Timestamp::default(),
             log_index: 1,
             ordinal: 0,
+            producer: None,
             values: Vec::new(),
         };
         let key = Key::History(EntityKey::integer(1), VIEW, Reverse(row.version()));

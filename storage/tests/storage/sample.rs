@@ -56,6 +56,7 @@ pub(crate) fn row(number: u64) -> Row {
         created_time: Timestamp::from_micros(7),
         log_index: number,
         ordinal: 0,
+        producer: None,
         values: vec![
             Value::Int64(number.cast_signed()),
             Value::Null,

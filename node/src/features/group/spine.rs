@@ -245,6 +245,7 @@ mod tests {
                 created_time: event_time,
                 log_index: 1,
                 ordinal: 0,
+                producer: None,
                 values: vec![Value::Int64(number)],
             };
             let version = RowVersion {

@@ -2,6 +2,9 @@
 //!
 //! Equal rows may be different events, so they are counted: of three equal rows in an upload, the third is stored unless three
 //! are stored already. So an upload can be sent again after it was stored in whole or in part.
+//!
+//! Rows from two different named producers are never duplicates. A row without a producer may have come from any of them, so it
+//! is compared with all rows.
 
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
@@ -44,7 +47,7 @@ pub(super) fn leave_out(
     Ok(present)
 }
 
-/// How many rows of the entity have the same times and values.
+/// How many rows of the entity have the same times and values, excluding those of other producers.
 fn equal_rows(
     view: &dyn StateReader,
     (entity, view_id): (&EntityKey, ViewId),
@@ -65,7 +68,11 @@ fn equal_rows(
         if of != entity || *in_view != view_id || (known.event_time, known.created_time) != times {
             return ControlFlow::Break(());
         }
-        equal += u32::from(has_same_values(known, row));
+        let is_foreign = known
+            .producer
+            .zip(row.producer)
+            .is_some_and(|(one, other)| one != other);
+        equal += u32::from(!is_foreign && has_same_values(known, row));
         ControlFlow::Continue(())
     })?;
     Ok(equal)

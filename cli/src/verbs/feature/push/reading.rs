@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use covey_files::{EVENT_TIME, Sieve, Sifted, Wanted};
 use covey_state::Timestamp;
+use covey_state::producer::UPLOAD_DIGITS;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -19,8 +20,6 @@ use crate::error::CliError;
 const READERS_MAX: usize = 4;
 /// Batches that have been read and not been sent yet.
 const WAITING_MAX: usize = 4;
-/// Digits of a file's hash that are added to the producer's name, to tell its files apart.
-const DIGITS: usize = 16;
 
 /// What is read, and how.
 pub(super) struct Reader {
@@ -165,7 +164,7 @@ impl Reader {
         std::io::copy(file, &mut hash).map_err(unreadable)?;
         file.rewind().map_err(unreadable)?;
         let digest = hex::encode(hash.finalize());
-        Ok(Some(format!("{producer}/{}", &digest[..DIGITS])))
+        Ok(Some(format!("{producer}/{}", &digest[..UPLOAD_DIGITS])))
     }
 }
 
