@@ -136,7 +136,7 @@ pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Ne
     let (method, streams) = (call.method.as_str(), call.streams);
     let (request_id, wrong) = match request_id_of(request.headers()) {
         Ok(id) => (id, None),
-        Err(failure) => (Uuid::new_v4(), Some(failure)),
+        Err(failure) => (Uuid::new_v4(), call.writes().then_some(failure)),
     };
     let mut caller = caller_of(request.headers(), request_id, streams, started);
     let mut digits = Uuid::encode_buffer();
@@ -275,8 +275,8 @@ async fn discard(body: Body) {
     let _ = timeout(DISCARD_WITHIN, reading).await;
 }
 
-/// The request id, which is the same in all retries of a request. An invalid id is refused, because retries would otherwise be
-/// applied again.
+/// The request id, which is the same in all retries of a request. A write with an invalid id is rejected, because its retries
+/// would be applied again. A read is safe to repeat and accepts any id.
 fn request_id_of(headers: &HeaderMap) -> Result<Uuid, Failure> {
     let Some(given) = headers.get(REQUEST_ID).filter(|id| !id.is_empty()) else {
         return Ok(Uuid::new_v4());

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
 use covey_proto::access::{self, Needs};
+use covey_state::access::Action;
 use prost::Message as _;
 use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
 
@@ -18,6 +19,14 @@ const OPERATED: [&str; 3] = [
     covey_proto::v1::cluster_server::SERVICE_NAME,
     covey_proto::v1::admin_server::SERVICE_NAME,
     covey_proto::v1::access_server::SERVICE_NAME,
+];
+
+/// Calls that need the permission to alter the cluster, but only read.
+const PRIVILEGED_READS: [&str; 4] = [
+    "covey.v1.Cluster/BackupGroup",
+    "covey.v1.Cluster/GetEvidence",
+    "covey.v1.Cluster/ReadLog",
+    "covey.v1.Cluster/VerifyGroup",
 ];
 
 /// The beginning of the routes of MLflow's API. Several of its calls have the same path, and differ in their methods.
@@ -126,6 +135,15 @@ impl Call {
                 ..call.into_owned()
             }),
         })
+    }
+
+    /// Whether the call may change stored data, according to the permissions that it needs.
+    pub(super) fn writes(&self) -> bool {
+        let Some(Needs::Rights(rights)) = self.row.map(|row| row.needs) else {
+            return false;
+        };
+        let reads = |action| matches!(action, Action::Describe | Action::Read | Action::Predict);
+        !rights.iter().all(|right| reads(right.action)) && !PRIVILEGED_READS.contains(&self.method.as_str())
     }
 
     /// The call at a path, with the route that leads there and the HTTP method.
