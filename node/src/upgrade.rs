@@ -3,6 +3,8 @@
 //! Invariant: no log entry has a cluster version that any node of the cluster does not support, even if that node is currently
 //! down.
 
+mod changes;
+
 use std::time::Duration;
 
 use covey_proto::v1;
@@ -19,9 +21,14 @@ use crate::membership::operate::fresh_catalog;
 /// How often to check whether every node runs a newer release, if the operator has enabled automatic finalization.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// The state of an upgrade.
+/// The state of an upgrade, with the definitions whose values finalizing it changes.
 pub async fn status(context: &Context, caller: &Caller) -> Result<v1::Upgrade, Failure> {
-    Ok(describe(&fresh_catalog(context, caller).await?))
+    let copy = fresh_catalog(context, caller).await?;
+    let changes = changes::list(context, caller, &copy).await;
+    Ok(v1::Upgrade {
+        changes,
+        ..describe(&copy)
+    })
 }
 
 /// Raises the cluster version to the newest one that this binary supports.
@@ -44,7 +51,7 @@ pub async fn finalize(context: &Context, caller: &Caller) -> Result<v1::Upgrade,
         .ask_unique(caller, GroupId::CONTROL, Command::RaiseVersion)
         .await?;
     tracing::info!(version = %ClusterVersion::CURRENT, by = %caller.by, "the cluster version is raised");
-    status(context, caller).await
+    Ok(describe(&fresh_catalog(context, caller).await?))
 }
 
 /// Finalizes upgrades automatically, on the leader of the control group, until `stop` is cancelled.
@@ -95,5 +102,6 @@ fn describe(copy: &ControlState) -> v1::Upgrade {
         version: copy.version().get(),
         newest: ClusterVersion::CURRENT.get(),
         nodes: nodes.map(release).collect(),
+        changes: Vec::new(),
     }
 }

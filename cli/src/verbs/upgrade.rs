@@ -1,15 +1,16 @@
 //! `covey upgrade`: shows the progress of an upgrade, and finishes it.
 
 use covey_proto::v1;
+use covey_state::ClusterVersion;
 
 use crate::access::Access;
 use crate::error::CliError;
-use crate::output::{Card, Listing, Output, remark, say};
+use crate::output::{Card, Listing, Output, remark, say, warn};
 
 /// What can be asked of an upgrade.
 #[derive(Debug, clap::Subcommand)]
 pub enum Upgrade {
-    /// Show the cluster version, and what the release of each node understands
+    /// Show the cluster version, the release of each node, and the definitions whose values `finalize` will change
     #[command(after_help = "Examples:\n  covey upgrade status\n  covey upgrade status --output json")]
     Status,
     /// Raise the cluster version: what is new is there from now on, and older releases cannot take part any more
@@ -45,6 +46,10 @@ fn print(output: Output, upgrade: &v1::Upgrade) {
             node.understands.into(),
         ]);
     }
+    let mut changes = Listing::new(&["kind", "name", "change"]);
+    for v1::upgrade::Change { kind, name, change } in &upgrade.changes {
+        changes.row([kind, name, change].map(|cell| cell.clone().into()));
+    }
     let card = Card::default()
         .with("cluster version", upgrade.version)
         .with("newest version", upgrade.newest);
@@ -53,11 +58,28 @@ fn print(output: Output, upgrade: &v1::Upgrade) {
             card.print(output);
             say("");
             nodes.print(output);
+            if !upgrade.changes.is_empty() {
+                say("");
+                changes.print(output);
+            }
         }
-        Output::Json => card.with("nodes", nodes.json()).print(output),
+        Output::Json => card
+            .with("nodes", nodes.json())
+            .with("changes", changes.json())
+            .print(output),
     }
     if upgrade.version >= upgrade.newest {
         return;
+    }
+    if !upgrade.changes.is_empty() {
+        warn(
+            "finalizing changes the values of the listed definitions; existing training set versions keep theirs",
+        );
+    }
+    if upgrade.version == ClusterVersion::V2.get() {
+        remark(
+            "finalizing changes no stored values; afterwards, equal rows pushed by different named producers are separate events",
+        );
     }
     match upgrade
         .nodes
