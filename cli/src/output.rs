@@ -195,6 +195,11 @@ pub fn remark(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }
 
+/// Prints a warning on standard error: the command continues, but its result is probably not the intended one.
+pub(crate) fn warn(message: &str) {
+    remark(&format!("WARNING: {message}"));
+}
+
 /// A timestamp in RFC 3339; null for 0, which means "none" in the protocol.
 pub(crate) fn moment(micros: i64) -> Json {
     if micros == 0 {

@@ -1,4 +1,4 @@
-//! Decides which rows of a file are sent to a node. Rows without an event time or with a doubtful join key are refused here, each
+//! Decides which rows of a file are sent to a node. Rows without an event time are refused here, each
 //! with its reason. The node judges all other errors and keeps the refused rows as dead letters.
 
 use covey_state::catalog::{FeatureView, JoinKey};
@@ -82,7 +82,7 @@ impl Sieve {
                 let (count, first) = self.passed_over;
                 self.passed_over = (count + 1, if count == 0 { place.line } else { first });
                 *stays = false;
-            } else if let Some(reason) = self.fault(&batch, row) {
+            } else if let Some(reason) = Self::fault(&batch, row) {
                 refused.push((place, reason));
                 *stays = false;
             }
@@ -107,7 +107,7 @@ impl Sieve {
     }
 
     /// Why the row cannot be sent; `None` if it can.
-    fn fault(&self, batch: &Batch, row: usize) -> Option<String> {
+    fn fault(batch: &Batch, row: usize) -> Option<String> {
         for name in [EVENT_TIME, CREATED_TIME] {
             match batch.column(name).map(|column| &column[row]) {
                 Some(Value::Null) if name == EVENT_TIME => {
@@ -117,14 +117,7 @@ impl Sieve {
                 Some(_) => return batch.trouble(row),
             }
         }
-        let key = |name: &String| match batch.column(name).map(|column| &column[row]) {
-            Some(Value::String(text)) if text.trim() != text => Some(format!(
-                "join key `{name}`: `{text}` has spaces around it and would be another one than `{}`; take them away",
-                text.trim()
-            )),
-            _ => None,
-        };
-        self.keys.iter().find_map(key)
+        None
     }
 }
 

@@ -12,7 +12,7 @@ use serde_json::{Map, Value as Json};
 use super::artifact;
 use crate::access::{Access, patiently};
 use crate::error::CliError;
-use crate::output::{Card, Listing, Output, moment, remark};
+use crate::output::{Card, Listing, Output, moment, remark, warn};
 use crate::{cell, progress};
 use covey_client::Client;
 use examples::Examples;
@@ -222,6 +222,9 @@ pub(crate) async fn build(client: &Client, spec: v1::DatasetSpec) -> Result<v1::
     while let Some(message) = messages.message().await? {
         bar.set_length(message.rows_total);
         bar.set_position(message.rows_done);
+        for warning in &message.warnings {
+            bar.suspend(|| warn(warning));
+        }
         manifest = message.manifest.or(manifest);
     }
     bar.finish_and_clear();

@@ -9,7 +9,7 @@ use crate::access::Access;
 use crate::cell::{self, Setting};
 use crate::definition::search::{self, SearchMethod};
 use crate::error::CliError;
-use crate::output::remark;
+use crate::output::{remark, warn};
 
 /// Options of `covey train`.
 #[derive(Debug, clap::Args)]
@@ -136,6 +136,7 @@ impl Train {
             spec: Some(spec),
         };
         let submitted = client.training().submit_job(request).await?.into_inner();
+        submitted.warnings.iter().for_each(|warning| warn(warning));
         if self.wait {
             return job::watch(&client, &submitted.id, access.output).await;
         }

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use covey_proto::convert::{each, required, table};
 use covey_proto::v1;
 use covey_proto::v1::features_server::{Features, FeaturesServer};
-use covey_state::dataset::DatasetSpec;
+use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::{Digest, Timestamp, ViewId};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::ReceiverStream;
@@ -20,7 +20,7 @@ use self::pushes::{broken_stream, push_of, push_reply};
 use super::arrow_table::{self, Form};
 use super::front::Guard;
 use super::masked;
-use crate::access::Sight;
+use crate::access::{Sight, spine_view};
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::erasure;
@@ -190,7 +190,7 @@ impl Features for FeaturesApi {
     ) -> Result<Response<v1::ViewProfile>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let view = request.into_inner().view;
-        let is_hidden = |column: &str| masked::hides(&sight, Some(&view), column);
+        let is_hidden = |column: &str| sight.hides_column(Some(&view), column);
         let found = profile::of(&self.ctx, &caller, &view, is_hidden).await?;
         Ok(Response::new(found))
     }
@@ -206,7 +206,7 @@ impl Features for FeaturesApi {
             .entity
             .take_if(|entity| form == Form::Arrow && entity.columns.is_empty());
         // Who is near to whom tells as much as the vectors.
-        if masked::hides(&sight, Some(&request.view), &request.column) {
+        if sight.hides_column(Some(&request.view), &request.column) {
             let reason = format!(
                 "column `{}` has personal data, which you may not see",
                 request.column
@@ -241,8 +241,12 @@ impl Features for FeaturesApi {
         request: Request<v1::BuildDatasetRequest>,
     ) -> Result<Response<Self::BuildDatasetStream>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
+        let files = Guard::files(request.extensions())?;
         let spec = required(request.into_inner().spec, "spec").map_err(Failure::from)?;
-        let spec = spec.try_into().map_err(Failure::from)?;
+        let spec = DatasetSpec::try_from(spec).map_err(Failure::from)?;
+        if let Spine::File { artifact, .. } = &spec.spine {
+            files.check_inputs(std::slice::from_ref(artifact)).await?;
+        }
         let (sender, receiver) = tokio::sync::mpsc::channel(PROGRESS_MAX);
         let ctx = self.ctx.clone();
         let building = async move {
@@ -262,8 +266,8 @@ impl Features for FeaturesApi {
         let v1::VerifyDatasetRequest { name, version } = request.into_inner();
         let manifest = dataset::manifest(&self.ctx, &caller, &name, (version > 0).then_some(version)).await?;
         let rebuilt = dataset::rebuild(&self.ctx, &caller, &manifest).await?;
-        // The hash of a small file is all that it takes to fetch it.
-        let is_shown = masked::hidden_columns(&manifest, &sight).is_empty();
+        // A hash would let the caller test guesses of the hidden values.
+        let is_shown = sight.hidden_in_dataset(&manifest).is_empty();
         let shown = |digest: Digest| match is_shown {
             true => digest.to_string(),
             false => String::new(),
@@ -334,16 +338,17 @@ async fn build(
         let _ = sender.try_send(Ok(v1::BuildDatasetProgress {
             rows_done,
             rows_total,
-            manifest: None,
+            ..Default::default()
         }));
     };
-    let view = masked::view_of(&spec.spine).map(str::to_owned);
-    let is_hidden = |column: &str| masked::hides(sight, view.as_deref(), column);
+    let view = spine_view(&spec.spine).map(str::to_owned);
+    let is_hidden = |column: &str| sight.hides_column(view.as_deref(), column);
     let manifest = dataset::build(ctx, caller, spec, &is_hidden, progress).await?;
     let rows = manifest.rows;
     Ok(v1::BuildDatasetProgress {
         rows_done: rows,
         rows_total: rows,
+        warnings: dataset::null_features::warnings(ctx, &manifest, &[]).await,
         manifest: Some(masked::dataset(manifest, sight)),
     })
 }

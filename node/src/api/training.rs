@@ -42,7 +42,19 @@ impl TrainingApi {
         }
         let version = Some(spec.dataset_version).filter(|version| *version > 0);
         let manifest = dataset::manifest(&self.context, caller, &spec.dataset, version).await?;
-        Ok(!masked::hidden_columns(&manifest, sight).is_empty())
+        Ok(!sight.hidden_in_dataset(&manifest).is_empty())
+    }
+
+    /// The warnings about the features that a submitted job trains on.
+    async fn warnings(&self, caller: &Caller, spec: &JobSpec) -> Vec<String> {
+        if !spec.is_training() {
+            return Vec::new();
+        }
+        match dataset::manifest(&self.context, caller, &spec.dataset, Some(spec.dataset_version)).await {
+            Ok(manifest) => dataset::null_features::warnings(&self.context, &manifest, &spec.exclude).await,
+            // A finished job can be submitted again after its training set was erased.
+            Err(_) => Vec::new(),
+        }
     }
 
     /// The job as the caller may see it.
@@ -65,6 +77,7 @@ impl Training for TrainingApi {
     async fn submit_job(&self, request: Request<v1::SubmitJobRequest>) -> Result<Response<v1::Job>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let guard = request.extensions().get::<Arc<Guard>>().cloned();
+        let files = Guard::files(request.extensions())?;
         let v1::SubmitJobRequest { id, spec } = request.into_inner();
         let id = if id.is_empty() {
             // The id is derived from the request id, so a retry of the request finds the same job.
@@ -80,6 +93,9 @@ impl Training for TrainingApi {
             );
             return Err(Failure::Denied { reason }.into());
         }
+        if let Some(batch) = &spec.batch {
+            files.check_inputs(&batch.file).await?;
+        }
         let job = if spec.run.is_some() {
             let guard = guard.ok_or_else(|| Failure::invalid("spec.run", "nobody is known to send it"))?;
             programs::submit(&self.context, (&caller, &guard.visitor().principal), &id, spec).await?
@@ -88,7 +104,11 @@ impl Training for TrainingApi {
         } else {
             training::submit(&self.context, &caller, &id, spec).await?
         };
-        Ok(Response::new(job.into()))
+        let warnings = self.warnings(&caller, &job.spec).await;
+        Ok(Response::new(v1::Job {
+            warnings,
+            ..job.into()
+        }))
     }
 
     async fn get_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {

@@ -8,6 +8,7 @@ mod destination;
 mod examples;
 mod file_spine;
 mod layout;
+pub(crate) mod null_features;
 mod served_spine;
 mod view_spine;
 

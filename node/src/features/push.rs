@@ -7,6 +7,7 @@
 mod limit;
 mod mapping;
 mod routing;
+mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -30,6 +31,7 @@ use crate::memory::{self, Holder, Purpose};
 use crate::rows::TableRows;
 use mapping::Mapped;
 use routing::Part;
+use warnings::{AffectedRows, Warnings};
 
 /// The largest number of rows in a request.
 pub(crate) const PUSH_ROWS_MAX: usize = 100_000;
@@ -47,9 +49,6 @@ const PUSHING: Purpose = Purpose {
 /// their own limits.
 const ROW_BYTES: u64 = 96;
 const VALUE_BYTES: u64 = 24;
-
-/// What the names of the cluster's own producers begin with. A client that took one could have their rows count as repeats.
-pub(crate) const OWN_PRODUCERS: &str = "covey:source/";
 
 /// The identity of a push, by which a repeat is recognised.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,6 +113,8 @@ pub(crate) struct Pushed {
     pub(crate) compared: bool,
     /// The rows that became dead letters, each with the reason, in the order of the request.
     pub(crate) refused: Vec<(u64, String)>,
+    /// Likely mistakes in the rows that were not rejected.
+    pub(crate) warnings: Warnings,
     /// The log positions of the rows.
     pub(crate) positions: BTreeMap<GroupId, u64>,
 }
@@ -170,6 +171,7 @@ async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<Pushed, Fai
         }
     }
     pushed.refused.sort_unstable();
+    pushed.warnings = warnings::padded_keys(&view.join_keys, &push.rows, &pushed.refused);
     match failed {
         None => Ok(pushed),
         Some(failure) if pushed.is_nothing() => Err(failure),
@@ -294,6 +296,7 @@ async fn ask(
             .into_iter()
             .map(|row| (origin(row.ordinal), row.reason))
             .collect(),
+        warnings: Warnings::new(),
         positions: BTreeMap::from([(answered.position.group, answered.position.index)]),
     })
 }
@@ -315,6 +318,14 @@ impl Pushed {
                 .into_iter()
                 .map(|(row, reason)| (start + row, reason)),
         );
+        for (message, rows) in other.warnings {
+            let first = start + rows.first;
+            let total = self
+                .warnings
+                .entry(message)
+                .or_insert(AffectedRows { count: 0, first });
+            total.count += rows.count;
+        }
         for (group, index) in other.positions {
             let newest = self.positions.entry(group).or_default();
             *newest = index.max(*newest);

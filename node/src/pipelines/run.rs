@@ -132,6 +132,8 @@ impl Running {
         let sets = self.sets(run, &caller).await?;
         let dataset =
             features::dataset::build(&self.context, &caller, sets.training, &|_| false, |_, _| {}).await?;
+        // No client waits for a pipeline run, so its warnings go only to the log.
+        features::dataset::null_features::warnings(&self.context, &dataset, &pipeline.exclude).await;
         let job = format!("{}-{}", pipeline.name, run.number);
         let (caller, spec) = (self.caller(run, "job"), job_of(pipeline, dataset.version));
         match spec.is_training() {

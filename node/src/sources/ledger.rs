@@ -1,7 +1,7 @@
 //! What the reader of a source knows of how far it is, and the only way in which it writes: rows to the view, and reports to the log.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use covey_files::{Batch, Wanted};
 use covey_state::answer::Answer;
@@ -31,6 +31,8 @@ pub(super) struct Ledger<'a> {
     /// The id of this cluster.
     pub(super) cluster: u128,
     view: Arc<InstalledView>,
+    /// Limits row warnings to the first affected batch, so that a stream does not flood the log.
+    warned: Once,
 }
 
 impl<'a> Ledger<'a> {
@@ -55,6 +57,7 @@ impl<'a> Ledger<'a> {
                 .as_ref()
                 .map_or(0, |cluster| cluster.id),
             news: SourceReport::default(),
+            warned: Once::new(),
             context,
             book,
         })
@@ -120,6 +123,10 @@ impl<'a> Ledger<'a> {
             id,
         };
         let pushed = push::push(self.context, &Caller::internal(READER), push).await?;
+        if let Some(warning) = pushed.warnings.keys().next() {
+            self.warned
+                .call_once(|| tracing::warn!(view = %self.book.source.view, "{warning}"));
+        }
         Ok((pushed.accepted + pushed.present, pushed.refused.len() as u64))
     }
 

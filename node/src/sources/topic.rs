@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use covey_files::{Batch, Copies, EVENT_TIME, Place, Sieve, Sifted};
 use covey_sources::{Message, Partition, Topic, TopicName};
+use covey_state::producer::SOURCE_PREFIX;
 use covey_state::source::{Mark, Offsets, Reached};
 use covey_state::{Rejection, Value};
 use futures::future::try_join_all;
@@ -18,7 +19,7 @@ use uuid::Uuid;
 use super::ledger::Ledger;
 use super::{Trouble, cause};
 use crate::error::Failure;
-use crate::features::push::{OWN_PRODUCERS, PushId};
+use crate::features::push::PushId;
 
 /// The pause when no partition had anything new.
 const IDLE: Duration = Duration::from_millis(100);
@@ -191,7 +192,7 @@ impl Reading {
         let Sifted { batch, refused } = self.rows(ledger);
         let (source, offsets) = (&ledger.book, self.offsets);
         let producer = format!(
-            "{OWN_PRODUCERS}{}/{}/{}",
+            "{SOURCE_PREFIX}{}/{}/{}",
             source.source.name, source.id, self.number
         );
         let id = PushId::Producer(producer, offsets.next.unsigned_abs() + 1);

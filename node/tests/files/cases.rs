@@ -158,13 +158,18 @@ async fn a_bad_time_costs_its_row_only_and_the_rest_counts_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_doubtful_key_is_nobodys_and_a_row_without_one_is_passed_over() {
+async fn a_padded_key_is_stored_as_given_with_a_warning_and_a_row_without_a_key_is_skipped() {
     let terminal = Terminal::with(SHOPS).await;
     let rows = "\u{feff}Visits of March\n\nShop_ID ;Event_Time;VISITS\nS001;2024-03-01;1\n S001;2024-03-02;99\n;;100\nTotal;;100\n";
     let file = terminal.file("report.csv", rows.as_bytes());
     let (accepted, refused, said) = terminal.push("shops", &file);
-    assert_eq!((accepted, refused), (1, 1), "{said}");
-    assert!(said.contains("` S001` has spaces around it"), "{said}");
+    assert_eq!((accepted, refused), (2, 0), "{said}");
+    assert!(
+        said.contains("WARNING: join key `shop_id` has leading or trailing spaces"),
+        "{said}"
+    );
+    assert!(said.contains("rows: 1, the first in line 5"), "{said}");
+    assert_eq!(terminal.feature("shops", "shop_id= S001", "visits"), 99);
     assert!(said.contains("passed over"), "{said}");
     assert_eq!(terminal.feature("shops", "shop_id=S001", "visits"), 1);
 }

@@ -155,6 +155,7 @@ impl From<Job> for v1::Job {
             updated_at_micros: job.updated_at.micros(),
             submitted_by: job.submitted_by,
             progress: None,
+            warnings: Vec::new(),
             output: job.output.into_iter().map(v1::Artifact::from).collect(),
             erased_at_micros: job.erased_at.map(Timestamp::micros),
         }

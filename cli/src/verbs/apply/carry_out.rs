@@ -7,6 +7,7 @@ use futures::stream::{self, StreamExt as _};
 
 use crate::definition::{Kind, Object};
 use crate::error::CliError;
+use crate::output::warn;
 use crate::verbs::{dataset, feature, job, namespace};
 use crate::waiting::{Look, wait_for};
 use covey_client::Client;
@@ -210,7 +211,8 @@ async fn apply_training(client: &Client, id: &str, spec: &v1::JobSpec) -> Result
         id: id.to_owned(),
         spec: Some(spec.clone()),
     };
-    client.training().submit_job(request).await?;
+    let submitted = client.training().submit_job(request).await?.into_inner();
+    submitted.warnings.iter().for_each(|warning| warn(warning));
     let ended = job::wait_ended(client, id).await?;
     match ended.state() {
         v1::JobState::Succeeded => Ok(ended.version),

@@ -50,7 +50,8 @@ pub struct Push {
     /// When all rows were true, for a file without `event_time`
     #[arg(long, value_name = "TIME", value_parser = cell::moment_option)]
     event_time: Option<Timestamp>,
-    /// A name under which a file counts once, however often it is pushed; another file is another one
+    /// Name of the system that produced the rows. Pushing its rows again stores no duplicates; equal rows from a producer with
+    /// another name are separate events
     #[arg(long, value_name = "NAME")]
     producer: Option<String>,
     /// The number of the first batch, for a producer that numbers its batches itself over all its files; a number that was used
@@ -178,6 +179,7 @@ impl Push {
         }
         bar.finish_and_clear();
         remarks.iter().for_each(|text| remark(text));
+        tally.print_warnings();
         Ok(tally)
     }
 

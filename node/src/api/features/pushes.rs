@@ -2,10 +2,11 @@
 
 use covey_proto::v1;
 use covey_state::ViewId;
+use covey_state::producer::SOURCE_PREFIX;
 use tonic::{Code, Status};
 
 use crate::error::{Failure, readable};
-use crate::features::push::{OWN_PRODUCERS, Push, PushId, Pushed};
+use crate::features::push::{Push, PushId, Pushed};
 use crate::rows::TableRows;
 
 /// The failure if a stream of pushes breaks off, or a message of it finds no free memory. The earlier batches have been applied,
@@ -36,8 +37,8 @@ pub(in crate::api) fn push_of(request: v1::PushRequest, fallback: u128) -> Resul
     } = request;
     let rows = TableRows::as_given("rows", rows.unwrap_or_default())?;
     let id = match (producer.is_empty(), request_id.is_empty()) {
-        (false, _) if producer.starts_with(OWN_PRODUCERS) => {
-            let reason = format!("names that begin with `{OWN_PRODUCERS}` are the cluster's own");
+        (false, _) if producer.starts_with(SOURCE_PREFIX) => {
+            let reason = format!("names that begin with `{SOURCE_PREFIX}` are the cluster's own");
             return Err(Failure::invalid("producer", reason));
         }
         (false, _) if load > 0 => {
@@ -72,12 +73,18 @@ pub(in crate::api) fn push_reply(pushed: Pushed) -> v1::PushReply {
         row,
         reason: readable(&reason),
     });
+    let warnings = pushed.warnings.into_iter().map(|(message, rows)| v1::RowWarning {
+        message,
+        rows: rows.count,
+        first_row: rows.first,
+    });
     let positions = pushed.positions.into_iter();
     v1::PushReply {
         accepted: pushed.accepted,
         present: pushed.present,
         compared: pushed.compared,
         refused: refused.collect(),
+        warnings: warnings.collect(),
         positions: positions
             .map(|(group, index)| v1::LogPosition {
                 group: group.get(),

@@ -9,7 +9,7 @@ use super::Answered;
 use super::reading::Source;
 use crate::consistency::places;
 use crate::error::CliError;
-use crate::output::{Card, Listing, Output, remark, say};
+use crate::output::{Card, Listing, Output, remark, say, warn};
 use covey_files::{Batch, Place};
 
 /// Limit of listed reasons; rows refused for further reasons are only counted.
@@ -42,6 +42,12 @@ impl Sent {
         self.places.len() as u64
     }
 
+    /// The position in the file of a row of the batch.
+    fn place(&self, row: u64) -> Place {
+        let place = usize::try_from(row).ok().and_then(|row| self.places.get(row));
+        place.copied().unwrap_or(Place { row, line: 0 })
+    }
+
     /// The line of the first row in the file.
     pub(super) fn first_line(&self) -> u64 {
         self.places.first().map_or(0, |place| place.line)
@@ -61,6 +67,8 @@ pub(super) struct Tally {
     letters: u64,
     /// For each reason the number of rows, and the first of them.
     reasons: BTreeMap<String, (u64, Place)>,
+    /// For each warning the number of rows, and the line of the first one.
+    warnings: BTreeMap<String, (u64, u64)>,
     /// For each group the highest log position of an accepted row.
     positions: BTreeMap<u64, u64>,
 }
@@ -108,23 +116,30 @@ impl Tally {
             let last = self.positions.entry(group).or_insert(index);
             *last = index.max(*last);
         }
+        for warning in reply.warnings {
+            let line = sent.place(warning.first_row).line;
+            let (count, first) = self
+                .warnings
+                .entry(sent.file.tell(warning.message))
+                .or_insert((0, line));
+            *count += warning.rows;
+            *first = line.min(*first);
+        }
         for refused in reply.refused {
             self.letters += 1;
-            let place = usize::try_from(refused.row)
-                .ok()
-                .and_then(|row| sent.places.get(row).copied());
             // The client's own message is better: it has seen the original text, the node only the value.
             let reason = sent.troubles.remove(&refused.row).unwrap_or(refused.reason);
             let reason = sent.file.tell(reason);
-            self.refuse(
-                place.unwrap_or(Place {
-                    row: refused.row,
-                    line: 0,
-                }),
-                reason,
-            );
+            self.refuse(sent.place(refused.row), reason);
         }
         sent.rows()
+    }
+
+    /// Prints the server's warnings about rows that it did not reject.
+    pub(super) fn print_warnings(&self) {
+        for (message, (count, line)) in self.warnings.iter().take(REASONS_LISTED) {
+            warn(&format!("{message} (rows: {count}, the first in line {line})"));
+        }
     }
 
     /// Prints the numbers, and the reasons for refused rows.

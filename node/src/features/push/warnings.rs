@@ -1,0 +1,39 @@
+//! Finds likely mistakes in pushed rows that are valid and stored as given.
+
+use std::collections::BTreeMap;
+
+use covey_state::Value;
+use covey_state::catalog::JoinKey;
+
+use crate::rows::TableRows;
+
+/// The rows that a warning applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct AffectedRows {
+    /// Their number.
+    pub(crate) count: u64,
+    /// The position of the first one.
+    pub(crate) first: u64,
+}
+
+/// Warnings by message. Messages contain no row values, so they can be merged and logged.
+pub(crate) type Warnings = BTreeMap<String, AffectedRows>;
+
+/// One warning for each join key with padded values. `rejected` lists the rows to ignore, sorted by position.
+pub(super) fn padded_keys(keys: &[JoinKey], rows: &TableRows, rejected: &[(u64, String)]) -> Warnings {
+    let is_padded = |(row, value): &(u64, &Value)| {
+        matches!(value, Value::String(text) if text.trim().len() != text.len())
+            && rejected.binary_search_by_key(row, |(row, _)| *row).is_err()
+    };
+    let warning = |key: &JoinKey| {
+        let mut padded = (0..).zip(rows.column(&key.name)?).filter(is_padded);
+        let (first, _) = padded.next()?;
+        let count = 1 + padded.count() as u64;
+        let message = format!(
+            "join key `{}` has leading or trailing spaces; keys are stored as given, so reads must use the same spaces",
+            key.name
+        );
+        Some((message, AffectedRows { count, first }))
+    };
+    keys.iter().filter_map(warning).collect()
+}
