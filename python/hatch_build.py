@@ -15,6 +15,14 @@ from grpc_tools import protoc
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from packaging.tags import sys_tags
 
+PUBLIC_INIT = '''"""Generated API messages. Stubs that the application has generated take precedence."""
+
+from .. import user_stubs
+
+__path__ = [*user_stubs.directories(), *__path__]
+'''
+ISOLATED_INIT = '"""Generated API messages in a separate descriptor pool; see `covey.wire`."""\n'
+
 
 class PackageHook(BuildHookInterface[Any]):
     """The hook that `pyproject.toml` names."""
@@ -51,9 +59,28 @@ def write_wire_code(protos: Path, target: Path) -> None:
     options = [f"-I{protos}", f"-I{known}", f"--python_out={target}", f"--pyi_out={target}"]
     if protoc.main(["protoc", *options, *sources]) != 0:
         raise RuntimeError("protoc could not read the .proto files; its messages are above")
-    (target / "covey" / "v1" / "__init__.py").write_text(
-        '"""Messages of the API, made from its .proto files."""\n'
-    )
+    public = target / "covey" / "v1"
+    (public / "__init__.py").write_text(PUBLIC_INIT)
+    write_isolated_copy(public, target / "covey" / "_isolated")
+
+
+def write_isolated_copy(public: Path, target: Path) -> None:
+    """Copies the generated modules, changed to import each other and to avoid the default descriptor pool."""
+    target.mkdir(exist_ok=True)
+    (target / "__init__.py").write_text(ISOLATED_INIT)
+    for module in public.glob("*_pb2.py"):
+        code = module.read_text().replace("from covey.v1 import ", "from . import ")
+        for old, new in (
+            ("DESCRIPTOR = _descriptor_pool.Default()", "from .. import pool\nDESCRIPTOR = pool.POOL"),
+            (
+                f"_builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'covey.v1.{module.stem}'",
+                "pool.define(DESCRIPTOR",
+            ),
+        ):
+            if old not in code:
+                raise RuntimeError(f"protoc did not generate `{old}` in {module}")
+            code = code.replace(old, new)
+        (target / module.name).write_text(code)
 
 
 if __name__ == "__main__":

@@ -29,13 +29,13 @@ from .definitions import (
 from .effects import Plan
 from .errors import DeadlineError, Error, InvalidError
 from .progress import Told, told
-from .v1 import access_pb2 as access
-from .v1 import cluster_pb2 as cluster
-from .v1 import features_pb2 as features
-from .v1 import monitoring_pb2 as monitoring
-from .v1 import registry_pb2 as registry
-from .v1 import serving_pb2 as serving
-from .v1 import sources_pb2 as sources
+from .wire import access_pb2 as access
+from .wire import cluster_pb2 as cluster
+from .wire import features_pb2 as features
+from .wire import monitoring_pb2 as monitoring
+from .wire import registry_pb2 as registry
+from .wire import serving_pb2 as serving
+from .wire import sources_pb2 as sources
 
 _ORDER: tuple[type, ...] = (
     Namespace,

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from . import api, effects
 from .effects import Plan
 from .errors import InvalidError, UnavailableError
-from .v1 import registry_pb2 as registry
+from .wire import registry_pb2 as registry
 
 _PART = 256 << 10
 # The largest file that the cluster takes.

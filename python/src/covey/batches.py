@@ -15,7 +15,7 @@ from .lengths import Moment, moment_micros
 from .progress import Told, told
 from .tables import Rows, parquet, table_of, typed
 from .training import ended
-from .v1 import training_pb2 as training
+from .wire import training_pb2 as training
 
 
 def predict_all(

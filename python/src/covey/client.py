@@ -16,7 +16,7 @@ from .asyncio_connection import AsyncConnection
 from .connection import Connection
 from .effects import Plan
 from .errors import DeadlineError, UnavailableError, UnsupportedError
-from .v1 import access_pb2 as access
+from .wire import access_pb2 as access
 
 if TYPE_CHECKING:
     from types import TracebackType

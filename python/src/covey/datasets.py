@@ -9,10 +9,10 @@ import pyarrow.parquet as pq
 
 from . import api, artifacts, effects
 from .effects import Plan
-from .errors import InvalidError, NotFoundError, UnavailableError
+from .errors import InvalidError, NotFoundError, UnavailableError, remark
 from .frame import Frame
 from .progress import Told, over
-from .v1 import features_pb2 as features
+from .wire import features_pb2 as features
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
@@ -75,12 +75,12 @@ def build(spec: features.DatasetSpec, tell: Told) -> Plan[int]:
     same = [manifest.version for manifest in known if manifest.spec == spec]
     if same:
         return max(same)
-    built: list[int] = []
+    built: list[features.BuildDatasetProgress] = []
 
     def heard(progress: features.BuildDatasetProgress) -> None:
         tell(f"building dataset {spec.name}", progress.rows_done, progress.rows_total)
         if progress.HasField("manifest"):
-            built.append(progress.manifest.version)
+            built.append(progress)
 
     try:
         yield from effects.watch(api.BUILD_DATASET, features.BuildDatasetRequest(spec=spec), heard)
@@ -88,4 +88,6 @@ def build(spec: features.DatasetSpec, tell: Told) -> Plan[int]:
         over(tell)
     if not built:
         raise UnavailableError(f"the build of dataset `{spec.name}` ended without a result", "build it again")
-    return built[-1]
+    for warning in built[-1].warnings:
+        remark(warning)
+    return built[-1].manifest.version

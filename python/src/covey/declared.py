@@ -15,9 +15,9 @@ from . import api, effects
 from .columns import TIMESTAMP
 from .effects import Plan
 from .errors import NotFoundError, PermissionDeniedError
-from .v1 import features_pb2 as features
-from .v1 import registry_pb2 as registry
-from .v1 import serving_pb2 as serving
+from .wire import features_pb2 as features
+from .wire import registry_pb2 as registry
+from .wire import serving_pb2 as serving
 
 EVENT_TIME, CREATED_TIME, DELETED = "event_time", "created_time", "deleted"
 

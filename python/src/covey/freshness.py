@@ -10,7 +10,7 @@ from . import effects
 from .effects import Plan
 from .errors import InvalidError
 from .lengths import micros_of
-from .v1 import common_pb2 as common
+from .wire import common_pb2 as common
 
 # `"local"`: as the answering node has it; `"linearizable"`: with every write that was acknowledged before; a
 # length such as `"500ms"`: that old at most; positions by group: at least with these. Nothing: at least with

@@ -14,7 +14,7 @@ from . import api, artifacts, effects
 from .effects import Plan
 from .errors import Error, InvalidError
 from .tables import Rows, parquet, table_of, typed
-from .v1 import registry_pb2 as registry
+from .wire import registry_pb2 as registry
 
 
 @dataclass(frozen=True)

@@ -14,9 +14,9 @@ from .columns import TIMESTAMP
 from .effects import Plan
 from .errors import InvalidError
 from .frame import Frame
-from .v1 import monitoring_pb2 as monitoring
-from .v1 import registry_pb2 as registry
-from .v1 import serving_pb2 as serving
+from .wire import monitoring_pb2 as monitoring
+from .wire import registry_pb2 as registry
+from .wire import serving_pb2 as serving
 
 _LABELS_MAX = 10_000
 _COLUMNS = pa.schema(

@@ -12,7 +12,7 @@ from . import api, effects
 from .effects import Plan
 from .errors import InvalidError
 from .frame import Frame
-from .v1 import registry_pb2 as registry
+from .wire import registry_pb2 as registry
 
 _CLASSES = pa.schema(
     [("class", pa.string()), ("rows", pa.int64()), ("precision", pa.float64()), ("recall", pa.float64())]

@@ -17,8 +17,8 @@ from .frame import Frame, joined
 from .freshness import Consistency, by_group, staleness
 from .moments import AsOf, Moments, moments
 from .tables import Rows, array, pages, table_of, typed
-from .v1 import common_pb2 as common
-from .v1 import serving_pb2 as serving
+from .wire import common_pb2 as common
+from .wire import serving_pb2 as serving
 
 # Rows of a request, and of one whose rows are explained.
 _ROWS_MAX, _ROWS_EXPLAINED = 10_000, 100

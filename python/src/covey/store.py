@@ -21,8 +21,8 @@ from .freshness import Consistency, by_group, consistency, has_written, stalenes
 from .lengths import Moment, moment_micros
 from .moments import AsOf, moments
 from .tables import Rows, pages, table_of, typed
-from .v1 import common_pb2 as common
-from .v1 import features_pb2 as features
+from .wire import common_pb2 as common
+from .wire import features_pb2 as features
 
 # Rows of a request. A node takes 100,000 in a push and 10,000 in a read.
 _ROWS_MAX = 10_000
@@ -203,6 +203,8 @@ class _Tally:
         self.positions: dict[int, int] = {}
         self._answered = self._accepted = self._present = 0
         self._refused: dict[int, str] = {}
+        # For each warning the number of rows, and the first one.
+        self._warnings: dict[str, tuple[int, int]] = {}
 
     def take(self, reply: features.PushReply) -> None:
         """Adds the answer to the next page."""
@@ -211,6 +213,9 @@ class _Tally:
         self._accepted += reply.accepted
         self._present += reply.present
         self._refused |= {start + refused.row: refused.reason for refused in reply.refused}
+        for warning in reply.warnings:
+            count, first = self._warnings.get(warning.message, (0, start + warning.first_row))
+            self._warnings[warning.message] = (count + warning.rows, first)
         self.positions = by_group([*reply.positions, *_positions(self.positions)])
 
     def refusal(self) -> str | None:
@@ -221,6 +226,8 @@ class _Tally:
 
     def result(self, view: str) -> Pushed:
         """The sum. Refused rows are told of, and if there are no others, that is an error."""
+        for message, (count, first) in self._warnings.items():
+            remark(f"{message} (rows: {count}, the first is row {first})")
         if told := self.refusal():
             next_step = f"correct them and push again; `covey feature dead-letters {view}` lists them"
             if self._accepted + self._present == 0:

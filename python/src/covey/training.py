@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from . import api, effects
 from .definitions.data import Search, numbers_of, words_of
 from .effects import Plan
-from .errors import StateError, UnavailableError
+from .errors import StateError, UnavailableError, remark
 from .progress import Told, over, told
-from .v1 import training_pb2 as training
+from .wire import training_pb2 as training
 
 # How long a job is asked after that no node can say anything about, and the pause between two attempts.
 _LOST_SECONDS = 60.0
@@ -84,6 +84,8 @@ def submit(job: str, spec: training.JobSpec, tell: Told) -> Plan[Trained]:
 def ended(job: str, spec: training.JobSpec, tell: Told) -> Plan[training.Job]:
     """Submits a job and waits until it has succeeded."""
     submitted = yield from effects.ask(api.SUBMIT_JOB, training.SubmitJobRequest(id=job, spec=spec))
+    for warning in submitted.warnings:
+        remark(warning)
     try:
         done = yield from _followed(submitted, tell)
     finally:

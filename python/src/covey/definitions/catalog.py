@@ -8,9 +8,9 @@ from typing import Any, Literal, TypeAlias, get_args
 
 from ..errors import InvalidError
 from ..lengths import Length, micros_of, moment_micros
-from ..v1 import cluster_pb2 as cluster
-from ..v1 import common_pb2 as common
-from ..v1 import features_pb2, sources_pb2
+from ..wire import cluster_pb2 as cluster
+from ..wire import common_pb2 as common
+from ..wire import features_pb2, sources_pb2
 
 DataType: TypeAlias = Literal["bool", "int64", "float64", "string", "timestamp"]
 # A `DataType`, `int32`, `float32`, `date`, `bytes`, `vector(384)`, or a list such as `list(string)`.

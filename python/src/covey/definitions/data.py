@@ -8,9 +8,9 @@ from typing import Literal
 
 from ..errors import InvalidError
 from ..lengths import Length, Moment, micros_of, moment_micros
-from ..v1 import features_pb2 as features
-from ..v1 import monitoring_pb2 as monitoring
-from ..v1 import training_pb2 as training
+from ..wire import features_pb2 as features
+from ..wire import monitoring_pb2 as monitoring
+from ..wire import training_pb2 as training
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 
-from ..v1 import access_pb2 as access
+from ..wire import access_pb2 as access
 
 
 @dataclass(frozen=True)

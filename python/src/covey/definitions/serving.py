@@ -8,9 +8,9 @@ from dataclasses import dataclass
 
 from ..errors import InvalidError
 from ..lengths import Length, micros_of
-from ..v1 import common_pb2 as common
-from ..v1 import monitoring_pb2 as monitoring
-from ..v1 import serving_pb2 as serving
+from ..wire import common_pb2 as common
+from ..wire import monitoring_pb2 as monitoring
+from ..wire import serving_pb2 as serving
 
 
 @dataclass(frozen=True, kw_only=True)

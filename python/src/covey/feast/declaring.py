@@ -12,8 +12,8 @@ from ..declared import forget
 from ..definitions import Column, Entity, FeatureView
 from ..effects import Plan
 from ..errors import InvalidError
-from ..v1 import common_pb2 as common
-from ..v1 import features_pb2 as features
+from ..wire import common_pb2 as common
+from ..wire import features_pb2 as features
 from .values import data_type
 
 # The entity of views that are about nothing in particular, whose names in Feast are no names here.
