@@ -46,6 +46,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Replicas of {{ $labels.group }} were found different or damaged: see `covey verify`"
+      - alert: CoveyArtifactsLost
+        expr: sum(covey_artifact_lost_files) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} artifacts have no reachable copy: `covey verify` lists them"
+      - alert: CoveyArtifactsUnderReplicated
+        expr: sum(covey_artifact_missing_copies) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} artifact copies are missing: `covey verify` names the nodes"
       - alert: CoveyNotVerified
         # Three times --verify-every. A node that is away is reason enough.
         expr: time() - max by (group) (covey_verify_last_equal_timestamp_seconds) > 3 * 3600

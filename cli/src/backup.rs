@@ -53,6 +53,9 @@ pub struct Manifest {
     pub groups: BTreeMap<u64, Group>,
     /// The files of the artifact store that its groups refer to: bytes by SHA-256.
     pub files: BTreeMap<String, u64>,
+    /// Referenced files of which the cluster had no reachable copy: name and owner by SHA-256.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub missing: BTreeMap<String, String>,
     /// The name of the key that its files are encrypted with; none if they are not. This description never is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -129,6 +132,11 @@ impl Manifest {
             .values()
             .flat_map(|group| group.log_before.iter().chain(&group.log_after))
     }
+}
+
+/// Formats an entry of [`Manifest::missing`].
+pub(crate) fn describe_missing((sha256, description): (&String, &String)) -> String {
+    format!("not in the backup: {description} (SHA-256 {sha256})")
 }
 
 /// A complete backup.

@@ -2,6 +2,7 @@
 //!
 //! The demo uses the public API like any other client. The numbers in its report are its own counts, not the cluster's metrics.
 
+mod artifacts;
 mod chart;
 mod cluster;
 pub(crate) mod command;

@@ -1,12 +1,12 @@
 //! Stores the files of the registry and of datasets as content-addressed chunks. A majority of the nodes must have the chunks
 //! before a manifest may refer to them; a node that lacks a chunk fetches it by its hash.
 //!
-//! Invariant: a manifest whose chunks were stored through [`Artifacts::store`] can be read as long as a majority of the nodes
-//! that were active then survives, and the content always matches the hash in the manifest.
+//! Content that is returned always matches its hash. Once a record references a file, the `durability` module keeps it on the
+//! members of that record's group.
 
 mod ahead;
+mod copies;
 mod pieces;
-mod repair;
 mod scrub;
 mod stored;
 mod upload;
@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::{Bytes, BytesMut};
-use covey_proto::node::v1 as node_v1;
 use covey_state::registry::Artifact;
 use covey_state::topology::NodeState;
 use covey_state::{Digest, NodeId};
@@ -26,15 +25,16 @@ use covey_storage::artifacts::CHUNK_BYTES;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use crate::control::ControlWatch;
 use crate::disk::Disks;
-use crate::error::Failure;
+use crate::error::{Failure, MissingChunk};
 use crate::peers::Peers;
 
+pub(crate) use copies::{Check, WriteKind};
 pub(crate) use pieces::{Finished, Piece};
-pub(crate) use repair::keep_repaired;
+pub(crate) use scrub::keep_sound;
 pub(crate) use stored::{KEPT_BYTES, Stored};
 pub(crate) use upload::Upload;
 
@@ -45,11 +45,11 @@ const RUN_FILE_BYTES_MAX: u64 = 64 << 30;
 /// The timeout for transferring one chunk to or from a peer, while others are transferred at the same time.
 const CHUNK_LIMIT: Duration = Duration::from_secs(30);
 /// Chunks of one file that are transferred concurrently: enough to fill a connection of 1 Gbit/s with a latency of 130 ms.
-const CHUNKS_AT_ONCE: usize = 16;
+pub(crate) const CHUNKS_AT_ONCE: usize = 16;
 /// Chunks of all files that a node stores or fetches concurrently. Others wait.
 const CHUNKS_MAX: usize = 64;
-/// Limit of chunks that a majority has and that are still being sent to the remaining nodes. Beyond it, those nodes fetch them
-/// later.
+/// Limit of chunks that a majority has and that are still being sent to the remaining nodes. Beyond it, those nodes get them
+/// when a record references them.
 const LATE_CHUNKS_MAX: usize = 16;
 
 /// The files of the cluster. Clones share all state.
@@ -62,6 +62,7 @@ pub struct Artifacts {
     disks: Disks,
     turns: Arc<Semaphore>,
     late: Arc<Semaphore>,
+    corrupt: Arc<scrub::CorruptChunks>,
 }
 
 impl Artifacts {
@@ -81,6 +82,7 @@ impl Artifacts {
             disks,
             turns: Arc::new(Semaphore::new(CHUNKS_MAX)),
             late: Arc::new(Semaphore::new(LATE_CHUNKS_MAX)),
+            corrupt: Arc::default(),
         }
     }
 
@@ -117,17 +119,34 @@ impl Artifacts {
 
     /// Reads a chunk from this node, or else fetches it from any node that has it and stores it here.
     pub async fn chunk(&self, digest: Digest) -> Result<Bytes, Failure> {
-        if let Ok(bytes) = self.local(digest).await {
-            return Ok(bytes);
-        }
+        let confirms_absence =
+            |failure: &Failure| matches!(failure.code().0, Code::NotFound | Code::DataLoss);
+        let mut lost = match self.local(digest).await {
+            Ok(bytes) => return Ok(bytes),
+            Err(failure) => confirms_absence(&failure),
+        };
         for node in self.others() {
-            if let Some(bytes) = self.fetch(node, digest).await {
-                let (store, chunk) = (self.store.clone(), bytes.clone());
-                blocking(move || store.keep(&chunk)).await?;
-                return Ok(bytes);
+            match self.fetch(node, digest).await {
+                Ok(bytes) => {
+                    let (store, chunk) = (self.store.clone(), bytes.clone());
+                    blocking(move || store.keep(&chunk)).await?;
+                    return Ok(bytes);
+                }
+                Err(error) => {
+                    tracing::debug!(%node, %digest, %error, "artifact chunk not fetched from peer");
+                    lost &= confirms_absence(&error);
+                }
             }
         }
-        Err(Failure::unavailable(format!("artifact chunk {digest}")))
+        let cause = if lost {
+            MissingChunk::Lost
+        } else {
+            MissingChunk::Unreachable
+        };
+        Err(Failure::Unavailable {
+            what: format!("artifact chunk {digest}"),
+            source: Some(cause.into()),
+        })
     }
 
     /// Whether every chunk of a file exists on at least one reachable node.
@@ -142,15 +161,24 @@ impl Artifacts {
 
     /// Reads a chunk from this node's store.
     pub async fn local(&self, digest: Digest) -> Result<Bytes, Failure> {
-        let store = self.store.clone();
-        blocking(move || store.get(digest)).await
+        let this = self.clone();
+        match blocking(move || this.read_verified(digest)).await {
+            Err(Failure::Storage(covey_storage::Error::ArtifactMissing { .. })) => {
+                Err(Failure::not_found("artifact chunk", digest.to_string()))
+            }
+            read => read,
+        }
     }
 
     /// Stores a chunk on this node, durably, if its disk has room.
-    pub async fn put_local(&self, bytes: Bytes) -> Result<Digest, Failure> {
+    pub(crate) async fn put_local(&self, bytes: Bytes, kind: WriteKind) -> Result<Digest, Failure> {
         self.disks.admit_file()?;
         let store = self.store.clone();
-        blocking(move || store.put(&bytes)).await
+        let write = move || match kind {
+            WriteKind::Upload => store.put(&bytes),
+            WriteKind::Repair => store.keep(&bytes),
+        };
+        blocking(write).await
     }
 
     /// Those of these chunks that this node has, each with the time at which it was last stored here.
@@ -177,7 +205,7 @@ impl Artifacts {
 
     /// Stores a chunk on a majority of the nodes that store files, and on this one.
     async fn replicate(&self, chunk: Bytes) -> Result<Digest, Failure> {
-        let digest = self.put_local(chunk.clone()).await?;
+        let digest = self.put_local(chunk.clone(), WriteKind::Upload).await?;
         let others = self.others();
         let current = self.control.current();
         let counts = current.nodes.get(&self.node).is_none_or(|node| !node.serves_only);
@@ -209,30 +237,16 @@ impl Artifacts {
     }
 
     async fn send(self, node: NodeId, data: Bytes, digest: Digest) -> bool {
-        let Ok(mut peer) = self.peers.transfer_peer(node) else {
-            return false;
-        };
-        let asked = peer.put_chunk(node_v1::PutChunkRequest { data });
-        match in_time(node, CHUNK_LIMIT, asked).await {
-            Ok(reply) => reply.digest.as_ref() == digest.as_bytes(),
-            Err(error) => {
-                tracing::warn!(%node, %digest, %error, "artifact chunk not stored by peer");
-                false
-            }
+        let sent = self.write_to(node, (digest, data), WriteKind::Upload).await;
+        if let Err(error) = &sent {
+            tracing::warn!(%node, %digest, %error, "artifact chunk not stored by peer");
         }
+        sent.is_ok()
     }
 
-    async fn fetch(&self, node: NodeId, digest: Digest) -> Option<Bytes> {
-        let mut peer = self.peers.transfer_peer(node).ok()?;
-        let wanted = Bytes::copy_from_slice(digest.as_bytes());
-        let asked = peer.get_chunk(node_v1::GetChunkRequest { digest: wanted });
-        match in_time(node, CHUNK_LIMIT, asked).await {
-            Ok(reply) => Some(reply.data).filter(|data| Digest::of(data) == digest),
-            Err(error) => {
-                tracing::debug!(%node, %digest, %error, "artifact chunk not fetched from peer");
-                None
-            }
-        }
+    /// The nodes that may have a copy of any chunk: this one and all that store files.
+    pub(crate) fn holders(&self) -> BTreeSet<NodeId> {
+        self.others().into_iter().chain([self.node]).collect()
     }
 
     /// The ids of the other nodes that store files.

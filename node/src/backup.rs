@@ -31,6 +31,7 @@ use uuid::Uuid;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::control::ControlState;
+use crate::durability;
 use crate::error::{Failure, chain};
 
 /// Bytes of a file in one message.
@@ -201,10 +202,14 @@ impl Source {
     /// Sends the names of the files that records refer to, each once. False if the caller has closed the stream.
     fn send_names(&self, parts: &Sender) -> Result<bool, Failure> {
         let (mut told, mut is_heard) = (BTreeSet::<Digest>::new(), true);
-        self.view.scan(&Key::Clock, &mut |_, record| {
+        self.view.scan(&Key::Clock, &mut |key, record| {
             for artifact in files::named_by(&record) {
                 if is_heard && told.insert(artifact.digest) {
-                    is_heard = tell(parts, Part::Artifact(artifact.clone().into()));
+                    let part = v1::BackupPart {
+                        part: Some(Part::Artifact(artifact.clone().into())),
+                        artifact_owner: Some(durability::owner(&key)),
+                    };
+                    is_heard = parts.blocking_send(Ok(part)).is_ok();
                 }
             }
             match is_heard {
@@ -219,7 +224,10 @@ impl Source {
 /// Sends a part; false if the caller has closed the stream.
 fn tell(parts: &Sender, part: Part) -> bool {
     parts
-        .blocking_send(Ok(v1::BackupPart { part: Some(part) }))
+        .blocking_send(Ok(v1::BackupPart {
+            part: Some(part),
+            artifact_owner: None,
+        }))
         .is_ok()
 }
 

@@ -1,22 +1,27 @@
 //! Examines the cluster for its operators: what is wrong, or soon will be, and what to do about it. The nodes report the facts, and the
 //! findings follow from them without any further call.
 
+mod artifacts;
 mod evidence;
 mod groups;
 mod machines;
 mod settings;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use covey_proto::node::v1::Machine;
 use covey_proto::v1;
 use covey_proto::v1::list_groups_reply::Replica;
 use covey_state::topology::NodeState;
-use covey_state::{ClusterVersion, GroupId, Timestamp};
+use covey_state::{ClusterVersion, GroupId, NodeId, Timestamp};
+use tokio::time::timeout;
 
+use crate::artifacts::Check;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::control::ControlState;
+use crate::durability::{Survey, placed_members};
 use crate::error::Failure;
 use crate::membership::operate::fresh_catalog;
 use crate::membership::report::Reports;
@@ -25,6 +30,8 @@ pub(crate) use evidence::{evidence_here, evidence_of};
 
 /// How long a node may take to report before it counts as unreachable.
 const REPORT_LIMIT: Duration = Duration::from_secs(1);
+/// How long a recount of artifact copies may take before the leaders' latest counts are used instead.
+const RECOUNT_LIMIT: Duration = Duration::from_secs(2);
 /// Names in one finding; of more, the number is told.
 const NAMES_MAX: usize = 5;
 
@@ -38,6 +45,7 @@ struct Facts {
     /// Nodes that belong to the cluster, with what they report of their machines.
     nodes: Vec<(v1::Node, Option<Machine>)>,
     groups: Vec<Group>,
+    artifacts: v1::ArtifactHealth,
 }
 
 /// A group as it is.
@@ -50,11 +58,39 @@ struct Group {
     broken: Vec<String>,
 }
 
+/// The source of the artifact counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ArtifactCounts {
+    /// The leaders' latest periodic checks, for callers that poll.
+    Cached,
+    /// A new survey.
+    Fresh,
+}
+
 /// Everything that was found, the worst first.
-pub(crate) async fn examine(context: &Context, caller: &Caller) -> Result<Vec<v1::Finding>, Failure> {
+pub(crate) async fn examine(
+    context: &Context,
+    caller: &Caller,
+    counts: ArtifactCounts,
+) -> Result<Vec<v1::Finding>, Failure> {
     let copy = fresh_catalog(context, caller).await?;
     let reports = Reports::gather(context, caller, &copy, REPORT_LIMIT).await;
-    Ok(findings(&Facts::of(&copy, &reports, context.clock.now())))
+    let mut facts = Facts::of(&copy, &reports, context.clock.now());
+    if counts == ArtifactCounts::Fresh
+        && let Ok(Ok(health)) = timeout(RECOUNT_LIMIT, recount(context, &reports.unreachable(&copy))).await
+    {
+        facts.artifacts = health;
+    }
+    Ok(findings(&facts))
+}
+
+async fn recount(context: &Context, unreachable: &BTreeSet<NodeId>) -> Result<v1::ArtifactHealth, Failure> {
+    let mut by_group = Vec::new();
+    for group in context.groups.data_groups() {
+        let survey = Survey::new(context, group, placed_members(context, group), Check::Presence);
+        by_group.push(survey.allow_stale().skip(unreachable).count().await?.health);
+    }
+    Ok(by_group.into_iter().sum())
 }
 
 fn findings(facts: &Facts) -> Vec<v1::Finding> {
@@ -63,6 +99,7 @@ fn findings(facts: &Facts) -> Vec<v1::Finding> {
         .flat_map(|(node, machine)| machines::examine(facts.now, node, machine.as_ref()))
         .chain(settings::examine(facts))
         .chain(groups::examine(facts))
+        .chain(artifacts::examine(facts.artifacts))
         .collect();
     found.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     found
@@ -101,6 +138,7 @@ impl Facts {
             authentication: copy.access.settings.authentication,
             nodes: present.map(examined).collect(),
             groups: groups.collect(),
+            artifacts: reports.artifacts(),
         }
     }
 }
@@ -116,6 +154,7 @@ impl Default for Facts {
             authentication: false,
             nodes: Vec::new(),
             groups: Vec::new(),
+            artifacts: v1::ArtifactHealth::default(),
         }
     }
 }
@@ -159,7 +198,7 @@ mod tests {
             reachable: true,
             disk_full: true,
             disk_bytes: 100,
-            binary: "0.2.0".to_owned(),
+            binary: "0.3.0".to_owned(),
             clock_ahead_ms: 2_000,
             ..v1::Node::default()
         };

@@ -4,6 +4,7 @@ mod consensus;
 mod moments;
 mod panics;
 mod retry;
+mod status;
 #[cfg(test)]
 mod tests;
 
@@ -11,7 +12,6 @@ use std::time::Duration;
 
 use covey_files::encode::EncodeError;
 use covey_proto::convert::InvalidField;
-use covey_proto::details::Detail;
 use covey_proto::metadata;
 use covey_state::{Fault, NodeId, Rejection};
 use tonic::{Code, Status};
@@ -23,9 +23,6 @@ pub(crate) use moments::readable;
 
 /// When to try again after a queue of the consensus layer was full.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
-
-/// The longest text of an error that is sent a second time, with its field: the headers of an answer are limited.
-const DETAILED_MAX: usize = 1_000;
 
 /// Names of errors that cannot be told from the gRPC code alone, because several share it.
 const PASSED_ON: [&str; 6] = [
@@ -152,6 +149,17 @@ pub enum Failure {
         #[source]
         source: BoxError,
     },
+}
+
+/// The source of a [`Failure::Unavailable`] for an artifact chunk.
+#[derive(Debug, thiserror::Error)]
+pub enum MissingChunk {
+    /// Every node responded.
+    #[error("no node has an intact copy; `covey verify` lists lost artifacts")]
+    Lost,
+    /// A node that did not respond may have it.
+    #[error("no reachable node has an intact copy")]
+    Unreachable,
 }
 
 impl Failure {
@@ -376,23 +384,4 @@ pub fn chain(error: &dyn std::error::Error) -> String {
         source = cause.source();
     }
     text
-}
-
-impl From<Failure> for Status {
-    fn from(failure: Failure) -> Self {
-        let (code, name) = failure.code();
-        let text = readable(&chain(&failure));
-        let mut status = match (&failure, failure.field()) {
-            (Failure::Busy { retry_after, .. }, _) => retry::busy(text, *retry_after),
-            (_, Some(fault)) if text.len() <= DETAILED_MAX => {
-                let details = Detail::Field(fault).within(code, &text);
-                Self::with_details(code, text, details)
-            }
-            _ => Self::new(code, text),
-        };
-        status
-            .metadata_mut()
-            .insert(metadata::CODE, tonic::metadata::MetadataValue::from_static(name));
-        status
-    }
 }

@@ -18,16 +18,18 @@ use covey_cluster::{Consistency, GroupStatus, Host, ReadPoint};
 use covey_state::access::Method;
 use covey_state::answer::{Answer, decode_outcome};
 use covey_state::audit::Origin;
+use covey_state::registry::Artifact;
 use covey_state::{ClusterVersion, Command, GroupId, NodeId, Position, Request, RequestId, slot};
 use covey_storage::{GroupView, StateDb};
-use futures::future::try_join_all;
+use futures::future::{FutureExt as _, try_join_all};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 pub use led::LedGroups;
 pub use read::{collect, same_kind, same_named};
 pub use remote::{PAGE_RECORDS_MAX, consistency_of, decode, encode, encode_record, wire_consistency};
 
+use crate::artifacts::Artifacts;
 use crate::caller::Caller;
 use crate::clock::Clock;
 use crate::control::ControlWatch;
@@ -70,6 +72,8 @@ pub struct Parts {
     pub clock: Clock,
     /// The room on the disks of the nodes.
     pub disks: Disks,
+    /// The files that commands reference.
+    pub artifacts: Artifacts,
 }
 
 impl GroupClient {
@@ -112,6 +116,8 @@ impl GroupClient {
     ///
     /// The host finds the leader and retries with the same id until the caller's deadline. If this node's clock is doubted,
     /// nothing is sent, and the result is [`Failure::Clock`]; if too many disks are full, it is [`Failure::NoRoom`].
+    ///
+    /// A command is proposed only after a majority of the group's voters stores the files that it references.
     pub async fn ask(
         &self,
         caller: &Caller,
@@ -119,9 +125,15 @@ impl GroupClient {
         id: RequestId,
         command: Command,
     ) -> Result<Answered, Failure> {
-        let at = self.parts.clock.stamp().await?;
+        let mut at = self.parts.clock.stamp().await?;
         // The other nodes have told about their disks with their clocks.
         self.parts.disks.admit(&command, || self.members(group))?;
+        let files = command.files();
+        if !files.is_empty() {
+            self.replicate_files(caller, group, &files).boxed().await?;
+            // Backups cut the log by these timestamps, so the entry must not predate a long copy.
+            at = self.parts.clock.stamp().await?;
+        }
         let request = Request {
             id,
             at,
@@ -143,6 +155,24 @@ impl GroupClient {
             .propose_for(request, group, entry, caller.deadline)
             .await?;
         answered(group, &committed)
+    }
+
+    /// Copies files to a majority of the group's voters, and repeats that if the voters changed meanwhile.
+    async fn replicate_files(
+        &self,
+        caller: &Caller,
+        group: GroupId,
+        files: &[&Artifact],
+    ) -> Result<(), Failure> {
+        loop {
+            let voters = self.members(group);
+            let copied = timeout_at(caller.deadline, self.parts.artifacts.replicate_to(&voters, files)).await;
+            let what = format!("copying artifacts to group {group}");
+            let copied = copied.map_err(|_| Failure::DeadlineExceeded { what })?;
+            if self.members(group) == voters {
+                return copied;
+            }
+        }
     }
 
     /// What the audit trail gets to know about a command. Rows and labels come in masses, and are counted only if it is proved who

@@ -46,6 +46,7 @@ mod declared;
 mod disk;
 mod doctor;
 mod drift;
+mod durability;
 mod erasure;
 mod error;
 mod export;

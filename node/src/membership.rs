@@ -12,6 +12,7 @@ mod meet;
 pub mod namespaces;
 pub mod operate;
 mod plan;
+mod removal;
 pub mod replication;
 pub mod report;
 mod watch;

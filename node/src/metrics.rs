@@ -2,6 +2,7 @@
 //! registry.
 
 mod activity;
+mod artifacts;
 mod disk;
 mod inference;
 mod models;
@@ -19,6 +20,7 @@ use crate::clock::Offset;
 use crate::error::Failure;
 use crate::memory::Part;
 pub use activity::PROBES;
+pub use artifacts::ArtifactMetrics;
 pub use disk::DiskMetrics;
 pub use inference::{Answering, Effort, InferenceMetrics, Meter};
 pub use models::{InMemory, ModelFault, ModelMetrics};
@@ -42,6 +44,8 @@ pub struct Metrics {
     pub verify: VerifyMetrics,
     /// The metrics of clock comparisons.
     pub clocks: ClockMetrics,
+    /// The replication state of artifacts.
+    pub artifacts: ArtifactMetrics,
     /// The metrics of the node's disk.
     pub disk: DiskMetrics,
     /// The metrics of the node's memory.
@@ -123,6 +127,7 @@ impl Metrics {
             models: ModelMetrics::new()?,
             verify: VerifyMetrics::new()?,
             clocks: ClockMetrics::new()?,
+            artifacts: ArtifactMetrics::new()?,
             disk: DiskMetrics::new()?,
             memory: MemoryMetrics::new()?,
             spending: Spending::new(),
@@ -141,6 +146,7 @@ impl Metrics {
         metrics.inference.register(&metrics.registry)?;
         metrics.models.register(&metrics.registry)?;
         metrics.verify.register(&metrics.registry)?;
+        metrics.artifacts.register(&metrics.registry)?;
         metrics.disk.register(&metrics.registry)?;
         metrics.register(Box::new(metrics.clocks.ahead.clone()))?;
         metrics.register(Box::new(metrics.clocks.doubted.clone()))?;

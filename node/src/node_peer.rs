@@ -17,6 +17,7 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::artifacts::{Check, WriteKind};
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::control::ControlState;
@@ -68,17 +69,24 @@ fn check_caller(context: &Context, request: &Request<()>) -> Result<(), Status> 
     Ok(())
 }
 
+fn parse_digest(bytes: bytes::Bytes) -> Result<Digest, Failure> {
+    let invalid = |_| Failure::invalid("digest", format!("expected 32 bytes, got {}", bytes.len()));
+    Ok(Digest::new((*bytes).try_into().map_err(invalid)?))
+}
+
 #[tonic::async_trait]
 impl NodePeer for NodePeerApi {
     async fn put_chunk(
         &self,
         request: Request<node_v1::PutChunkRequest>,
     ) -> Result<Response<node_v1::PutChunkReply>, Status> {
-        let digest = self
-            .context
-            .artifacts
-            .put_local(request.into_inner().data)
-            .await?;
+        let node_v1::PutChunkRequest { data, repair } = request.into_inner();
+        let kind = if repair {
+            WriteKind::Repair
+        } else {
+            WriteKind::Upload
+        };
+        let digest = self.context.artifacts.put_local(data, kind).await?;
         Ok(Response::new(node_v1::PutChunkReply {
             digest: bytes::Bytes::copy_from_slice(digest.as_bytes()),
         }))
@@ -88,11 +96,31 @@ impl NodePeer for NodePeerApi {
         &self,
         request: Request<node_v1::GetChunkRequest>,
     ) -> Result<Response<node_v1::GetChunkReply>, Status> {
-        let bytes: [u8; 32] = (*request.into_inner().digest)
-            .try_into()
-            .map_err(|_| Failure::invalid("digest", "it has not 32 bytes"))?;
-        let data = self.context.artifacts.local(Digest::new(bytes)).await?;
+        let digest = parse_digest(request.into_inner().digest)?;
+        let data = self.context.artifacts.local(digest).await?;
         Ok(Response::new(node_v1::GetChunkReply { data }))
+    }
+
+    async fn check_chunks(
+        &self,
+        request: Request<node_v1::CheckChunksRequest>,
+    ) -> Result<Response<node_v1::CheckChunksReply>, Status> {
+        let node_v1::CheckChunksRequest { digests, verify } = request.into_inner();
+        let chunks = digests.into_iter().map(parse_digest).collect::<Result<_, _>>()?;
+        let check = if verify { Check::Checksum } else { Check::Presence };
+        let present = self.context.artifacts.check_local(chunks, check).await?;
+        Ok(Response::new(node_v1::CheckChunksReply { present }))
+    }
+
+    async fn find_uploads(
+        &self,
+        request: Request<node_v1::FindUploadsRequest>,
+    ) -> Result<Response<node_v1::FindUploadsReply>, Status> {
+        let mut found = Vec::new();
+        for receipt in request.into_inner().receipts {
+            found.push(self.context.upload_receipts.contains(parse_digest(receipt)?));
+        }
+        Ok(Response::new(node_v1::FindUploadsReply { found }))
     }
 
     async fn read_records(

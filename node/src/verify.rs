@@ -17,8 +17,10 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
+use crate::artifacts::Check;
 use crate::caller::Caller;
 use crate::context::Context;
+use crate::durability::{Findings, Survey};
 use crate::error::{Failure, chain};
 
 /// How often to check whether the comparison of a group is due.
@@ -58,12 +60,29 @@ pub async fn verify(
         let _ = replies.try_send(Ok(reply));
     };
     let found = compare(context, group, caller.deadline, progress).await?;
+    let artifacts = verify_artifacts(context, &found).await?;
     if request.repair {
         report_damage(context, caller, &found).await?;
     }
     Ok(v1::VerifyGroupReply {
-        reply: Some(Reply::Verdict(verdict(&found))),
+        reply: Some(Reply::Verdict(verdict(&found, artifacts))),
     })
+}
+
+/// Verifies the checksums of a group's artifacts on its members. Repairing a copy is always safe, because its digest identifies
+/// the correct content.
+async fn verify_artifacts(context: &Context, compared: &Verification) -> Result<Option<Findings>, Failure> {
+    let group = compared.position.group;
+    let members = members(context, group).into_iter().collect();
+    match Survey::new(context, group, members, Check::Checksum)
+        .repair()
+        .await
+    {
+        Ok(findings) => Ok(Some(findings)),
+        // A corrupt replica may be unable to list its artifacts, and the operator needs the verdict that says so.
+        Err(_) if !compared.is_equal() => Ok(None),
+        Err(failure) => Err(failure),
+    }
 }
 
 /// Compares the groups that this node leads, each once in every interval and one after the other, until the node stops.
@@ -176,7 +195,7 @@ async fn report_damage(context: &Context, caller: &Caller, found: &Verification)
     Ok(())
 }
 
-fn verdict(found: &Verification) -> v1::GroupVerdict {
+fn verdict(found: &Verification, artifacts: Option<Findings>) -> v1::GroupVerdict {
     let replicas = found.replicas.iter().map(|(node, finding)| v1::ReplicaVerdict {
         node: node.to_string(),
         verdict: kind(finding).to_owned(),
@@ -196,6 +215,9 @@ fn verdict(found: &Verification) -> v1::GroupVerdict {
         bytes: found.compared.bytes,
         replicas: replicas.collect(),
         equal: found.is_equal(),
+        artifacts: artifacts.as_ref().map(|findings| findings.health),
+        artifact_copies_repaired: artifacts.as_ref().map_or(0, |findings| findings.repaired),
+        artifact_problems: artifacts.map(|findings| findings.problems).unwrap_or_default(),
     }
 }
 

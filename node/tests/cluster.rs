@@ -23,6 +23,7 @@ async fn set_state(node: &Node, id: &str, state: v1::NodeState) -> Result<v1::No
     let request = v1::SetNodeStateRequest {
         node: id.to_owned(),
         state: state.into(),
+        allow_artifact_loss: false,
     };
     let reply = ClusterClient::new(node.channel()).set_node_state(request).await?;
     Ok(reply.into_inner().node.unwrap())

@@ -200,6 +200,7 @@ async fn a_node_that_drains_hands_everything_over(cluster: &Nodes) {
         let request = v1::SetNodeStateRequest {
             node: "n1".to_owned(),
             state: state.into(),
+            allow_artifact_loss: false,
         };
         ClusterClient::new(cluster.node(2).channel())
             .set_node_state(request)

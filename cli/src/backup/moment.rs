@@ -2,6 +2,7 @@
 //!
 //! Invariant: the copies hold nothing of after that moment, and the logs everything that was acknowledged before it.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use covey_state::{Digest, Timestamp};
 use prost::Message as _;
 
 use super::sealed::Keys;
-use super::{Backup, Piece};
+use super::{Backup, Piece, describe_missing};
 use crate::error::CliError;
 
 /// A moment to which a cluster can be restored.
@@ -54,6 +55,21 @@ impl Moment {
             next: Some(next.clone().with_keys(keys)?),
             at: Some(at),
         })
+    }
+
+    /// One line for each artifact that a restore lacks because the cluster had lost it.
+    pub fn missing_files(&self) -> impl Iterator<Item = String> {
+        let manifests = [&self.base]
+            .into_iter()
+            .chain(&self.next)
+            .map(|backup| &backup.manifest);
+        let mut missing: BTreeMap<_, _> = manifests.clone().flat_map(|manifest| &manifest.missing).collect();
+        missing.retain(|sha256, _| {
+            !manifests
+                .clone()
+                .any(|manifest| manifest.files.contains_key(*sha256))
+        });
+        missing.into_iter().map(describe_missing)
     }
 
     /// The pages of a group's log from its copy on, each verified.

@@ -212,6 +212,7 @@ impl DemoCluster {
         let request = v1::SetNodeStateRequest {
             node: node.to_owned(),
             state: state.into(),
+            allow_artifact_loss: false,
         };
         self.fleet
             .ask(|connection| {

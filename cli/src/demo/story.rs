@@ -293,6 +293,11 @@ impl Story {
             "{} of {} values differ",
             compared.different, compared.values
         ));
+        let act = Act::begin("Downloading every artifact", 0);
+        let (models, datasets) = super::artifacts::verify_all(&self.fleet).await?;
+        act.end(&format!(
+            "{models} model versions and {datasets} training sets intact"
+        ));
         let found = &mut self.found;
         (found.reports, found.alerts) = training::drift(&self.fleet).await?;
         found.performance = training::performance(&self.fleet).await?;

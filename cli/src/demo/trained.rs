@@ -185,7 +185,7 @@ async fn upload(fleet: &Fleet, file: Bytes) -> Result<v1::Artifact> {
     Ok(reply.into_inner())
 }
 
-async fn download(fleet: &Fleet, artifact: v1::Artifact) -> Result<Bytes> {
+pub(super) async fn download(fleet: &Fleet, artifact: v1::Artifact) -> Result<Bytes> {
     let whole = fleet
         .ask(|connection| {
             let request = v1::DownloadArtifactRequest {

@@ -1,29 +1,28 @@
 //! `covey backup`: copies everything that a cluster holds into a folder or a bucket, and looks after these copies.
 
+mod artifacts;
 mod group_file;
 mod logs;
 mod replacement;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use covey_client::Client;
 use covey_files::moment_text;
 use covey_proto::v1;
 use covey_proto::v1::backup_part::Part;
-use covey_state::Digest;
-use sha2::{Digest as _, Sha256};
 
 use super::token;
-use crate::access::{Access, patiently};
+use crate::access::Access;
 use crate::backup::sealed::{KeyFile, Keys};
 use crate::backup::shelf::{self, Shelf};
 use crate::backup::store::Store;
-use crate::backup::{Backup, FORMAT, Group, Manifest};
+use crate::backup::{Backup, FORMAT, Group, Manifest, describe_missing};
 use crate::error::CliError;
 use crate::output::{Card, Listing, Output, moment, remark};
 use crate::progress;
+use artifacts::References;
 use group_file::Receiving;
 pub(super) use replacement::Replacement;
 
@@ -43,6 +42,9 @@ pub enum BackupVerb {
         folder: PathBuf,
         #[command(flatten)]
         key: KeyFile,
+        /// Exit with 0 even if the cluster has lost artifacts; the backup saves everything else either way
+        #[arg(long)]
+        allow_missing: bool,
     },
     /// List the backups in a folder
     #[command(after_help = "Examples:\n  covey backup list /backups/fraud")]
@@ -59,6 +61,9 @@ pub enum BackupVerb {
         backup: PathBuf,
         #[command(flatten)]
         key: KeyFile,
+        /// Exit with 0 even if the backup lacks artifacts that the cluster had lost
+        #[arg(long)]
+        allow_missing: bool,
     },
     /// Delete a backup, and what no other one in its folder needs
     #[command(after_help = "Examples:\n  covey backup remove /backups/fraud/2026-12-20T21-40-16Z")]
@@ -71,12 +76,17 @@ pub enum BackupVerb {
 impl BackupVerb {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         match self {
-            Self::Create { folder, key } => {
+            Self::Create {
+                folder,
+                key,
+                allow_missing,
+            } => {
                 let keys = key.read()?;
                 let client = access.connect().await?;
                 let name = create(&client, (&folder, &keys), Past::Kept).await?;
                 let backup = Backup::open(&folder.join(name))?;
                 card(&backup).print(access.output);
+                report_missing(&backup, allow_missing)?;
                 remark(&format!(
                     "next: covey restore {} --data-dir NEW makes a cluster of it",
                     folder.join(&backup.name).display()
@@ -84,13 +94,34 @@ impl BackupVerb {
                 Ok(())
             }
             Self::List { folder } => list(&folder, access.output),
-            Self::Verify { backup, key } => {
+            Self::Verify {
+                backup,
+                key,
+                allow_missing,
+            } => {
                 let backup = Backup::open(&backup)?.with_keys(key.read()?)?;
-                verify(&backup, access.output)
+                verify(&backup, access.output)?;
+                report_missing(&backup, allow_missing)
             }
             Self::Remove { backup } => remove(&backup),
         }
     }
+}
+
+/// Lists the artifacts that a backup lacks, and fails if there are any unless that is `allowed`.
+fn report_missing(backup: &Backup, allowed: bool) -> Result<(), CliError> {
+    let missing = &backup.manifest.missing;
+    missing.iter().for_each(|file| remark(&describe_missing(file)));
+    if missing.is_empty() || allowed {
+        return Ok(());
+    }
+    Err(CliError::refused(
+        format!(
+            "backup `{}` lacks the artifacts above, which no reachable node had; everything else can be restored",
+            backup.name
+        ),
+        "run `covey verify` and back up again after recovering the files, or accept the loss with --allow-missing",
+    ))
 }
 
 fn card(backup: &Backup) -> Card {
@@ -107,6 +138,7 @@ fn card(backup: &Backup) -> Card {
         .with("files", files.len())
         .with("bytes", backup.manifest.bytes())
         .with("bytes added", backup.manifest.added)
+        .with("files missing", backup.manifest.missing.len())
 }
 
 fn list(folder: &Path, output: Output) -> Result<(), CliError> {
@@ -119,6 +151,7 @@ fn list(folder: &Path, output: Output) -> Result<(), CliError> {
         "bytes added",
         "from",
         "until",
+        "files missing",
     ]);
     let all = Backup::all(folder)?;
     for backup in &all {
@@ -136,6 +169,7 @@ fn list(folder: &Path, output: Output) -> Result<(), CliError> {
             backup.manifest.added.into(),
             from,
             until,
+            backup.manifest.missing.len().into(),
         ]);
     }
     listing.print(output);
@@ -202,6 +236,7 @@ async fn create(client: &Client, (root, keys): (&Path, &Keys), past: Past) -> Re
     let mut taken = Taken::new(&shelf);
     let catalog = taken.all(client).await?;
     let cut_micros = taken.cut(client).await?;
+    let current = taken.artifacts.digests();
     if cut_micros.is_none() {
         remark("a log could not be read to its end, so each group of this backup is of a moment of its own");
     }
@@ -221,54 +256,22 @@ async fn create(client: &Client, (root, keys): (&Path, &Keys), past: Past) -> Re
             ),
         }
     }
-    let (mut files, mut added) = (BTreeMap::new(), taken.added.values().sum::<u64>());
-    for artifact in taken.artifacts.into_values() {
-        added += fetch(client, &shelf, &artifact).await?;
-        files.insert(artifact.sha256, artifact.bytes);
-    }
+    let downloaded = taken.artifacts.download(client, &shelf, &current).await?;
     let manifest = Manifest {
         format: FORMAT,
         cluster: (catalog.cluster_id, catalog.cluster_name),
         cluster_version: catalog.cluster_version,
         begun_at,
         groups: taken.groups,
-        files,
+        files: downloaded.files,
+        missing: downloaded.missing,
         key: keys.present(),
-        added,
+        added: downloaded.added + taken.added.values().sum::<u64>(),
         cut_micros,
         continues,
     };
     store.complete(&path, &manifest)?;
     Ok(name)
-}
-
-/// Downloads a file of the artifact store, unless an earlier backup has it. Returns how many bytes were new.
-async fn fetch(client: &Client, shelf: &Shelf<'_>, artifact: &v1::Artifact) -> Result<u64, CliError> {
-    let v1::Artifact { name, sha256, .. } = artifact;
-    let Some(mut target) = shelf.begin(sha256)? else {
-        return Ok(0);
-    };
-    let unwritten = |error: std::io::Error| shelf.failed(sha256, &error);
-    let request = patiently(v1::DownloadArtifactRequest {
-        artifact: Some(artifact.clone()),
-    });
-    let bar = progress::bar(artifact.bytes, "downloading");
-    let mut parts = client.registry().download_artifact(request).await?.into_inner();
-    let (mut hasher, mut bytes) = (Sha256::new(), 0);
-    while let Some(part) = parts.message().await? {
-        hasher.update(&part.data);
-        bytes += part.data.len() as u64;
-        target.write_all(&part.data).map_err(unwritten)?;
-        bar.inc(part.data.len() as u64);
-    }
-    bar.finish_and_clear();
-    let found = Digest::new(hasher.finalize().into()).to_string();
-    if (bytes, &found) != (artifact.bytes, sha256) {
-        let what = format!("`{name}` came with {bytes} bytes that hash to {found} instead of {sha256}");
-        return Err(CliError::unavailable(what, "repeat the command"));
-    }
-    target.finish().map_err(unwritten)?;
-    Ok(bytes)
 }
 
 /// What has been copied so far.
@@ -277,8 +280,7 @@ struct Taken<'a> {
     /// The bytes of each group that earlier backups did not have.
     added: BTreeMap<u64, u64>,
     groups: BTreeMap<u64, Group>,
-    /// The files that groups refer to, by SHA-256.
-    artifacts: BTreeMap<String, v1::Artifact>,
+    artifacts: References,
 }
 
 impl<'a> Taken<'a> {
@@ -287,7 +289,7 @@ impl<'a> Taken<'a> {
             shelf,
             added: BTreeMap::new(),
             groups: BTreeMap::new(),
-            artifacts: BTreeMap::new(),
+            artifacts: References::default(),
         }
     }
 
@@ -322,7 +324,8 @@ impl<'a> Taken<'a> {
         loop {
             let part = parts.message().await;
             let part = part.map_err(|status| CliError::from(status).during(&doing))?;
-            match part.and_then(|part| part.part) {
+            let part = part.unwrap_or_default();
+            match part.part {
                 Some(Part::Data(data)) => {
                     let Some(open) = &mut open else {
                         return Err(broken(&doing));
@@ -334,9 +337,7 @@ impl<'a> Taken<'a> {
                     files.extend(open.take().map(Receiving::finish).transpose()?);
                     open = Some(Receiving::begin(self.shelf, file));
                 }
-                Some(Part::Artifact(artifact)) => {
-                    self.artifacts.insert(artifact.sha256.clone(), artifact);
-                }
+                Some(Part::Artifact(artifact)) => self.artifacts.add(artifact, part.artifact_owner),
                 Some(Part::End(end)) => {
                     files.extend(open.take().map(Receiving::finish).transpose()?);
                     let (files, added): (Vec<_>, Vec<u64>) = files.into_iter().unzip();

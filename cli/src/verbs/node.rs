@@ -89,6 +89,9 @@ pub enum Node {
     Remove {
         /// The node, for instance n2
         node: String,
+        /// Remove an unreachable node even if it may hold the only copy of a model, dataset or other artifact
+        #[arg(long)]
+        allow_artifact_loss: bool,
     },
 }
 
@@ -126,7 +129,17 @@ impl Node {
                 set_state(&client, &node, v1::NodeState::Decommissioning).await?;
                 wait_given_up(&client, &node, patience.wait, GivesUp::Replicas).await
             }
-            Self::Remove { node } => set_state(&client, &node, v1::NodeState::Removed).await,
+            Self::Remove {
+                node,
+                allow_artifact_loss,
+            } => {
+                let request = v1::SetNodeStateRequest {
+                    node,
+                    state: v1::NodeState::Removed.into(),
+                    allow_artifact_loss,
+                };
+                send_state(&client, request).await
+            }
         }
     }
 }
@@ -216,9 +229,14 @@ async fn set_state(client: &Client, node: &str, state: v1::NodeState) -> Result<
     let request = v1::SetNodeStateRequest {
         node: node.to_owned(),
         state: state.into(),
+        allow_artifact_loss: false,
     };
+    send_state(client, request).await
+}
+
+async fn send_state(client: &Client, request: v1::SetNodeStateRequest) -> Result<(), CliError> {
+    let (node, word) = (request.node.clone(), state_text(request.state));
     client.cluster().set_node_state(request).await?;
-    let word = state_text(state.into());
     remark(&format!("node {node} is {}", word.as_str().unwrap_or_default()));
     Ok(())
 }
@@ -298,7 +316,10 @@ async fn wait_settled(client: &Client, node: &str, wait: Length) -> Result<(), C
 
 /// The progress of the groups whose replicas are moving.
 fn moving<T>(status: &v1::ClusterStatus) -> Look<T> {
-    let text = format!("members in place, {} groups are moving", status.groups_moving);
+    let mut text = format!("members in place, {} groups are moving", status.groups_moving);
+    if let copies @ 1.. = status.artifacts.unwrap_or_default().missing_copies {
+        text += &format!(", {copies} artifact copies are missing");
+    }
     Look::Part {
         done: status.members_in_place,
         total: status.members_wanted,

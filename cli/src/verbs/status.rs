@@ -38,7 +38,12 @@ impl Status {
             .with("replication factor", status.replication_factor)
             .with("version", status.version)
             .with("groups moving", status.groups_moving)
-            .with("groups without leader", status.groups_without_leader);
+            .with("groups without leader", status.groups_without_leader)
+            .with(
+                "artifact copies missing",
+                status.artifacts.map(|health| health.missing_copies),
+            )
+            .with("artifacts lost", status.artifacts.map(|health| health.lost_files));
         match access.output {
             Output::Table => {
                 card.print(access.output);
@@ -51,6 +56,12 @@ impl Status {
             }
         }
         advise(&status);
+        if status
+            .artifacts
+            .is_some_and(|health| health.missing_copies + health.lost_files > 0)
+        {
+            remark("some artifacts are lost or under-replicated: `covey verify` repairs or lists them");
+        }
         Ok(())
     }
 }

@@ -20,8 +20,9 @@ use covey_state::Length;
     covey verify --group g3            of one group\n  \
     covey verify --group g3 --repair   and rebuild those that differ from the majority\n\n\
     All replicas of a group are compared as they are at one place in its log, by checksums, while it is written to.\n\
-    A replica whose store is damaged is rebuilt without being told. Exit codes: 0 all are the same, 1 some are not,\n\
-    3 some could not be compared.")]
+    A replica whose store is damaged is rebuilt without being told. Every copy of the group's artifacts is checksummed too,\n\
+    and missing or corrupt copies are repaired. Exit codes: 0 all are the same, 1 some are not or an artifact is lost\n\
+    or cannot be repaired, 3 some could not be compared.")]
 pub struct Verify {
     /// Only this group, for instance g3; g0 is the control group
     #[arg(long, value_parser = group_number, value_name = "GROUP")]
@@ -146,7 +147,17 @@ fn can_be_rebuilt(replica: &v1::ReplicaVerdict) -> bool {
 
 fn listing(verdicts: &[v1::GroupVerdict]) -> Listing {
     let mut listing = Listing::new(&[
-        "group", "index", "compared", "keys", "bytes", "verdict", "findings",
+        "group",
+        "index",
+        "compared",
+        "keys",
+        "bytes",
+        "verdict",
+        "findings",
+        "artifacts",
+        "copies repaired",
+        "copies missing",
+        "artifacts lost",
     ]);
     for verdict in verdicts {
         let compared = verdict
@@ -167,6 +178,10 @@ fn listing(verdicts: &[v1::GroupVerdict]) -> Listing {
             verdict.bytes.into(),
             word(verdict).into(),
             findings.map(finding).collect::<Vec<_>>().into(),
+            verdict.artifacts.map(|health| health.files).into(),
+            verdict.artifact_copies_repaired.into(),
+            verdict.artifacts.map(|health| health.missing_copies).into(),
+            verdict.artifacts.map(|health| health.lost_files).into(),
         ]);
     }
     listing
@@ -194,6 +209,17 @@ fn summary(verdict: &v1::GroupVerdict) -> String {
     )
 }
 
+fn describe_artifact(problem: &v1::ArtifactProblem) -> String {
+    let v1::ArtifactProblem {
+        owner, name, sha256, ..
+    } = problem;
+    let state = match problem.lost {
+        true => "has no reachable copy".to_owned(),
+        false => format!("could not be copied to {}", problem.missing_on.join(", ")),
+    };
+    format!("`{name}` of {owner} {state} (SHA-256 {sha256})")
+}
+
 fn conclude(verdicts: &[v1::GroupVerdict]) -> Result<(), CliError> {
     let with = |word_wanted: &[&str]| {
         let groups = verdicts
@@ -207,6 +233,14 @@ fn conclude(verdicts: &[v1::GroupVerdict]) -> Result<(), CliError> {
             wrong,
             "a damaged replica is rebuilt by itself, so repeat the command in a while; have one that differs rebuilt \
              with --repair; one that is disputed needs you to say which is right, by `covey group move`",
+        ));
+    }
+    let problems = verdicts.iter().flat_map(|verdict| &verdict.artifact_problems);
+    let problems: Vec<String> = problems.map(describe_artifact).collect();
+    if !problems.is_empty() {
+        return Err(CliError::refused(
+            problems.join("\n"),
+            "start any node that is down and check the disks; to recover a lost file, upload the same content again or restore a backup",
         ));
     }
     let missed = with(&["missed"]);

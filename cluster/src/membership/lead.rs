@@ -69,6 +69,7 @@ impl<C: PeerCalls> Membership<C> {
 
     /// Takes a step that this node decided on as the leader of `term`, unless it has lost that leadership.
     async fn take(&self, group: GroupId, term: u64, step: &Step) -> Result<(), Obstacle> {
+        self.prepare(group, step).await?;
         let deadline = Instant::now() + self.host.inner.config.member_step_timeout;
         let leader_term = self.host.leader_term(group, term);
         match step {
@@ -102,6 +103,20 @@ impl<C: PeerCalls> Membership<C> {
             }
         }
         Ok(())
+    }
+
+    /// Replicates the data outside the log before a step gives up a copy of it. A dismissal repeats this to cover entries that were
+    /// committed during the change of voters.
+    async fn prepare(&self, group: GroupId, step: &Step) -> Result<(), Obstacle> {
+        match step {
+            Step::Vote(voters) => self.calls.prepare_voters(group, voters).await,
+            Step::Dismiss(_) => {
+                let status = self.host.group(group);
+                let voters = status.into_iter().flat_map(|status| status.voters).collect();
+                self.calls.prepare_voters(group, &voters).await
+            }
+            Step::Admit(_) | Step::HandOver(_) => Ok(()),
+        }
     }
 
     async fn admit(

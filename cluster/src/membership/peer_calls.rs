@@ -41,6 +41,14 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<(), Obstacle>> + Send;
 
+    /// Copies the data that a group keeps outside its log to `voters`. The leader changes voters or dismisses a member only after
+    /// this has succeeded. It may take as long as the copying does.
+    fn prepare_voters(
+        &self,
+        group: GroupId,
+        voters: &BTreeSet<NodeId>,
+    ) -> impl Future<Output = Result<(), Obstacle>> + Send;
+
     /// Asks another node whether this one takes part in a group; see [`super::Membership::part_of`].
     fn part_here(
         &self,

@@ -44,7 +44,7 @@ impl Measures {
         let caller = Caller::internal("alerts");
         let watches = |is: fn(Watch) -> bool| books.iter().any(|book| is(book.rule.watch));
         let findings = match watches(is_finding) {
-            true => said(doctor::examine(context, &caller).await),
+            true => said(doctor::examine(context, &caller, doctor::ArtifactCounts::Cached).await),
             false => None,
         };
         if watches(|watch| matches!(watch, Watch::Latency | Watch::Errors)) {

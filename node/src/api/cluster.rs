@@ -237,7 +237,12 @@ impl Cluster for ClusterApi {
         &self,
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineReply>, Status> {
-        let findings = doctor::examine(&self.context, &Caller::of(&request)).await?;
+        let findings = doctor::examine(
+            &self.context,
+            &Caller::of(&request),
+            doctor::ArtifactCounts::Fresh,
+        )
+        .await?;
         Ok(Response::new(v1::ExamineReply { findings }))
     }
 

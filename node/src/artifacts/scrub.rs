@@ -3,8 +3,11 @@
 //!
 //! A reader notices a bad copy, too. But a model of last year may have no reader until the copies on the other nodes have gone bad as well.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use covey_state::Digest;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
@@ -20,8 +23,22 @@ const CHUNK_EVERY: Duration = Duration::from_millis(31);
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 const RETRIES: u32 = 30;
 
+/// The local chunks that failed their latest checksum test. They stay on disk until they are replaced, but do not count as copies.
+#[derive(Default)]
+pub(super) struct CorruptChunks(Mutex<BTreeSet<Digest>>);
+
+impl CorruptChunks {
+    pub(super) fn contains(&self, digest: Digest) -> bool {
+        self.lock().contains(&digest)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<Digest>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// Reads all chunks again and again until `stop` is cancelled.
-pub(super) async fn keep_sound(artifacts: Artifacts, stop: CancellationToken) {
+pub(crate) async fn keep_sound(artifacts: Artifacts, stop: CancellationToken) {
     let mut passes = interval(PASS_EVERY);
     while stop.run_until_cancelled(passes.tick()).await.is_some() {
         if stop.run_until_cancelled(artifacts.check_all()).await.is_none() {
@@ -31,6 +48,16 @@ pub(super) async fn keep_sound(artifacts: Artifacts, stop: CancellationToken) {
 }
 
 impl Artifacts {
+    /// Reads a local chunk, and remembers whether it is corrupt. Blocks.
+    pub(super) fn read_verified(&self, digest: Digest) -> Result<Bytes, covey_storage::Error> {
+        let read = self.store.get(digest);
+        match &read {
+            Err(error) if error.is_corruption() => self.corrupt.lock().insert(digest),
+            Ok(_) | Err(_) => self.corrupt.lock().remove(&digest),
+        };
+        read
+    }
+
     /// Writes every chunk anew that is encrypted with an older data key than new files are. One that cannot be read is left to the next
     /// check.
     pub(crate) async fn renew_keys(&self) {
@@ -92,9 +119,11 @@ impl Artifacts {
 
     /// Whether a chunk can be read, or was removed meanwhile.
     async fn is_sound(&self, digest: Digest) -> bool {
-        let store = self.store.clone();
+        let this = self.clone();
         let checked = blocking(move || {
-            let checked = store.get(digest).and_then(|_| store.renew_key(digest));
+            let checked = this
+                .read_verified(digest)
+                .and_then(|_| this.store.renew_key(digest));
             Ok(checked.err().filter(covey_storage::Error::is_corruption))
         });
         let damage = checked.await.ok().flatten();

@@ -53,6 +53,7 @@ impl Restore {
             .with("node", identity.node_id.to_string())
             .with("data dir", data_dir.clone())
             .print(output);
+        moment.missing_files().for_each(|line| remark(&line));
         remark(&format!(
             "next: covey start --data-dir {data_dir}, with the same options"
         ));

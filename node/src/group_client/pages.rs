@@ -27,11 +27,16 @@ pub struct Pages<'a> {
 impl Pages<'_> {
     /// The next page; `None` if there are no more records.
     pub async fn next(&mut self) -> Result<Option<Vec<(Key, Record)>>, Failure> {
+        self.next_as(self.caller).await
+    }
+
+    /// The next page, read with the deadline of `caller`.
+    pub async fn next_as(&mut self, caller: &Caller) -> Result<Option<Vec<(Key, Record)>>, Failure> {
         let Some(from) = self.from.take() else {
             return Ok(None);
         };
         let scan = self.groups.scan(
-            self.caller,
+            caller,
             self.group,
             from.clone(),
             self.same,

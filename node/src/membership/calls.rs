@@ -1,6 +1,6 @@
 //! The calls that membership makes to other nodes, over `node.v1`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use covey_cluster::membership::{Act, Obstacle, Part, PeerReport};
@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::report::may_lead;
 use crate::caller::Caller;
 use crate::context::Context;
+use crate::durability;
 use crate::error::{Failure, chain};
 use crate::peers::{Peers, peer_of};
 
@@ -96,6 +97,21 @@ impl PeerCalls for NodeCalls {
         opened
             .map(drop)
             .map_err(|status| obstacle(&Failure::from_peer(node, status)))
+    }
+
+    async fn prepare_voters(&self, group: GroupId, voters: &BTreeSet<NodeId>) -> Result<(), Obstacle> {
+        let planned = || {
+            self.placement(group)
+                .map(|placement| (placement.voters, placement.learners))
+        };
+        let before = planned();
+        let prepared = durability::prepare_voters(&self.context, group, voters).await;
+        prepared.map_err(|failure| obstacle(&failure))?;
+        // A long copy can outlive the plan that the step was derived from.
+        match planned() == before {
+            true => Ok(()),
+            false => Err(Obstacle::Waits(format!("a stable placement of group {group}"))),
+        }
     }
 
     async fn part_here(&self, leader: NodeId, group: GroupId, deadline: Instant) -> Part {

@@ -9,9 +9,10 @@ use covey_proto::v1::list_groups_reply::Replica;
 use covey_state::answer::Answer;
 use covey_state::topology::NodeSpec;
 use covey_state::topology::{Cluster, Node, NodeState};
-use covey_state::{Command, GroupId, NodeId, Rejection};
+use covey_state::{Command, GroupId, NodeId};
 use uuid::Uuid;
 
+use super::removal;
 use super::report::{Reports, is_settled};
 use crate::caller::Caller;
 use crate::context::Context;
@@ -57,6 +58,7 @@ pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterSta
         groups_without_leader: leaderless as u64,
         members_wanted,
         members_in_place,
+        artifacts: Some(reports.artifacts()),
     })
 }
 
@@ -101,7 +103,7 @@ pub async fn set_node_state(
         .map_err(|error: covey_state::id::ParseIdError| Failure::invalid("node", error.to_string()))?;
     let state = node_state(request.state, "state")?;
     if state == NodeState::Removed {
-        check_holds_nothing(context, caller, node).await?;
+        removal::check(context, caller, node, request.allow_artifact_loss).await?;
     }
     context
         .groups
@@ -113,33 +115,6 @@ pub async fn set_node_state(
         .get(&node)
         .ok_or_else(|| Failure::not_found("node", node.to_string()))?;
     Ok(found.clone().into())
-}
-
-/// Fails if a node still holds replicas. The state machine only knows where they should be; the leaders know whether the data has
-/// moved.
-async fn check_holds_nothing(context: &Context, caller: &Caller, node: NodeId) -> Result<(), Failure> {
-    let copy = fresh_catalog(context, caller).await?;
-    let reports = Reports::gather(context, caller, &copy, REPORT_LIMIT).await;
-    let leaders = reports.leaders();
-    let silent = copy
-        .placements
-        .keys()
-        .filter(|group| !leaders.contains_key(*group));
-    let holding: Vec<String> = reports
-        .groups_of(node)
-        .iter()
-        .chain(silent)
-        .map(GroupId::to_string)
-        .collect();
-    if holding.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::Rejected(Rejection::WrongState {
-        kind: "node".to_owned(),
-        name: node.to_string(),
-        state: format!("still needed by {}", holding.join(", ")),
-        hint: "decommission it and wait until its replicas have moved".to_owned(),
-    }))
 }
 
 /// The replicas on every node that answers.

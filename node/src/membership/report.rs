@@ -92,6 +92,21 @@ impl Reports {
         self.by_node.contains_key(&node)
     }
 
+    /// The nodes of the catalog that did not respond.
+    pub fn unreachable(&self, catalog: &ControlState) -> BTreeSet<NodeId> {
+        catalog
+            .nodes
+            .keys()
+            .copied()
+            .filter(|node| !self.has(*node))
+            .collect()
+    }
+
+    /// The state of the artifacts at each leader's latest periodic check.
+    pub fn artifacts(&self) -> v1::ArtifactHealth {
+        self.by_node.values().filter_map(|report| report.artifacts).sum()
+    }
+
     /// What a node reports about its machine; `None` if it has not answered, or runs an older release.
     pub fn machine(&self, node: NodeId) -> Option<&node_v1::Machine> {
         self.by_node.get(&node)?.machine.as_ref()
@@ -177,6 +192,7 @@ pub fn of_this_node(context: &Context) -> node_v1::ReportReply {
         clock_doubted: clock.is_doubted(),
         certificate_ends_at_micros: certificate_ends_at(&context.config),
         machine: Some(machine::of_this_node(context)),
+        artifacts: Some(context.metrics.artifacts.total()),
     }
 }
 

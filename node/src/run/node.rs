@@ -257,7 +257,15 @@ fn assemble(
     let memory = Memory::new(division, stores.raftdb, stores.statedb.clone());
     let peers = Peers::new(host.clone());
     let disks = Disks::new(identity.node_id, &config.data_dir, config.disk_full_at);
+    let artifacts = Artifacts::new(
+        identity.node_id,
+        stores.artifacts,
+        peers.clone(),
+        control.clone(),
+        disks.clone(),
+    );
     let groups = GroupClient::new(Parts {
+        artifacts: artifacts.clone(),
         node: identity.node_id,
         groups: identity.groups,
         host,
@@ -267,13 +275,6 @@ fn assemble(
         clock: clock.clone(),
         disks: disks.clone(),
     });
-    let artifacts = Artifacts::new(
-        identity.node_id,
-        stores.artifacts,
-        peers.clone(),
-        control.clone(),
-        disks.clone(),
-    );
     Ok(Context::new(context::Parts {
         groups,
         control,
@@ -289,6 +290,7 @@ fn assemble(
         clock,
         disks,
         stored_rows: StoredRows::default(),
+        upload_receipts: context::UploadReceipts::default(),
         config,
         incarnation: identity.incarnation,
     }))

@@ -36,8 +36,8 @@ use crate::node_peer::NodePeerApi;
 use crate::peers::MESSAGE_BYTES_MAX;
 use crate::supervisor::RootSupervisor;
 use crate::{
-    alerts, artifacts, batch, drift, erasure, features, pipelines, serving, tracking, training, upgrade,
-    verify,
+    alerts, artifacts, batch, drift, durability, erasure, features, pipelines, serving, tracking, training,
+    upgrade, verify,
 };
 
 /// Sets the common size limit for the messages of a service. A macro, because the generated types share no trait for it.
@@ -76,7 +76,11 @@ pub(super) async fn spawn(
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("artifact repair", move || {
-        artifacts::keep_repaired(ctx.artifacts.clone(), ctx.groups.clone(), stop.clone())
+        durability::keep_replicated(ctx.clone(), stop.clone())
+    });
+    let (ctx, stop) = (context.clone(), root.stopping());
+    root.run("artifact scrub", move || {
+        artifacts::keep_sound(ctx.artifacts.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("erasure", move || erasure::keep_clean(ctx.clone(), stop.clone()));

@@ -5,6 +5,9 @@
     reason = "a test that finds something else than it expects fails"
 )]
 
+mod artifacts;
+#[path = "../support/http.rs"]
+mod http;
 #[path = "../support/nodes.rs"]
 mod nodes;
 mod power_cut;
@@ -244,6 +247,7 @@ async fn a_node_that_three_voters_need_is_not_let_go() {
     let request = v1::SetNodeStateRequest {
         node: "n3".to_owned(),
         state: v1::NodeState::Decommissioning.into(),
+        allow_artifact_loss: false,
     };
     let refused = ClusterClient::new(cluster.node(0).channel())
         .set_node_state(request)

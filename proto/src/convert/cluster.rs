@@ -26,6 +26,16 @@ pub fn node_state(number: i32, field: &str) -> Result<NodeState, InvalidField> {
     }
 }
 
+impl std::iter::Sum for v1::ArtifactHealth {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        parts.fold(Self::default(), |total, part| Self {
+            files: total.files + part.files,
+            missing_copies: total.missing_copies + part.missing_copies,
+            lost_files: total.lost_files + part.lost_files,
+        })
+    }
+}
+
 impl From<NodeState> for v1::NodeState {
     fn from(state: NodeState) -> Self {
         match state {

@@ -100,8 +100,9 @@ impl Taken<'_> {
                 End::Index(index) => first > index,
                 End::Time(micros) => page.complete_until_micros > micros,
             };
-            self.artifacts
-                .extend(page.files.into_iter().map(|file| (file.sha256.clone(), file)));
+            for file in page.files {
+                self.artifacts.add(file, None);
+            }
             if !page.entries.is_empty() {
                 let entries = page.entries;
                 let (piece, new) = self.shelf.put(

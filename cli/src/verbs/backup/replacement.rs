@@ -8,7 +8,7 @@ use covey_client::Client;
 
 use super::{Past, create};
 use crate::backup::sealed::{KeyFile, Keys};
-use crate::backup::{Backup, shelf};
+use crate::backup::{Backup, describe_missing, shelf};
 use crate::error::CliError;
 use crate::output::remark;
 
@@ -43,6 +43,9 @@ impl Replacement {
             ));
         }
         remark(&format!("backup `{name}` is new"));
+        for file in &new.manifest.missing {
+            remark(&describe_missing(file));
+        }
         let earlier = Backup::all(&self.folder)?
             .into_iter()
             .filter(|backup| backup.name < name);
@@ -53,6 +56,20 @@ impl Replacement {
                     backup.name
                 ));
                 continue;
+            }
+            if new
+                .manifest
+                .missing
+                .keys()
+                .any(|sha256| backup.manifest.files.contains_key(sha256))
+            {
+                return Err(CliError::refused(
+                    format!(
+                        "not erased: backup `{}` and later ones, because it holds an artifact that the cluster has lost",
+                        backup.name
+                    ),
+                    "recover the artifact from it, then delete the earlier backups with `covey backup remove`",
+                ));
             }
             shelf::remove(&backup)?;
             remark(&format!("backup `{}` is deleted", backup.name));

@@ -8,8 +8,8 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use covey_cli::access::patiently;
 use covey_client::Client;
-use covey_proto::v1;
 use covey_proto::v1::backup_part::Part;
+use covey_proto::{metadata, v1};
 use covey_state::GroupId;
 use covey_state::registry::Artifact;
 use covey_storage::{ArtifactStore, NewFile, SnapshotFile, SnapshotManifest};
@@ -101,13 +101,31 @@ pub(super) async fn file(source: &Client, store: &ArtifactStore, file: &v1::Arti
             .map_err(refused)?
             .into_inner();
         // Each part is one chunk.
-        while let Some(part) = parts.message().await.map_err(refused)? {
-            store.put(&part.data)?;
+        loop {
+            match parts.message().await {
+                Ok(Some(part)) => store.put(&part.data)?,
+                Ok(None) => break,
+                // Waiting for such a file would stop the mirror permanently.
+                Err(status) if is_lost(&status) => {
+                    tracing::warn!(
+                        name,
+                        sha256 = file.sha256,
+                        "skipping an artifact that the source cluster has erased or lost"
+                    );
+                    return Ok(());
+                }
+                Err(status) => return Err(refused(status)),
+            };
         }
         ensure!(is_here(), "other chunks came than it names");
         anyhow::Ok(())
     };
     fetched.await.with_context(|| format!("cannot fetch `{name}`"))
+}
+
+fn is_lost(status: &Status) -> bool {
+    let missing = status.metadata().get(metadata::MISSING_ARTIFACT);
+    missing.is_some_and(|value| value == metadata::ARTIFACT_LOST)
 }
 
 /// What a cluster has answered, without the metadata of the answer.

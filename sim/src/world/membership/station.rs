@@ -1,6 +1,6 @@
 //! The calls between nodes about the members of the group, over the simulated network, and the decisions that each node knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -105,6 +105,11 @@ impl PeerCalls for Station {
             decided.revision += 1;
         }
         Ok(maker == Some(self.here.node))
+    }
+
+    /// Simulated groups keep all their data in the log.
+    async fn prepare_voters(&self, _: GroupId, _: &BTreeSet<NodeId>) -> Result<(), Obstacle> {
+        Ok(())
     }
 
     async fn report(&self, node: NodeId, limit: Duration) -> Option<PeerReport> {

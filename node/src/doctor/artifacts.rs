@@ -1,0 +1,28 @@
+//! Findings about the copies of artifacts.
+
+use covey_proto::v1::{ArtifactHealth, Finding, Severity};
+
+use super::finding;
+
+const CLUSTER: (&str, &str) = ("artifacts", "cluster");
+
+/// Reports counts only: listing models and datasets needs more permissions than `doctor` does.
+pub(super) fn examine(health: ArtifactHealth) -> Vec<Finding> {
+    let ArtifactHealth {
+        files,
+        missing_copies,
+        lost_files,
+    } = health;
+    let mut findings = Vec::new();
+    if lost_files > 0 {
+        let what = format!("{lost_files} of {files} artifacts have no reachable copy");
+        let next = "`covey verify` lists them; start any node that is down, upload the same files again, or restore a backup";
+        findings.push(finding(Severity::Critical, CLUSTER, what, next));
+    }
+    if missing_copies > 0 {
+        let what = format!("missing artifact copies: {missing_copies}");
+        let next = "repair is automatic; if this persists, run `covey verify` and check the disks of the nodes that it names";
+        findings.push(finding(Severity::Warning, CLUSTER, what, next));
+    }
+    findings
+}
