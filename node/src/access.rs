@@ -6,14 +6,18 @@
 
 mod credentials;
 mod door;
+mod files;
 mod observed;
+mod pii_lineage;
 mod rules;
 mod shares;
 mod sight;
 mod trail;
 
 pub use door::{Arrival, Door, Visitor};
+pub use files::FileAccess;
 pub use observed::{Observed, keep_written};
+pub use pii_lineage::{HiddenInModel, spine_view};
 pub use rules::{
     apply_binding, apply_role, bindings, can_i, configure, create_token, identity, remove_binding,
     remove_role, revoke_token, roles, settings, tokens,

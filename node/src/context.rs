@@ -3,6 +3,7 @@
 mod background;
 mod compute;
 mod slot;
+mod upload_receipts;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 pub use background::Background;
 pub use compute::ComputePool;
 pub use slot::Overdue;
+pub use upload_receipts::UploadReceipts;
 
 use crate::artifacts::Artifacts;
 use crate::clock::Clock;
@@ -56,6 +58,8 @@ pub struct Parts {
     pub peers: Peers,
     /// The artifact store of the cluster.
     pub artifacts: Artifacts,
+    /// Which account recently uploaded which chunks through this node.
+    pub upload_receipts: UploadReceipts,
     /// The last contact with each node and the size of each group; maintained while this node leads the control group.
     pub liveness: Liveness,
     /// The metrics of this node.

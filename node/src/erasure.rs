@@ -12,6 +12,7 @@ mod cleaning;
 mod columns;
 mod datasets;
 mod examples;
+mod models;
 mod target;
 mod traces;
 
@@ -100,6 +101,7 @@ pub(crate) async fn erase(
     traces::erase_predictions(ctx, caller, &target, &mut report).await?;
     let sets = datasets::erase(ctx, caller, &target, &mut report).await?;
     batches::erase(ctx, caller, (&target, &sets), &mut report).await?;
+    models::name_affected(ctx, caller, &sets, &mut report).await?;
     let nodes = cleaning::clean_everywhere(ctx, caller, &report.positions).await;
     let erased = report.erased.into_iter();
     Ok(v1::EraseEntitiesReply {

@@ -9,6 +9,7 @@ use covey_state::{Command, Digest, GroupId, RequestId};
 use covey_tls::{Holder, Subject};
 
 use super::credentials::{Credentials, shown};
+use super::files::OwnerCache;
 use super::{Observed, Share, Shares};
 use crate::caller::{Caller, Sender};
 use crate::context::Context;
@@ -23,6 +24,7 @@ struct Parts {
     context: Context,
     observed: Observed,
     shares: Shares,
+    owner_cache: OwnerCache,
     /// Whether the cluster asked for authentication when this node was last told.
     was_guarded: bool,
 }
@@ -73,6 +75,7 @@ impl Door {
             context,
             observed,
             shares: Shares::default(),
+            owner_cache: OwnerCache::default(),
             was_guarded,
         }))
     }
@@ -231,9 +234,22 @@ impl Door {
         self.0.context.control.current()
     }
 
-    /// Notes that somebody was shown a column with personal data.
-    pub(super) fn was_shown(&self, visitor: &Visitor, column: Object, request: RequestId) {
-        self.0.observed.shown(visitor, column, request);
+    pub(super) fn context(&self) -> &Context {
+        &self.0.context
+    }
+
+    pub(super) fn owner_cache(&self) -> &OwnerCache {
+        &self.0.owner_cache
+    }
+
+    /// Audits a read of a PII column, or of a file of this object.
+    pub(super) fn was_shown(&self, visitor: &Visitor, object: Object, request: RequestId) {
+        self.0.observed.shown(visitor, object, request);
+    }
+
+    /// Audits a denied read of a file of this object.
+    pub(super) fn was_denied(&self, visitor: &Visitor, object: Object, request: RequestId) {
+        self.0.observed.denied(visitor, (Action::Read, object), request);
     }
 
     /// Gives out the parcel of the token that a new node shows, and uses up the token.

@@ -59,9 +59,9 @@ impl Observed {
         self.saw(who, what, (Outcome::Denied, request));
     }
 
-    /// Notes that somebody was shown personal data.
-    pub(super) fn shown(&self, who: &Visitor, column: Object, request: RequestId) {
-        self.saw(who, (Action::Read, column), (Outcome::Done, request));
+    /// Records a read of a PII column, or of a file of this object.
+    pub(super) fn shown(&self, who: &Visitor, object: Object, request: RequestId) {
+        self.saw(who, (Action::Read, object), (Outcome::Done, request));
     }
 
     fn saw(

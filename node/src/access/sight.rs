@@ -50,6 +50,17 @@ impl Sight {
         self.0.is_none()
     }
 
+    /// Whether the caller may request predictions from a deployment. Predictions name the model's classes.
+    pub fn sees_predictions(&self, deployment: &str) -> bool {
+        self.0.as_ref().is_none_or(|asking| {
+            let deployment = Object::named(ObjectKind::Deployment, deployment);
+            let rules = &asking.copy.access.rules;
+            rules
+                .decide(&asking.visitor.principal, Action::Predict, &deployment)
+                .is_allowed()
+        })
+    }
+
     /// Whether a feature is hidden, given its name in vectors. That of a transformation is if anything is that it was ever computed from.
     pub fn hides(&self, feature: &str) -> bool {
         self.hides_stored(feature)

@@ -5,6 +5,7 @@
 
 mod attendance;
 mod delivery;
+mod path;
 mod room;
 
 use std::future::poll_fn;
@@ -101,6 +102,9 @@ where
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(arrived.clone());
         request.extensions_mut().insert(begun.begin());
+        if let Some(uri) = path::normalized(request.uri()) {
+            *request.uri_mut() = uri;
+        }
         router.clone().call(request)
     });
     let http = http(deliveries.clone());

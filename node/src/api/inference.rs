@@ -30,6 +30,7 @@ use futures::stream::BoxStream;
 use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::api::front::Guard;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::serving::ReplicaTable;
@@ -92,9 +93,9 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         request: Request<ModelMetadataRequest>,
     ) -> Result<Response<ModelMetadataResponse>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let ModelMetadataRequest { name, version } = request.into_inner();
-        let model = self.model(&caller, (&name, &version)).await?;
+        let model = self.model(&caller, (&name, &version), &sight).await?;
         Ok(Response::new((&model).into()))
     }
 
@@ -102,9 +103,9 @@ impl GrpcInferenceService for InferenceApi {
         &self,
         request: Request<ModelConfigRequest>,
     ) -> Result<Response<ModelConfigResponse>, Status> {
-        let caller = Caller::of(&request);
+        let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let ModelConfigRequest { name, version } = request.into_inner();
-        let model = self.model(&caller, (&name, &version)).await?;
+        let model = self.model(&caller, (&name, &version), &sight).await?;
         let config = Some((&model).into());
         Ok(Response::new(ModelConfigResponse { config }))
     }

@@ -1,12 +1,18 @@
 //! Answers without the personal data that their receiver may not see. What that is, [`Sight`] says.
 
+use std::collections::btree_map::{BTreeMap, Entry};
+
+use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::v1;
 use covey_state::catalog::FeatureService;
-use covey_state::dataset::{DatasetManifest, Spine};
+use covey_state::dataset::DatasetManifest;
 use covey_state::registry::ModelVersion;
 
-use crate::access::Sight;
+use crate::access::{HiddenInModel, Sight};
+use crate::caller::Caller;
+use crate::context::Context;
 use crate::error::Failure;
+use crate::registry;
 
 /// Features as they were read. A hidden one has neither values nor a status.
 pub(super) fn online(mut reply: v1::GetOnlineFeaturesReply, sight: &Sight) -> v1::GetOnlineFeaturesReply {
@@ -59,51 +65,41 @@ pub(super) fn letter(mut letter: v1::DeadLetter, view: &str, sight: &Sight) -> v
     letter
 }
 
-/// The verdict on a window.
-pub(super) fn drift(mut report: v1::DriftReport, sight: &Sight) -> v1::DriftReport {
-    for score in &mut report.scores {
-        if sight.hides(&score.feature) {
-            *score = v1::FeatureScore {
-                feature: std::mem::take(&mut score.feature),
-                masked: true,
-                ..v1::FeatureScore::default()
-            };
+/// Drift reports without the scores of hidden features. Scores compare with the training data, so the model's lineage counts too.
+pub(super) async fn drift(
+    context: &Context,
+    caller: &Caller,
+    mut reports: Vec<v1::DriftReport>,
+    sight: &Sight,
+) -> Result<Vec<v1::DriftReport>, Failure> {
+    if sight.is_full() {
+        return Ok(reports);
+    }
+    let mut by_version = BTreeMap::new();
+    for report in &mut reports {
+        let hidden = match by_version.entry((report.model.clone(), report.version)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => {
+                let version = registry::version(context, caller, &report.model, report.version).await?;
+                unknown.insert(sight.hidden_in_model(context, caller, &version.spec).await?)
+            }
+        };
+        for score in &mut report.scores {
+            if sight.hides(&score.feature) || hidden.inputs.contains(&score.feature) {
+                *score = v1::FeatureScore {
+                    feature: std::mem::take(&mut score.feature),
+                    masked: true,
+                    ..v1::FeatureScore::default()
+                };
+            }
         }
     }
-    report
-}
-
-/// The view whose rows are the examples of a training set, if they come from one.
-pub(super) fn view_of(spine: &Spine) -> Option<&str> {
-    match spine {
-        Spine::View { view, .. } => Some(view),
-        Spine::File { .. } | Spine::Served { .. } => None,
-    }
-}
-
-/// Whether a column of a training set is hidden, which has features and columns of the view with its examples.
-pub(super) fn hides(sight: &Sight, view: Option<&str>, column: &str) -> bool {
-    let is_hidden_in = |view| {
-        let mut origins = sight.origins(column).into_iter();
-        sight.hides_of(view, column) || origins.any(|origin| sight.hides_of(view, &origin))
-    };
-    sight.hides(column) || view.is_some_and(is_hidden_in)
-}
-
-/// The columns of a training set that hold personal data which is hidden.
-pub(super) fn hidden_columns(manifest: &DatasetManifest, sight: &Sight) -> Vec<String> {
-    let view = view_of(&manifest.spec.spine);
-    let columns = manifest.columns.iter();
-    let filled = columns.filter(|column| !manifest.masked.contains(column));
-    filled
-        .filter(|column| hides(sight, view, column))
-        .cloned()
-        .collect()
+    Ok(reports)
 }
 
 /// A training set. Whoever may not see all of its columns does not get the hashes by which its file is fetched.
 pub(super) fn dataset(manifest: DatasetManifest, sight: &Sight) -> v1::DatasetManifest {
-    let personal = hidden_columns(&manifest, sight);
+    let personal = sight.hidden_in_dataset(&manifest);
     let reply = v1::DatasetManifest::from(manifest);
     if personal.is_empty() {
         return reply;
@@ -118,13 +114,12 @@ pub(super) fn dataset(manifest: DatasetManifest, sight: &Sight) -> v1::DatasetMa
 
 /// A version of a model. The files of one that was trained here hold categories and bounds of its inputs, so they are given out as
 /// training sets are.
-pub(super) fn version(version: ModelVersion, sight: &Sight) -> v1::ModelVersion {
-    let is_trained_here = version.spec.lineage.dataset.is_some();
-    let inputs = version.spec.signature.iter().map(|input| &input.name);
-    let personal: Vec<String> = match is_trained_here {
-        true => inputs.filter(|input| sight.hides(input)).cloned().collect(),
-        false => Vec::new(),
-    };
+pub(super) fn version(mut version: ModelVersion, hidden: HiddenInModel) -> v1::ModelVersion {
+    if hidden.label.is_some() {
+        version.spec.classes.clear();
+        remove_class_metrics(&mut version.spec.metrics);
+    }
+    let personal = hidden.into_columns();
     let mut reply = v1::ModelVersion::from(version);
     if let Some(spec) = reply.spec.as_mut().filter(|_| !personal.is_empty()) {
         spec.artifacts.clear();
@@ -133,15 +128,59 @@ pub(super) fn version(version: ModelVersion, sight: &Sight) -> v1::ModelVersion 
     v1::ModelVersion { personal, ..reply }
 }
 
-/// The report of a version. The slices of a feature tell its values.
-pub(super) fn report(mut report: v1::ModelReport, sight: &Sight) -> v1::ModelReport {
-    report.slices.retain(|slice| !sight.hides(&slice.feature));
+/// The report of a version. Slices hold values of a feature; classes, calibration bins and slice means hold values of the label.
+pub(super) fn report(mut report: v1::ModelReport, hidden: &HiddenInModel, sight: &Sight) -> v1::ModelReport {
+    report
+        .slices
+        .retain(|slice| !sight.hides(&slice.feature) && !hidden.inputs.contains(&slice.feature));
+    if hidden.label.is_some() {
+        remove_class_metrics(&mut report.metrics);
+        if let Some(trained_on) = &mut report.trained_on {
+            remove_class_metrics(&mut trained_on.search_metrics);
+        }
+        report.classes.clear();
+        report.calibration.clear();
+        report.slices.clear();
+    }
     report
 }
 
-/// A job. `is_hidden` says that its rows are those of a training set that the caller does not get either.
-pub(super) fn job(mut job: v1::Job, is_hidden: bool) -> v1::Job {
-    if is_hidden {
+/// The metadata of a deployment. The classes of a hidden label are numbered instead of named.
+pub(super) async fn served_model(
+    context: &Context,
+    caller: &Caller,
+    mut model: ServedModel,
+    sight: &Sight,
+) -> Result<ServedModel, Failure> {
+    if model.classes
+        && !sight.sees_predictions(&model.name)
+        && let Some(number) = model.versions.last()
+    {
+        let version = registry::version(context, caller, &model.model, *number).await?;
+        let hidden = sight.hidden_in_model(context, caller, &version.spec).await?;
+        if hidden.label.is_some() {
+            model.answers = (0..model.answers.len()).map(|class| class.to_string()).collect();
+        }
+    }
+    Ok(model)
+}
+
+/// Which part of a job has PII that the caller may not read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum HiddenInJob {
+    Nothing,
+    /// The input and output of a batch prediction over a training set.
+    Files,
+    /// The label of a training job.
+    Label,
+}
+
+/// A job without its hidden part.
+pub(super) fn job(mut job: v1::Job, hidden: HiddenInJob) -> v1::Job {
+    if hidden == HiddenInJob::Label {
+        remove_class_metrics(&mut job.metrics);
+    }
+    if hidden == HiddenInJob::Files {
         job.output.clear();
         if let Some(batch) = job.spec.as_mut().and_then(|spec| spec.batch.as_mut()) {
             batch.file.clear();
@@ -183,6 +222,11 @@ pub(super) fn check_transformations(services: &[FeatureService], sight: &Sight) 
         }
     }
     Ok(())
+}
+
+/// Removes the metrics that are named after a class, such as `recall:CLASS`.
+fn remove_class_metrics(metrics: &mut BTreeMap<String, f64>) {
+    metrics.retain(|name, _| !name.contains("recall:") && !name.contains("precision:"));
 }
 
 /// Empties the hidden columns, and returns their positions.

@@ -54,8 +54,6 @@ fn all() -> Router<Context> {
         )
         .route("/get-artifact", get(files::of_run))
         .route("/model-versions/get-artifact", get(files::of_registered))
-        // MLflow's server merges slashes, and its own tests ask with two.
-        .route("//model-versions/get-artifact", get(files::of_registered))
         .route("/dbfs/{*path}", get(files::download).post(files::upload))
         .route("/api/2.0/dbfs/list", get(importer::list))
         .route("/api/2.0/dbfs/get-status", get(importer::status))
@@ -176,7 +174,6 @@ mod tests {
             let is_whole = [
                 "/api/",
                 "/dbfs/",
-                "//",
                 "/get-artifact",
                 "/model-versions/get-artifact",
                 "/version",

@@ -61,8 +61,7 @@ impl Monitoring for MonitoringApi {
     ) -> Result<Response<v1::ListDriftReply>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let reports = drift::reports(&self.context, &caller, &request.into_inner().deployment).await?;
-        let shown = reports.into_iter().map(|report| masked::drift(report, &sight));
-        let reports = shown.collect();
+        let reports = masked::drift(&self.context, &caller, reports, &sight).await?;
         Ok(Response::new(v1::ListDriftReply { reports }))
     }
 

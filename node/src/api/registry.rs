@@ -76,8 +76,10 @@ impl Registry for RegistryApi {
         request: Request<v1::CreateVersionRequest>,
     ) -> Result<Response<v1::ModelVersion>, Status> {
         let caller = Caller::of(&request);
+        let files = Guard::files(request.extensions())?;
         let v1::CreateVersionRequest { model, spec } = request.into_inner();
         let spec = VersionSpec::try_from(spec.unwrap_or_default()).map_err(Failure::from)?;
+        files.check_inputs(&spec.artifacts).await?;
         let id = caller.next_request_id();
         let version = registry::create_version(&self.context, &caller, id, (&model, spec)).await?;
         Ok(Response::new(version.into()))
@@ -88,7 +90,15 @@ impl Registry for RegistryApi {
         request: Request<v1::ImportModelRequest>,
     ) -> Result<Response<v1::ModelVersion>, Status> {
         let caller = Caller::of(&request);
+        let files = Guard::files(request.extensions())?;
         let wanted = Import::from_wire(request.into_inner())?;
+        for inputs in [
+            std::slice::from_ref(&wanted.file),
+            wanted.reference.as_slice(),
+            &wanted.files,
+        ] {
+            files.check_inputs(inputs).await?;
+        }
         let version = import::import(&self.context, &caller, wanted).await?;
         Ok(Response::new(version.into()))
     }
@@ -99,7 +109,10 @@ impl Registry for RegistryApi {
     ) -> Result<Response<v1::ModelVersion>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let version = self.version(&caller, request.into_inner()).await?;
-        Ok(Response::new(masked::version(version, &sight)))
+        let hidden = sight
+            .hidden_in_model(&self.context, &caller, &version.spec)
+            .await?;
+        Ok(Response::new(masked::version(version, hidden)))
     }
 
     async fn get_report(
@@ -109,7 +122,10 @@ impl Registry for RegistryApi {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let version = self.version(&caller, request.into_inner()).await?;
         let report = registry::report::of(&self.context, &version).await?;
-        Ok(Response::new(masked::report(report, &sight)))
+        let hidden = sight
+            .hidden_in_model(&self.context, &caller, &version.spec)
+            .await?;
+        Ok(Response::new(masked::report(report, &hidden, &sight)))
     }
 
     async fn list_models(
@@ -129,11 +145,13 @@ impl Registry for RegistryApi {
         request: Request<v1::ListVersionsRequest>,
     ) -> Result<Response<v1::ListVersionsReply>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
-        let versions = registry::versions(&self.context, &caller, &request.into_inner().model).await?;
-        let shown = versions
-            .into_iter()
-            .map(|version| masked::version(version, &sight));
-        let versions = shown.collect();
+        let mut versions = Vec::new();
+        for version in registry::versions(&self.context, &caller, &request.into_inner().model).await? {
+            let hidden = sight
+                .hidden_in_model(&self.context, &caller, &version.spec)
+                .await?;
+            versions.push(masked::version(version, hidden));
+        }
         Ok(Response::new(v1::ListVersionsReply { versions }))
     }
 
@@ -219,6 +237,7 @@ impl Registry for RegistryApi {
         &self,
         request: Request<Streaming<v1::UploadArtifactRequest>>,
     ) -> Result<Response<v1::Artifact>, Status> {
+        let files = Guard::files(request.extensions())?;
         let mut parts = request.into_inner();
         let first = parts
             .message()
@@ -229,7 +248,9 @@ impl Registry for RegistryApi {
         while let Some(part) = parts.message().await? {
             upload.push(part.data).await?;
         }
-        Ok(Response::new(upload.finish().await?.into()))
+        let artifact = upload.finish().await?;
+        files.record_upload(&artifact);
+        Ok(Response::new(artifact.into()))
     }
 
     type DownloadArtifactStream = BoxStream<'static, Result<v1::DownloadArtifactReply, Status>>;
@@ -238,9 +259,10 @@ impl Registry for RegistryApi {
         &self,
         request: Request<v1::DownloadArtifactRequest>,
     ) -> Result<Response<Self::DownloadArtifactStream>, Status> {
+        let files = Guard::files(request.extensions())?;
         let artifact = request.into_inner().artifact.unwrap_or_default();
         let artifact = Artifact::try_from(artifact).map_err(Failure::from)?;
-        let chunks = self.context.artifacts.chunks(artifact.chunks);
+        let chunks = files.download(artifact).await?;
         let chunks = chunks.map(|data| Ok(v1::DownloadArtifactReply { data: data? }));
         Ok(Response::new(chunks.boxed()))
     }

@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use covey_proto::convert::tracking::run_status;
 use covey_proto::v1;
 use covey_proto::v1::tracking_server::Tracking;
-use covey_state::Timestamp;
 use covey_state::registry::Artifact;
 use covey_state::tracking::{
     Batch, Experiment, ExperimentChange, Lifecycle, Point, RunContent, RunKind, RunSpec, RunUpdate, Search,
     filter,
 };
+use covey_state::{Key, Timestamp};
 use tonic::{Request, Response, Status};
 
+use super::front::Guard;
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
@@ -288,9 +289,11 @@ impl Tracking for TrackingApi {
         request: Request<v1::PutRunFileRequest>,
     ) -> Result<Response<v1::PutRunFileReply>, Status> {
         let caller = Caller::of(&request);
+        let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
         self.check(&caller, &request.run, &request.experiment).await?;
         let content = Artifact::try_from(request.content.unwrap_or_default()).map_err(Failure::from)?;
+        files.check_inputs(std::slice::from_ref(&content)).await?;
         tracking::put_file(&self.context, &caller, (&request.run, &request.path), content).await?;
         Ok(Response::new(v1::PutRunFileReply {}))
     }
@@ -300,9 +303,11 @@ impl Tracking for TrackingApi {
         request: Request<v1::GetRunFileRequest>,
     ) -> Result<Response<v1::Artifact>, Status> {
         let caller = Caller::of(&request);
+        let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
         self.check(&caller, &request.run, &request.experiment).await?;
         let file = tracking::file(&self.context, &caller, &request.run, &request.path).await?;
+        files.expect_download(&Key::RunFile(request.run, request.path), &file.content);
         Ok(Response::new(file.content.into()))
     }
 }

@@ -10,7 +10,7 @@ use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 
 use super::front::Guard;
-use super::masked;
+use super::masked::{self, HiddenInJob};
 use crate::access::Sight;
 use crate::caller::Caller;
 use crate::context::Context;
@@ -59,15 +59,19 @@ impl TrainingApi {
 
     /// The job as the caller may see it.
     async fn shown(&self, caller: &Caller, job: Job, sight: &Sight) -> Result<v1::Job, Failure> {
-        let is_hidden = self.hides_job(caller, &job, sight).await?;
-        Ok(masked::job(job.into(), is_hidden))
+        let hidden = self.hidden_in(caller, &job, sight).await?;
+        Ok(masked::job(job.into(), hidden))
     }
 
-    async fn hides_job(&self, caller: &Caller, job: &Job, sight: &Sight) -> Result<bool, Failure> {
+    async fn hidden_in(&self, caller: &Caller, job: &Job, sight: &Sight) -> Result<HiddenInJob, Failure> {
+        if sight.hides_label(&self.context, caller, &job.spec).await? {
+            return Ok(HiddenInJob::Label);
+        }
         match self.hides(caller, &job.spec, sight).await {
             // The training set is gone, or erased, and nobody can say any more which columns it had.
-            Err(Failure::NotFound { .. } | Failure::Rejected(_)) => Ok(true),
-            known => known,
+            Err(Failure::NotFound { .. } | Failure::Rejected(_)) | Ok(true) => Ok(HiddenInJob::Files),
+            Ok(false) => Ok(HiddenInJob::Nothing),
+            Err(failure) => Err(failure),
         }
     }
 }
@@ -128,7 +132,7 @@ impl Training for TrainingApi {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let id = request.into_inner().id;
         let first = training::job(&self.context, &Caller::internal("watch"), &id).await?;
-        let is_hidden = self.hides_job(&caller, &first, &sight).await?;
+        let hidden = self.hidden_in(&caller, &first, &sight).await?;
         let watch = Watch {
             context: self.context.clone(),
             id,
@@ -138,7 +142,7 @@ impl Training for TrainingApi {
         };
         let moves = futures::stream::unfold(watch, move |mut watch| async move {
             let job = watch.moved().await?;
-            let job = job.map(|job| masked::job(job, is_hidden));
+            let job = job.map(|job| masked::job(job, hidden));
             Some((job.map_err(Status::from), watch))
         });
         Ok(Response::new(Box::pin(moves)))

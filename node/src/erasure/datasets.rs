@@ -12,6 +12,9 @@ use crate::context::Context;
 use crate::error::{Failure, chain};
 use crate::features::dataset;
 
+/// The kind under which the report lists training sets.
+pub(super) const KIND: &str = "training set";
+
 /// What is known of each version of a training set.
 pub(super) type Verdicts = BTreeMap<(String, u64), Held>;
 
@@ -42,7 +45,7 @@ pub(super) async fn erase(
                 };
                 let object = (ObjectKind::Dataset, name.as_str());
                 report.tell(ctx, caller, (group, object), erasure).await?;
-                report.note("training set", &title, manifest.rows);
+                report.note(KIND, &title, manifest.rows);
             }
             Ok(Held::Unknown) => {
                 let why = "the view of its examples keeps them for a time only";

@@ -125,6 +125,7 @@ fn statement(claims: &Map<String, Json>, settings: &Settings) -> Result<Statemen
     let user = user
         .filter(|user| is_name(user))
         .ok_or_else(|| format!("its claim `{claim}` is no name of a user"))?;
+    check_verified(claims, user, claim)?;
     let groups = match claims.get("groups") {
         Some(Json::Array(groups)) => groups.iter().filter_map(Json::as_str).collect(),
         Some(Json::String(group)) => vec![group.as_str()],
@@ -141,6 +142,26 @@ fn statement(claims: &Map<String, Json>, settings: &Settings) -> Result<Statemen
             .collect(),
         ends_at: ends_at.as_secs(),
     })
+}
+
+/// Rejects a user name that is an unverified email address or phone number, whichever claim repeats it. Providers that omit the
+/// `_verified` claim are trusted.
+fn check_verified(claims: &Map<String, Json>, user: &str, user_claim: &str) -> Result<(), String> {
+    for contact in ["email", "phone_number"] {
+        let value = claims.get(contact).and_then(Json::as_str);
+        let names_user = value.is_some_and(|value| value.eq_ignore_ascii_case(user));
+        let is_verified = match claims.get(&format!("{contact}_verified")) {
+            None | Some(Json::Bool(true)) => true,
+            Some(Json::String(text)) => text.eq_ignore_ascii_case("true"),
+            Some(_) => false,
+        };
+        if names_user && !is_verified {
+            return Err(format!(
+                "its claim `{contact}_verified` is not true, so `{user_claim}` cannot identify the user"
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn is_name(text: &str) -> bool {

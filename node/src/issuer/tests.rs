@@ -102,6 +102,35 @@ fn header(text: &str) -> Json {
 }
 
 #[test]
+fn an_unverified_email_address_identifies_no_user() {
+    let provider = Provider::new();
+    let user = |user_claim: &str, verified: Json| {
+        let settings = Settings {
+            user_claim: user_claim.to_owned(),
+            ..provider.settings()
+        };
+        let mut claims = provider.claims();
+        claims["email_verified"] = verified;
+        claims["preferred_username"] = claims["email"].clone();
+        let token = provider.token(&header(EDWARDS), &claims);
+        Issuer::open(settings)
+            .unwrap()
+            .read(&token)
+            .map(|statement| statement.user)
+    };
+    for claim in ["email", "preferred_username"] {
+        for verified in [json!(true), json!("true")] {
+            assert_eq!(user(claim, verified).unwrap(), "ada@example.org");
+        }
+        for unverified in [json!(false), json!("false"), json!("False"), json!(0), Json::Null] {
+            let reason = user(claim, unverified).unwrap_err();
+            assert!(reason.contains("`email_verified` is not true"), "{reason}");
+        }
+    }
+    assert_eq!(user("sub", json!(false)).unwrap(), "0815");
+}
+
+#[test]
 fn a_user_is_named_by_a_token_that_the_provider_has_signed() {
     let provider = Provider::new();
     let issuer = Issuer::open(provider.settings()).unwrap();

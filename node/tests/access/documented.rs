@@ -271,14 +271,9 @@ async fn refuse_the_stranger(machines: &mut Machines) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs namespaces"]
 async fn several_machines_become_a_guarded_cluster_by_the_documented_commands() {
-    let mut machines = match Machines::make(&MACHINES) {
-        Ok(machines) => machines,
-        Err(reason) => {
-            eprintln!("SKIPPED, because no network namespace can be made here, which needs root: {reason}");
-            return;
-        }
-    };
+    let mut machines = Machines::make(&MACHINES).expect("permission to create network namespaces");
     follow_the_manual(&mut machines).await;
     let whoami = machines.does(OPERATOR, "covey auth whoami --output json", "").0;
     let whoami: Json = serde_json::from_str(&whoami).unwrap();

@@ -41,7 +41,7 @@ async fn predict(admin: &Client) {
 }
 
 /// Erases a person. Returns what went, without the numbers.
-async fn erase(admin: &Client, person: &str) -> Vec<(String, String)> {
+async fn erase(admin: &Client, person: &str, expected_left: &[&str]) -> Vec<(String, String)> {
     let request = v1::EraseEntitiesRequest {
         entities: Some(TableBuilder::default().texts("person", [person]).build()),
     };
@@ -51,7 +51,12 @@ async fn erase(admin: &Client, person: &str) -> Vec<(String, String)> {
         .await
         .unwrap()
         .into_inner();
-    assert!(reply.left.is_empty(), "{:?}", reply.left);
+    let left: Vec<_> = reply
+        .left
+        .iter()
+        .filter_map(|item| item.split(',').next())
+        .collect();
+    assert_eq!(left, expected_left);
     assert!(
         reply.nodes.iter().all(|node| node.obstacle.is_empty()),
         "{:?}",
@@ -80,14 +85,14 @@ pub(crate) async fn check(nodes: &Nodes, admin: &Client, scientist: &Client) {
     let batch = |id: &str| ("batch prediction".to_owned(), id.to_owned());
     let directory = nodes.node(0).dir().join("artifacts");
     assert!(holds(&directory, SOMEBODY));
-    assert_eq!(erase(admin, SOMEBODY).await, [batch("of-a-file")]);
+    assert_eq!(erase(admin, SOMEBODY, &[]).await, [batch("of-a-file")]);
     until("no file has the name of who was erased", || async {
         (!holds(&directory, SOMEBODY)).then_some(())
     })
     .await;
 
     // The rows of the other job are those of a training set.
-    let erased = erase(admin, "p7").await;
+    let erased = erase(admin, "p7", &["model `risk@1`"]).await;
     assert!(erased.contains(&batch("scores")), "{erased:?}");
     assert!(
         erased.iter().any(|(kind, _)| kind == "training set"),

@@ -8,14 +8,19 @@
 mod documented;
 mod encrypted;
 mod erased;
+mod files;
 mod forgotten;
+#[path = "../support/http.rs"]
+mod http;
 mod invited;
 mod limits;
 mod machines;
 mod matrix;
+mod model_pii;
 #[path = "../support/nodes.rs"]
 mod nodes;
 mod operator;
+mod payments;
 mod people;
 mod personal;
 mod programs;

@@ -13,8 +13,7 @@ use Personal::{Elsewhere, Masked};
 
 const DECLARED: Personal = Elsewhere("what somebody has declared");
 const GIVEN: Personal = Elsewhere("files that people have brought");
-const NAMED: Personal =
-    Elsewhere("a file whose hashes the caller has, which are masked where they are given out");
+const OWNED: Personal = Elsewhere("a file, for callers that may read its owner and the PII columns in it");
 const WHOLE: Personal = Elsewhere("whole groups, for those who may see all of them");
 
 /// Every call with values, files or figures of features in its answer.
@@ -47,7 +46,7 @@ pub const ANSWERS: &[(&str, Personal)] = &[
     ("covey.v1.Registry/GetReport", Masked),
     ("covey.v1.Registry/ListVersions", Masked),
     ("covey.v1.Registry/UploadArtifact", GIVEN),
-    ("covey.v1.Registry/DownloadArtifact", NAMED),
+    ("covey.v1.Registry/DownloadArtifact", OWNED),
     ("covey.v1.Training/SubmitJob", Masked),
     ("covey.v1.Training/GetJob", Masked),
     ("covey.v1.Training/WatchJob", Masked),

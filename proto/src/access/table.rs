@@ -216,6 +216,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Registry/ApproveAlias", &[to(Alter, Model, "model")]),
     row("covey.v1.Registry/AliasHistory", &[to(Describe, Model, "model")]),
     row("covey.v1.Registry/UploadArtifact", &[all(Write, Artifact)]),
+    // The node also checks the object that owns the file, here and wherever a request names a file.
     row("covey.v1.Registry/DownloadArtifact", &[all(Read, Artifact)]),
 
     row("covey.v1.Training/SubmitJob", &[

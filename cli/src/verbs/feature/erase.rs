@@ -81,8 +81,12 @@ fn print(reply: &v1::EraseEntitiesReply, output: Output) {
     let (done, behind): (Vec<_>, Vec<_>) = reply.nodes.iter().partition(|node| node.obstacle.is_empty());
     if !done.is_empty() {
         let done: Vec<&str> = done.iter().map(|node| node.node.as_str()).collect();
+        let exception = match reply.left.is_empty() {
+            true => "",
+            false => "except for the items listed as not erased, ",
+        };
         remark(&format!(
-            "the erased values are in no file of {} any more; a join key can stay in a list of files until the node's next start",
+            "{exception}the erased values are in no file of {} any more; a join key can stay in a list of files until the node's next start",
             done.join(", ")
         ));
     }

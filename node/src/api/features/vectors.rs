@@ -35,7 +35,7 @@ pub(super) fn arrow(
     let columns = features
         .zip(kinds)
         .map(|((name, values), (data_type, statuses))| {
-            let is_hidden = masked::hides(sight, None, &name);
+            let is_hidden = sight.hides(&name);
             let statuses = match is_hidden {
                 true => vec![v1::FeatureStatus::Masked.into(); values.len()],
                 false => unless_whole(&statuses),
@@ -70,7 +70,7 @@ fn lists(rows: OnlineRows, sight: &Sight) -> v1::GetOnlineFeaturesReply {
     let packed = features
         .zip(kinds)
         .map(|((name, values), (data_type, statuses))| {
-            if masked::hides(sight, None, &name) {
+            if sight.hides(&name) {
                 return v1::PackedFeature {
                     name,
                     statuses: vec![v1::FeatureStatus::Masked.into(); values.len()],

@@ -13,7 +13,7 @@ use covey_tls::Arrived;
 use tonic::transport::server::TcpConnectInfo;
 
 use super::Call;
-use crate::access::{Arrival, Door, Sight, Visitor};
+use crate::access::{Arrival, Door, FileAccess, Sight, Visitor};
 use crate::caller::Caller;
 use crate::error::Failure;
 
@@ -136,6 +136,14 @@ impl Guard {
         guard.map_or_else(Sight::full, |guard| {
             Sight::of(&guard.door, &guard.visitor, guard.caller.request_id)
         })
+    }
+
+    /// The request's access to stored files. A request that did not pass a guard has none.
+    pub(in crate::api) fn files(extensions: &Extensions) -> Result<FileAccess, Failure> {
+        let guard = extensions.get::<Arc<Self>>().ok_or_else(|| Failure::Denied {
+            reason: "this route has no access to stored files".to_owned(),
+        })?;
+        Ok(FileAccess::new(&guard.door, &guard.visitor, &guard.caller))
     }
 
     /// Who sends the request.

@@ -8,6 +8,8 @@ use covey_proto::v1;
 use tonic::{Code, Status};
 
 use super::InferenceApi;
+use crate::access::Sight;
+use crate::api::masked;
 use crate::caller::Caller;
 use crate::error::Failure;
 use crate::serving::{self, ReplicaTable};
@@ -60,12 +62,13 @@ impl InferenceApi {
         &self,
         caller: &Caller,
         (name, number): Named<'_>,
+        sight: &Sight,
     ) -> Result<ServedModel, Status> {
         let wanted = version(number)?;
         self.known(name)?;
         let model = serving::describe(&self.context, caller, name).await?;
         match wanted.filter(|wanted| !model.versions.contains(wanted)) {
-            None => Ok(model),
+            None => Ok(masked::served_model(&self.context, caller, model, sight).await?),
             Some(wanted) => Err(unknown(format!("'{name}' version {wanted} is not found"))),
         }
     }

@@ -12,6 +12,8 @@ use serde_json::{Map, Value as Json};
 use super::importer::Importing;
 use super::query;
 use super::refused::Refused;
+use crate::access::FileAccess;
+use crate::api::front::Guard;
 use crate::api::inference::receive_within;
 use crate::caller::Caller;
 use crate::context::Context;
@@ -33,6 +35,7 @@ pub(super) struct Asked {
     pub(super) context: Context,
     pub(super) caller: Caller,
     pub(super) fields: Fields,
+    pub(super) files: FileAccess,
     /// Whether it has come below `/import`.
     pub(super) is_importing: bool,
 }
@@ -60,6 +63,7 @@ impl FromRequest<Context> for Asked {
             context: context.clone(),
             caller,
             fields,
+            files: Guard::files(&head.extensions)?,
             is_importing: head.extensions.get::<Importing>().is_some(),
         })
     }

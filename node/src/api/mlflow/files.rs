@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::HeaderValue;
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{Extensions, HeaderValue};
 use axum::response::Response;
+use covey_state::Key;
 use covey_state::registry::Artifact;
 use covey_state::tracking::FileEntry;
 use futures::StreamExt as _;
@@ -22,6 +23,8 @@ use super::query::decoded;
 use super::refused::Refused;
 use super::reply::{Answer, Reply};
 use super::runs::run_of;
+use crate::access::FileAccess;
+use crate::api::front::Guard;
 use crate::api::idle::broken;
 use crate::artifacts::Upload;
 use crate::caller::Caller;
@@ -93,11 +96,21 @@ pub(super) async fn file(context: &Context, caller: &Caller, place: &Place) -> R
 }
 
 /// A file as a stream. A browser stores it instead of showing it: it may be a page that somebody has made.
-async fn sent(context: &Context, caller: &Caller, place: Place) -> Result<Response, Refused> {
+async fn sent(
+    context: &Context,
+    caller: &Caller,
+    access: &FileAccess,
+    place: Place,
+) -> Result<Response, Refused> {
     let file = file(context, caller, &place).await?;
-    let mut response = Response::new(Body::from_stream(context.artifacts.chunks(file.chunks)));
+    let owner = match place {
+        Place::Run { id, path } => Key::RunFile(id, path),
+        Place::Version { model, number, .. } => Key::ModelVersion(model, number),
+    };
+    let bytes = file.bytes;
+    let mut response = Response::new(Body::from_stream(access.download_from(&owner, file).await?));
     let headers = response.headers_mut();
-    headers.insert(CONTENT_LENGTH, file.bytes.into());
+    headers.insert(CONTENT_LENGTH, bytes.into());
     for (name, value) in [
         (CONTENT_TYPE, "application/octet-stream"),
         (CONTENT_DISPOSITION, "attachment"),
@@ -112,8 +125,15 @@ pub(super) async fn download(
     State(context): State<Context>,
     Extension(caller): Extension<Caller>,
     Path(path): Path<String>,
+    extensions: Extensions,
 ) -> Result<Response, Refused> {
-    sent(&context, &caller, Place::read(&path)?).await
+    sent(
+        &context,
+        &caller,
+        &Guard::files(&extensions)?,
+        Place::read(&path)?,
+    )
+    .await
 }
 
 /// A file of a run, as a browser asks for it.
@@ -122,7 +142,7 @@ pub(super) async fn of_run(asked: Asked) -> Result<Response, Refused> {
         id: asked.fields.run_id()?.to_owned(),
         path: plain(asked.fields.text("path")?)?,
     };
-    sent(&asked.context, &asked.caller, place).await
+    sent(&asked.context, &asked.caller, &asked.files, place).await
 }
 
 /// A file of a registered version, as a browser asks for it.
@@ -136,7 +156,7 @@ pub(super) async fn of_registered(asked: Asked) -> Result<Response, Refused> {
         number: number.ok_or_else(|| asked.fields.missing("version"))?,
         path: plain(asked.fields.text("path")?)?,
     };
-    sent(&asked.context, &asked.caller, place).await
+    sent(&asked.context, &asked.caller, &asked.files, place).await
 }
 
 /// Takes a file away, or everything in a folder.

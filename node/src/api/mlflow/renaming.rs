@@ -22,6 +22,7 @@ pub(super) async fn rename(asked: Asked) -> Answer {
     let old = Registered::named(&asked, asked.fields.text("name")?).await?;
     let name = asked.fields.text("new_name")?;
     check_name("new_name", name)?;
+    asked.files.check_model_copy(&old.model.name, &own(name))?;
     for alias in old.aliases.keys() {
         registry::check_unserved(context, caller, &moved(&old, alias, None)).await?;
     }

@@ -76,8 +76,8 @@ async fn is_outside(asked: &Asked, source: &str) -> Result<bool, Refused> {
     Ok(false)
 }
 
-/// What a version from this source is.
-async fn made_from(asked: &Asked, source: &str) -> Result<Made, Refused> {
+/// What a version of the model `target` from this source is.
+async fn made_from(asked: &Asked, source: &str, target: &str) -> Result<Made, Refused> {
     if is_outside(asked, source).await? {
         return elsewhere(asked, source).await;
     }
@@ -106,6 +106,7 @@ async fn made_from(asked: &Asked, source: &str) -> Result<Made, Refused> {
         Source::Version(model, which) => (model, which),
     };
     let found = Registered::named(asked, &model).await?;
+    asked.files.check_model_copy(&found.model.name, target)?;
     let number = which.or_else(|alias| {
         let number = found.aliases.get(&super::names::own(&alias)).copied();
         number.ok_or_else(|| Refused::missing(format!("Registered model alias {alias} not found.")))
@@ -150,7 +151,7 @@ pub(super) async fn create(asked: Asked) -> Answer {
         spec,
         kept,
         elsewhere,
-    } = made_from(&asked, source).await?;
+    } = made_from(&asked, source, &model).await?;
     notes.extend(kept.map(|why| (note::KEPT.to_owned(), why)));
     notes.extend(elsewhere.map(|place| (note::ELSEWHERE.to_owned(), place)));
     let version = registry::register(context, caller, caller.next_request_id(), (&model, spec)).await?;

@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::Response;
 use covey_proto::convert::inference::{json, repository};
 use covey_proto::inference::{
@@ -15,6 +15,7 @@ use serde_json::{Value as Json, json};
 use super::body::{of_json, reply};
 use super::settings::object;
 use super::{Model, Refused};
+use crate::api::front::Guard;
 use crate::api::inference::InferenceApi;
 use crate::caller::Caller;
 
@@ -29,8 +30,10 @@ pub(super) async fn metadata(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
     Path(path): Path<Model>,
+    extensions: Extensions,
 ) -> Result<Response, Refused> {
-    let model = api.model(&caller, (&path.model, &path.version)).await?;
+    let sight = Guard::sight(&extensions);
+    let model = api.model(&caller, (&path.model, &path.version), &sight).await?;
     Ok(reply(&json::metadata(&(&model).into())))
 }
 
@@ -38,8 +41,10 @@ pub(super) async fn config(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
     Path(path): Path<Model>,
+    extensions: Extensions,
 ) -> Result<Response, Refused> {
-    let model = api.model(&caller, (&path.model, &path.version)).await?;
+    let sight = Guard::sight(&extensions);
+    let model = api.model(&caller, (&path.model, &path.version), &sight).await?;
     Ok(reply(&json::config(&(&model).into())))
 }
 

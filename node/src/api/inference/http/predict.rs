@@ -11,6 +11,7 @@ use tonic::Status;
 
 use super::body::{JSON_LENGTH, predictions, receive, reply, text};
 use super::{Model, Refused};
+use crate::access::Sight;
 use crate::api::front::Guard;
 use crate::api::inference::InferenceApi;
 use crate::api::inference::infer::ELEMENT_BYTES;
@@ -52,7 +53,8 @@ async fn request(
 ) -> Result<InferRequest, Refused> {
     let header = Some(text(headers, &JSON_LENGTH)).filter(|header| !header.is_empty());
     if header == Some("0") {
-        let model = api.model(caller, (&model, &version)).await?;
+        // A caller that may predict sees all of the metadata.
+        let model = api.model(caller, (&model, &version), &Sight::full()).await?;
         return Ok(json::raw_request(&model, &version, body)?);
     }
     let (elements, header) = (elements(&body, header), header.map(str::to_owned));

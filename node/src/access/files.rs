@@ -1,0 +1,176 @@
+//! Authorizes access to stored files, for every protocol, by the objects that own them.
+//!
+//! Files are content-addressed, so a chunk can have several owners or none. A caller may read a chunk if it may read any one owner, or
+//! has uploaded the chunk itself. A chunk without an owner may have belonged to any object, and requires permission to read all of them.
+//! A caller that may take backups may read every chunk.
+//!
+//! Invariants: knowing a hash grants nothing; only the chunk list of a client's manifest is used, never its name or file hash; attaching a
+//! file to an object or using it as an input requires the same permission as downloading it; downloads and denials are audited.
+
+mod owner;
+mod owner_cache;
+mod search;
+mod uploads;
+
+use bytes::Bytes;
+use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::registry::Artifact;
+use covey_state::{Key, RequestId};
+use futures::stream::{BoxStream, StreamExt as _};
+
+use super::{Door, Sight, Visitor};
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::error::{Failure, chain};
+use owner::Decision;
+pub(super) use owner_cache::OwnerCache;
+use search::Search;
+
+/// The RPC whose permissions give access to all stored data.
+const BACKUP: &str = "covey.v1.Cluster/BackupGroup";
+/// The kinds of objects that a file without an owner may have come from. Deployments stand for their batch predictions.
+const OWNER_KINDS: [ObjectKind; 4] = [
+    ObjectKind::Dataset,
+    ObjectKind::Model,
+    ObjectKind::Experiment,
+    ObjectKind::Deployment,
+];
+
+/// The content of a file, chunk by chunk.
+type Content = BoxStream<'static, Result<Bytes, Failure>>;
+
+/// One request's access to stored files.
+pub struct FileAccess {
+    context: Context,
+    door: Door,
+    visitor: Visitor,
+    caller: Caller,
+    sight: Sight,
+}
+
+impl FileAccess {
+    /// The access of the sender of a request.
+    pub fn new(door: &Door, visitor: &Visitor, caller: &Caller) -> Self {
+        Self {
+            context: door.context().clone(),
+            door: door.clone(),
+            visitor: visitor.clone(),
+            caller: caller.clone(),
+            sight: Sight::of(door, visitor, caller.request_id),
+        }
+    }
+
+    /// Streams a file that the client has identified by its manifest.
+    pub async fn download(&self, file: Artifact) -> Result<Content, Failure> {
+        if self.visitor.is_proved() {
+            let mut search = Search::new(self, &file);
+            if self.may_back_up() {
+                // The owner is needed only for the audit record, so a backup does not depend on finding it.
+                if let Err(failure) = search.find_owners_for_audit().await {
+                    tracing::debug!(error = chain(&failure), "owner of a downloaded file not found");
+                }
+            } else {
+                self.authorize(&mut search, &file).await?;
+            }
+            if search.owners.is_empty() || !search.pending.is_empty() {
+                self.audit_read(Object::all(ObjectKind::Artifact));
+            }
+            search.owners.into_iter().for_each(|owner| self.audit_read(owner));
+        }
+        Ok(self.context.artifacts.chunks(file.chunks).boxed())
+    }
+
+    /// Streams a file that this node has read from the record at `owner`.
+    pub async fn download_from(&self, owner: &Key, file: Artifact) -> Result<Content, Failure> {
+        if self.visitor.is_proved() {
+            let record = self.record(owner).await?;
+            let record = record.ok_or_else(|| Failure::not_found("file", &file.name))?;
+            match self.decide(owner, &record, &file).await? {
+                Decision::Allow(object) => self.audit_read(object),
+                Decision::Deny(object, reason) => return Err(self.deny(object, &file, &reason)),
+            }
+        }
+        Ok(self.context.artifacts.chunks(file.chunks).boxed())
+    }
+
+    /// Checks that the caller may read the files that its request attaches to an object or uses as inputs.
+    pub async fn check_inputs(&self, files: &[Artifact]) -> Result<(), Failure> {
+        if !self.visitor.is_proved() || self.may_back_up() {
+            return Ok(());
+        }
+        for file in files {
+            let mut search = Search::new(self, file);
+            // Inputs have usually just been uploaded to this node, which saves the search.
+            self.remove_local_uploads(&mut search.pending);
+            self.authorize(&mut search, file).await?;
+            search.owners.into_iter().for_each(|owner| self.audit_read(owner));
+        }
+        Ok(())
+    }
+
+    /// Checks that copying versions between two models gives the caller no new files. Copies keep their lineage, and with it their PII
+    /// restrictions.
+    pub fn check_model_copy(&self, from: &str, to: &str) -> Result<(), Failure> {
+        if !self.may(Action::Read, &Object::named(ObjectKind::Model, to)) {
+            return Ok(());
+        }
+        let needed = [(Action::Read, Object::named(ObjectKind::Model, from))];
+        self.door.judge(&self.visitor, self.caller.request_id, &needed)
+    }
+
+    /// Caches the owner of a file that the caller is about to download.
+    pub fn expect_download(&self, owner: &Key, file: &Artifact) {
+        if self.visitor.is_proved() {
+            self.door.owner_cache().insert(file, owner);
+        }
+    }
+
+    async fn authorize(&self, search: &mut Search<'_>, file: &Artifact) -> Result<(), Failure> {
+        search.find_owners().await?;
+        let mut foreign = search.pending.clone();
+        self.remove_local_uploads(&mut foreign);
+        let receipts = self.remove_remote_uploads(&mut foreign).await;
+        if let Some((object, reason)) = foreign.iter().find_map(|chunk| search.denials.get(chunk)) {
+            return Err(self.deny(object.clone(), file, reason));
+        }
+        let may_read_all = |kind: &ObjectKind| self.may(Action::Read, &Object::all(*kind));
+        if foreign.is_empty()
+            || receipts == uploads::Receipts::Unsupported
+            || OWNER_KINDS.iter().all(may_read_all)
+        {
+            return Ok(());
+        }
+        let reason = "it belongs to no object, and no running node has a record of this account uploading it; upload it again";
+        Err(self.deny(Object::all(ObjectKind::Artifact), file, reason))
+    }
+
+    fn may(&self, action: Action, object: &Object) -> bool {
+        let control = self.context.control.current();
+        control
+            .access
+            .rules
+            .decide(&self.visitor.principal, action, object)
+            .is_allowed()
+    }
+
+    fn may_back_up(&self) -> bool {
+        let needed = covey_proto::access::call(BACKUP).and_then(|call| call.rights(&[]).ok());
+        needed.is_some_and(|needed| needed.iter().all(|(action, object)| self.may(*action, object)))
+    }
+
+    fn audit_read(&self, object: Object) {
+        self.door.was_shown(&self.visitor, object, self.request_id());
+    }
+
+    /// Audits a denial and returns its error.
+    fn deny(&self, object: Object, file: &Artifact, reason: &str) -> Failure {
+        self.door.was_denied(&self.visitor, object, self.request_id());
+        let (user, file) = (&self.visitor.principal.name, file.name.escape_debug());
+        let reason = format!("`{user}` may not read file `{file}`: {reason}");
+        Failure::Denied { reason }
+    }
+
+    fn request_id(&self) -> RequestId {
+        self.caller.request_part(0)
+    }
+}

@@ -1,0 +1,136 @@
+//! The permissions that each kind of owner requires for its files.
+
+use covey_cluster::Consistency;
+use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::dataset::DatasetManifest;
+use covey_state::job::Job;
+use covey_state::registry::{Artifact, ModelVersion};
+use covey_state::tracking::RunPart;
+use covey_state::{Key, Record};
+
+use super::FileAccess;
+use crate::access::pii_lineage::stored_manifest;
+use crate::error::Failure;
+use crate::tracking;
+
+/// Whether one owner lets the caller read a file.
+pub(super) enum Decision {
+    /// This object does.
+    Allow(Object),
+    /// This object does not, for this reason.
+    Deny(Object, String),
+}
+
+impl FileAccess {
+    /// The current record at the key of an owner.
+    pub(super) async fn record(&self, key: &Key) -> Result<Option<Record>, Failure> {
+        let groups = &self.context.groups;
+        let group = groups.group_of_name(key.name().map_or("", String::as_str));
+        groups
+            .get(&self.caller, group, key.clone(), Consistency::Linearizable)
+            .await
+    }
+
+    /// Decides on one of the files of a record.
+    pub(super) async fn decide(
+        &self,
+        key: &Key,
+        record: &Record,
+        file: &Artifact,
+    ) -> Result<Decision, Failure> {
+        match (key, record) {
+            (_, Record::ModelVersion(version)) => self.decide_model(version).await,
+            (_, Record::Dataset(manifest)) => Ok(self.decide_dataset(manifest, file)),
+            (_, Record::Job(job)) => self.decide_job(job).await,
+            (Key::RunFile(run, _), Record::RunFile(_)) => self.decide_run(run).await,
+            _ => Err(Failure::internal(
+                "authorizing a file",
+                format!("{key:?} has no access rule"),
+            )),
+        }
+    }
+
+    async fn decide_model(&self, version: &ModelVersion) -> Result<Decision, Failure> {
+        let model = Object::named(ObjectKind::Model, &version.model);
+        if !self.may(Action::Read, &model) {
+            return Ok(self.unreadable(model));
+        }
+        let hidden = self
+            .sight
+            .hidden_in_model(&self.context, &self.caller, &version.spec)
+            .await?;
+        Ok(unless_hidden(model, &hidden.into_columns()))
+    }
+
+    fn decide_dataset(&self, manifest: &DatasetManifest, file: &Artifact) -> Decision {
+        let dataset = Object::named(ObjectKind::Dataset, &manifest.spec.name);
+        if !self.may(Action::Read, &dataset) {
+            return self.unreadable(dataset);
+        }
+        // The other file of a training set is its uploaded spine, which has no values from the feature store.
+        match file.chunks == manifest.artifact.chunks {
+            true => unless_hidden(dataset, &self.sight.hidden_in_dataset(manifest)),
+            false => Decision::Allow(dataset),
+        }
+    }
+
+    /// The files of a batch prediction are readable by callers that may read the job or could have submitted it. The output repeats
+    /// the input rows, so the rules of the training set apply too.
+    async fn decide_job(&self, job: &Job) -> Result<Decision, Failure> {
+        let (object, spec) = (Object::named(ObjectKind::Job, &job.id), &job.spec);
+        let may_submit = spec.batch.as_ref().is_some_and(|batch| {
+            let deployment = Object::named(ObjectKind::Deployment, &batch.deployment);
+            self.may(Action::Write, &object) && self.may(Action::Predict, &deployment)
+        });
+        if !may_submit && !self.may(Action::Read, &object) {
+            return Ok(self.unreadable(object));
+        }
+        if spec.dataset.is_empty() {
+            return Ok(Decision::Allow(object));
+        }
+        let manifest =
+            stored_manifest(&self.context, &self.caller, &spec.dataset, spec.dataset_version).await?;
+        Ok(
+            match manifest.map(|manifest| self.decide_dataset(&manifest, &manifest.artifact)) {
+                Some(Decision::Allow(_)) => Decision::Allow(object),
+                Some(denied @ Decision::Deny(..)) => denied,
+                None => Decision::Deny(object, "the training set of its job no longer exists".to_owned()),
+            },
+        )
+    }
+
+    async fn decide_run(&self, run: &str) -> Result<Decision, Failure> {
+        // The files of a run that is being purged can outlive the run and its experiment.
+        let mut experiment = Object::all(ObjectKind::Experiment);
+        if let Some(Record::Run(run)) = self.record(&Key::Run(run.to_owned(), RunPart::Head)).await? {
+            match tracking::experiment(&self.context, &self.caller, run.experiment).await {
+                Ok(found) => experiment.name = Some(found.name),
+                Err(Failure::NotFound { .. }) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(match self.may(Action::Read, &experiment) {
+            true => Decision::Allow(experiment),
+            false => self.unreadable(experiment),
+        })
+    }
+
+    /// A denial that names the owner only if the caller may know of it.
+    fn unreadable(&self, owner: Object) -> Decision {
+        let reason = match self.may(Action::Describe, &owner) {
+            true => format!("it requires the permission `read {owner}`"),
+            false => format!("it requires permission to read the {} that owns it", owner.kind),
+        };
+        Decision::Deny(owner, reason)
+    }
+}
+
+fn unless_hidden(owner: Object, hidden: &[String]) -> Decision {
+    if hidden.is_empty() {
+        return Decision::Allow(owner);
+    }
+    let columns = hidden.join("`, `");
+    let reason =
+        format!("{owner} holds personal data from `{columns}`, which requires `read` on the PII columns");
+    Decision::Deny(owner, reason)
+}

@@ -1,0 +1,48 @@
+//! Names the model versions that were trained on an erased entity.
+//!
+//! Their files hold categories, ranges and split thresholds from the training set. They are not erased, because versions are immutable
+//! and may be serving.
+
+use covey_state::{Key, Record};
+
+use super::datasets::{KIND, Verdicts};
+use super::{Held, Report};
+use crate::caller::Caller;
+use crate::context::Context;
+use crate::error::Failure;
+
+/// Adds those versions to the report. `sets` says which training sets hold one of the entities.
+pub(super) async fn name_affected(
+    ctx: &Context,
+    caller: &Caller,
+    sets: &Verdicts,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let mut versions = ctx
+        .groups
+        .list(caller, Key::ModelVersion(String::new(), 0))
+        .await?;
+    versions.sort_by(|(one, _), (other, _)| one.cmp(other));
+    for (_, record) in versions {
+        let Record::ModelVersion(version) = record else {
+            continue;
+        };
+        let Some(dataset) = &version.spec.lineage.dataset else {
+            continue;
+        };
+        let title = format!("{} version {}", dataset.0, dataset.1);
+        let finding = match sets.get(dataset) {
+            Some(Held::No) => continue,
+            Some(Held::Yes) if report.erased.contains_key(&(KIND, title.clone())) => "held these entities",
+            Some(Held::Yes) => "was erased earlier and may have held these entities",
+            Some(Held::Unknown) => "may hold these entities",
+            None => "is not in this cluster and could not be searched",
+        };
+        report.left.push(format!(
+            "model `{}@{}`, trained on `{title}`, which {finding}: its files and report can contain their values; retrain it on a new \
+             training set",
+            version.model, version.number
+        ));
+    }
+    Ok(())
+}
