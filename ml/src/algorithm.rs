@@ -113,7 +113,7 @@ pub enum Algorithm {
         /// Their names, sorted by bytes. A class has the place of its name as its number.
         classes: Vec<String>,
     },
-    /// Gaussian naive Bayes.
+    /// Naive Bayes: Gaussian for numbers, categorical for strings.
     Bayes {
         /// Share of the greatest column variance added to every variance.
         variance_smoothing: f64,

@@ -1,8 +1,9 @@
-//! Gaussian naive Bayes for any number of classes, by all nodes: each partition sends the counts, means and squared deviations of its
+//! Naive Bayes for any number of classes, by all nodes: each partition sends the counts, means and squared deviations of its
 //! classes once.
 //!
-//! The model is that of scikit-learn's `GaussianNB`: shares of the classes as priors, and to every variance a share of the greatest
-//! variance of all columns is added.
+//! Numbers follow scikit-learn's `GaussianNB`: class frequencies are the priors, and a fraction of the largest variance is added to
+//! every variance. Categories and missing-value flags follow its `CategoricalNB` with add-one smoothing. A Gaussian does not suit them:
+//! a category that a class never had would get a variance near 0 and outweigh all other features.
 //!
 //! Invariant: the parameters depend only on the partitions and their order.
 
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::error::{Error, Result};
 use crate::linear::check_lengths;
 use crate::model::parameters::GaussianClass;
-use crate::preprocess::encode::Design;
+use crate::preprocess::encode::{Design, Indicators};
 
 /// Stands for the logarithm of a share of 0: no row had the class.
 const NEVER: f64 = -1e300;
@@ -98,27 +99,44 @@ impl ClassMoments {
         Ok(())
     }
 
-    /// The parameters of each class.
-    pub fn fit(&self, variance_smoothing: f64) -> Vec<GaussianClass> {
+    /// The parameters of each class, for a design of `numbers` numeric columns followed by `indicators`.
+    pub(crate) fn fit(
+        &self,
+        variance_smoothing: f64,
+        numbers: usize,
+        indicators: &[Indicators],
+    ) -> Vec<GaussianClass> {
         let mut all = Moments::default();
         self.0.iter().for_each(|class| all.merge(class));
         let rows = all.rows as f64;
-        let greatest = all.deviations.iter().map(|sum| sum / rows).fold(0.0, f64::max);
-        // If no column varies, the priors alone decide.
+        let greatest = all.deviations[..numbers]
+            .iter()
+            .map(|sum| sum / rows)
+            .fold(0.0, f64::max);
+        // Keeps variances positive if no column varies.
         let added = variance_smoothing * if greatest > 0.0 { greatest } else { 1.0 };
         let class = |class: &Moments| {
             let variance = |sum: &f64| sum / class.rows.max(1) as f64 + added;
-            let variances: Vec<f64> = class.deviations.iter().map(variance).collect();
+            let mut variances: Vec<f64> = class.deviations[..numbers].iter().map(variance).collect();
             let spread = |variance: &f64| libm::log(2.0 * std::f64::consts::PI * variance);
-            let constant = match class.rows {
+            let mut constant = match class.rows {
                 0 => NEVER,
                 of_class => {
                     libm::log(of_class as f64 / rows) - variances.iter().map(spread).sum::<f64>() / 2.0
                 }
             };
+            let mut means = class.means[..numbers].to_vec();
+            for [unset, set] in indicators.iter().flat_map(|group| class.log_likelihoods(group)) {
+                // The model format, which earlier releases also score, has only Gaussian terms. With this mean and a variance
+                // of 1, the term is exactly `unset` at 0 and `set` at 1.
+                let mean = set - unset + 0.5;
+                constant += unset + mean * mean / 2.0;
+                means.push(mean);
+                variances.push(1.0);
+            }
             GaussianClass {
                 constant,
-                means: class.means.clone(),
+                means,
                 variances,
             }
         };
@@ -127,6 +145,25 @@ impl ClassMoments {
 }
 
 impl Moments {
+    /// The log-likelihood that each column of a feature contributes when it is 0 and when it is 1.
+    fn log_likelihoods(&self, indicators: &Indicators) -> Vec<[f64; 2]> {
+        let rows = self.rows as f64;
+        let smoothed =
+            |frequency: f64, outcomes: usize| libm::log((frequency * rows + 1.0) / (rows + outcomes as f64));
+        match indicators {
+            Indicators::Missing(column) => {
+                let missing = self.means[*column];
+                vec![[smoothed(1.0 - missing, 2), smoothed(missing, 2)]]
+            }
+            Indicators::OneHot(columns) => {
+                let frequencies = self.means[columns.clone()].iter();
+                frequencies
+                    .map(|frequency| [0.0, smoothed(*frequency, columns.len())])
+                    .collect()
+            }
+        }
+    }
+
     /// The pairwise update of Chan, Golub and LeVeque (1979).
     fn merge(&mut self, next: &Moments) {
         if self.rows == 0 {
@@ -171,7 +208,8 @@ mod tests {
         let mut merged = of(0..1);
         merged.merge(&of(1..25)).unwrap();
         merged.merge(&of(25..40)).unwrap();
-        let (merged, whole) = (merged.fit(1e-9), of(0..40).fit(1e-9));
+        let [merged, whole] =
+            [merged, of(0..40)].map(|moments| moments.fit(1e-9, 1, &[Indicators::Missing(1)]));
         for (merged, whole) in merged.iter().zip(&whole) {
             assert!((merged.constant - whole.constant).abs() < 1e-12);
             for column in 0..2 {

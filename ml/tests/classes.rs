@@ -123,10 +123,8 @@ fn every_classifier_learns_the_names_of_a_text_column() {
         let right = found.predictions.iter().zip(labels.iter());
         let right = right.filter(|(class, label)| Some(&*model.classes()[**class as usize]) == *label);
         let right = right.count() as f64 / 400.0;
-        // Colours are anything but normal: scikit-learn's naive Bayes finds 0.32 of the classes.
-        let least = if algorithm == "naive_bayes" { 0.3 } else { 0.6 };
         assert!(
-            right > least && (artifact.metrics["accuracy"] - right).abs() < 1e-12,
+            right > 0.6 && (artifact.metrics["accuracy"] - right).abs() < 1e-12,
             "{algorithm}: {right}"
         );
         assert!(

@@ -8,6 +8,8 @@
 
 mod means;
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::error::Result;
@@ -122,6 +124,15 @@ enum Slot {
     Categorical(CategoricalSlot),
 }
 
+/// The 0/1 columns of one feature.
+#[derive(Debug, Clone)]
+pub(crate) enum Indicators {
+    /// Set if a number is missing.
+    Missing(usize),
+    /// One column per category, including "other" and "missing".
+    OneHot(Range<usize>),
+}
+
 /// A preprocessor made ready to encode: every feature knows its columns.
 #[derive(Debug, Clone)]
 pub struct Encoder {
@@ -190,6 +201,23 @@ impl Encoder {
     /// Number of columns of the designs it makes, without the intercept.
     pub fn columns(&self) -> usize {
         self.columns
+    }
+
+    /// The columns that follow the numeric ones, grouped by feature.
+    pub(crate) fn indicators(&self) -> Vec<Indicators> {
+        let mut next = self.numeric_columns;
+        let mut take = |count: usize| {
+            next += count;
+            next - count..next
+        };
+        let groups = self.slots.iter().filter_map(|slot| match slot {
+            Slot::Numeric(slot) => slot.missing.map(|_| Indicators::Missing(take(1).start)),
+            Slot::Categorical(slot) => {
+                let special = slot.other.iter().chain(&slot.missing).count();
+                Some(Indicators::OneHot(take(slot.categories.len() + special)))
+            }
+        });
+        groups.collect()
     }
 
     /// Encodes every row of a frame; columns are found by name and checked for their kind.

@@ -22,6 +22,7 @@ use crate::linear::GramSums;
 use crate::logistic::{Descent, Ending, LogisticSums, classes};
 use crate::model::parameters::Parameters;
 use crate::preprocess::Preprocessor;
+use crate::preprocess::encode::Encoder;
 
 use super::TrainingSpec;
 use super::growing::Growing;
@@ -213,12 +214,18 @@ impl Fit {
     }
 
     /// Advances by one round of partials, and returns the outcome once there is one.
-    pub(super) fn step(&mut self, partials: Vec<Partial>) -> Result<Option<Found>> {
+    pub(super) fn step(
+        &mut self,
+        preprocessor: &Preprocessor,
+        partials: Vec<Partial>,
+    ) -> Result<Option<Found>> {
         match self {
             Fit::Gram { l2 } => step_gram(*l2, partials).map(Some),
             Fit::Descent(descent) => step_descent(descent, 1, partials),
             Fit::Classes { descent, classes } => step_descent(descent, *classes, partials),
-            Fit::Moments { variance_smoothing } => step_moments(*variance_smoothing, partials).map(Some),
+            Fit::Moments { variance_smoothing } => {
+                step_moments(*variance_smoothing, preprocessor, partials).map(Some)
+            }
             Fit::Clusters(clustering) => step_clusters(clustering, partials),
             Fit::Local => step_local(partials).map(Some),
             Fit::Bins(plan) => {
@@ -284,7 +291,11 @@ fn step_descent(descent: &mut Descent, intercepts: usize, partials: Vec<Partial>
     }))
 }
 
-fn step_moments(variance_smoothing: f64, partials: Vec<Partial>) -> Result<Found> {
+fn step_moments(
+    variance_smoothing: f64,
+    preprocessor: &Preprocessor,
+    partials: Vec<Partial>,
+) -> Result<Found> {
     let take = |partial| match partial {
         Partial::Moments(moments) => Ok(moments),
         other => Err(unexpected("moments", &other)),
@@ -292,7 +303,8 @@ fn step_moments(variance_smoothing: f64, partials: Vec<Partial>) -> Result<Found
     let moments = merge_in_order(partials, take, |moments: &mut ClassMoments, next| {
         moments.merge(&next)
     })?;
-    let classes = moments.fit(variance_smoothing);
+    let indicators = Encoder::new(preprocessor).indicators();
+    let classes = moments.fit(variance_smoothing, preprocessor.numeric_columns(), &indicators);
     let parameters = match <[_; 2]>::try_from(classes) {
         Ok([negative, positive]) => Parameters::NaiveBayes { negative, positive },
         Err(several) => Parameters::Bayes(several),

@@ -185,7 +185,7 @@ impl Trainer {
                 fit,
             } => {
                 let (preprocessor, shapes, mut fit) = (preprocessor.clone(), shapes.clone(), fit.clone());
-                let found = fit.step(partials)?;
+                let found = fit.step(&preprocessor, partials)?;
                 let told = fit.told();
                 let stage = match found {
                     None => Stage::Fit {

@@ -9,9 +9,10 @@ import json
 import pathlib
 
 import numpy as np
+from scipy.special import softmax
 from sklearn.cluster import KMeans
 from sklearn.linear_model import LogisticRegression
-from sklearn.naive_bayes import GaussianNB
+from sklearn.naive_bayes import CategoricalNB, GaussianNB
 
 HERE = pathlib.Path(__file__).parent
 
@@ -35,12 +36,14 @@ scores += rng.gumbel(0, 1, scores.shape)
 labels = np.array(["fraud", "chargeback", "none"])[scores.argmax(axis=1)]
 
 logistic = LogisticRegression(C=0.7, solver="newton-cholesky", tol=1e-14, max_iter=1000).fit(design, labels)
-bayes = GaussianNB(var_smoothing=1e-3).fit(design, labels)
+numbers, categories = design[:, :2], np.column_stack([np.isnan(y), design[:, 3:].argmax(axis=1)])
+bayes = GaussianNB(var_smoothing=1e-3).fit(numbers, labels).predict_joint_log_proba(numbers)
+bayes += CategoricalNB(fit_prior=False).fit(categories, labels).predict_joint_log_proba(categories)
 clusters = {str(k): KMeans(k, n_init=50, tol=0, max_iter=1000, random_state=1).fit(design).inertia_ for k in (2, 4, 8)}
 (HERE / "classes.json").write_text(json.dumps({
     "labels": labels.tolist(), "classes": logistic.classes_.tolist(),
     "coefficients": logistic.coef_.tolist(), "intercepts": logistic.intercept_.tolist(),
     "logistic": logistic.predict_proba(design).tolist(),
-    "bayes": bayes.predict_proba(design).tolist(),
+    "bayes": softmax(bayes, axis=1).tolist(),
     "inertia": clusters,
 }) + "\n")

@@ -123,10 +123,6 @@ fn a_name_of_its_own_for_each_row_leaves_a_model_that_knows_none() {
     for (known, has_labels, _) in kinds() {
         let found = answers(known, Column::text("x", names.clone()), &quarters(30_000)).unwrap();
         let mean = found.iter().sum::<f64>() / found.len() as f64;
-        // Naive Bayes takes a name that it has seen once for a certain sign, as that of scikit-learn does.
-        if known.name == "naive_bayes" {
-            continue;
-        }
         assert!(
             !has_labels || (mean - 0.25).abs() < 0.02,
             "{}: {mean}",

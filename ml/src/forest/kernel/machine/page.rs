@@ -217,11 +217,10 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs avx512_vbmi"]
     fn registers_lead_rows_as_plain_words_say() {
-        // Other processors have nothing to compare.
-        if let Some(lookup) = Wide::detect().lookup() {
-            compare::<1>(lookup);
-            compare::<4>(lookup);
-        }
+        let lookup = Wide::detect().lookup().expect("a CPU with AVX-512 VBMI");
+        compare::<1>(lookup);
+        compare::<4>(lookup);
     }
 }
