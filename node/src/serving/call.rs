@@ -210,7 +210,7 @@ async fn compute(
         )));
         predict(loaded, &rows).inspect(|(_, took)| loaded.account.worked(*took))
     };
-    match expected.is_some_and(|expected| expected <= INLINE_MAX) {
+    match !patience.is_strict && expected.is_some_and(|expected| expected <= INLINE_MAX) {
         true if begun >= patience.until => Err(late(loaded)),
         true if loaded.is_stuck() => Err(stuck(loaded)),
         true => contained(loaded, work),

@@ -22,5 +22,5 @@ pub(super) use answering::answer;
 pub(super) use check::{check, described};
 pub(super) use combining::gather;
 pub(super) use entries::{beside, declared, deployment_of, records};
-pub(super) use fallback::predict;
+pub(super) use fallback::{has_fallback, predict};
 pub(super) use team::{Lineup, Meaning, Who, renew};

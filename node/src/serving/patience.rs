@@ -29,6 +29,8 @@ pub(super) struct Patience<'a> {
     missed: Option<&'a Notify>,
     /// Whether anybody waits for the answer; `None` if the call ends with whoever does.
     is_wanted: Option<&'a (dyn Fn() -> bool + Sync)>,
+    /// Whether even a short call runs in the compute pool, where it can be abandoned if it blocks.
+    pub(super) is_strict: bool,
 }
 
 impl From<Instant> for Patience<'_> {
@@ -37,6 +39,7 @@ impl From<Instant> for Patience<'_> {
             until,
             missed: None,
             is_wanted: None,
+            is_strict: false,
         }
     }
 }
@@ -48,6 +51,7 @@ impl<'a> Patience<'a> {
             until,
             missed: None,
             is_wanted: Some(is_wanted),
+            is_strict: false,
         }
     }
 
@@ -55,6 +59,11 @@ impl<'a> Patience<'a> {
     pub(super) const fn with_others(self, missed: &'a Notify) -> Self {
         let missed = Some(missed);
         Self { missed, ..self }
+    }
+
+    /// Sets whether the deadline must hold even if a normally short call blocks.
+    pub(super) const fn strict(self, is_strict: bool) -> Self {
+        Self { is_strict, ..self }
     }
 
     /// Whether anybody waits for the answer.

@@ -58,6 +58,8 @@ pub(super) struct Asked {
     pub(super) deadline: Instant,
     /// When it was asked.
     pub(super) sent: Instant,
+    /// Whether a fallback has to respond at the deadline, even if the model blocks.
+    pub(super) has_fallback: bool,
 }
 
 /// The answer to a question.

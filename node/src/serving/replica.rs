@@ -136,14 +136,18 @@ impl Kept {
             && let Some(work) = group.pop()
         {
             let is_wanted = || !work.reply.is_closed();
-            let patience = Patience::while_wanted(until, &is_wanted).with_others(&slot.missed);
+            let patience = Patience::while_wanted(until, &is_wanted)
+                .with_others(&slot.missed)
+                .strict(work.asked.has_fallback);
             let scored = work.asked.score(patience).instrument(work.span.clone()).await;
             return self.answer(work, scored, begun);
         }
         let loaded = Arc::clone(&group[0].asked.loaded);
         let inputs: Vec<&Arc<Frame>> = group.iter().map(|work| &work.asked.question.inputs).collect();
         let is_wanted = || group.iter().any(|work| !work.reply.is_closed());
-        let patience = Patience::while_wanted(until, &is_wanted).with_others(&slot.missed);
+        let patience = Patience::while_wanted(until, &is_wanted)
+            .with_others(&slot.missed)
+            .strict(group.iter().any(|work| work.asked.has_fallback));
         match call::score(&loaded, &inputs, patience).await {
             Ok(scored) => {
                 for (work, scored) in group.into_iter().zip(scored) {

@@ -12,7 +12,7 @@ use tracing::Span;
 
 use super::admission::Permit;
 use super::call::INLINE_MAX;
-use super::ensemble::deployment_of;
+use super::ensemble::{deployment_of, has_fallback};
 use super::loaded::Loaded;
 use super::query::PredictQuery;
 use super::question::{Answered, Asked, Place, Question};
@@ -102,8 +102,10 @@ impl<'a> Seat<'a> {
             meter: self.meter,
             deadline: caller.deadline,
             sent: Instant::now(),
+            has_fallback: has_fallback(self.context, self.named.0),
         };
-        if is_short(&asked) {
+        // A model that blocks in this task would also block the timer that triggers the fallback.
+        if !asked.has_fallback && is_short(&asked) {
             let place = Place {
                 context: self.context,
                 name: deployment_of(self.named.0),

@@ -13,9 +13,8 @@ use crate::{learn, request};
 
 const HOUR: i64 = DAY / 24;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_fallback_answers_when_the_model_fails_or_is_too_late() {
-    let faults = "serving::in_place=return;serving::score=1*off->1*panic->1*off->1*sleep(2000)->off";
+/// A node with these faults and the deployment `careful`, whose fallback is 0.25.
+async fn with_constant_fallback(faults: &'static str, replicas: u32) -> Cluster {
     let cluster = Cluster::start_with_faults(1, (0, faults)).await;
     learn(&cluster, 1).await;
     let value = v1::Ensemble {
@@ -25,10 +24,37 @@ async fn the_fallback_answers_when_the_model_fails_or_is_too_late() {
         ..v1::Ensemble::default()
     };
     let careful = v1::DeploymentSpec {
-        replicas: 1,
+        replicas,
         ..spec("careful", value)
     };
     deploy(&cluster, careful).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fallback_responds_while_a_normally_fast_model_blocks_on_every_replica() {
+    let cluster = with_constant_fallback("serving::call=20*off->pause", 4).await;
+    let predict = async |timeout| {
+        let mut request = tonic::Request::new(v1::PredictRequest {
+            deployment: "careful".to_owned(),
+            ..request(inputs(&trips(0..1, 0.0)[..1]), true)
+        });
+        request.set_timeout(timeout);
+        cluster.serving(0).predict(request).await.unwrap().into_inner()
+    };
+    for _ in 0..20 {
+        assert!(!predict(Duration::from_secs(30)).await.fallback);
+    }
+    for _ in 0..4 {
+        let reply = predict(Duration::from_secs(1)).await;
+        assert_eq!((reply.fallback, reply.predictions), (true, vec![0.25]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fallback_answers_when_the_model_fails_or_is_too_late() {
+    let faults = "serving::score=1*off->1*panic->1*off->1*sleep(2000)->off";
+    let cluster = with_constant_fallback(faults, 1).await;
     let some = &trips(0..1, 0.0)[..3];
     let asked = || v1::PredictRequest {
         deployment: "careful".to_owned(),

@@ -11,6 +11,7 @@ use covey_state::ensemble::Fallback;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
+use super::deployment_of;
 use super::entries::entry;
 use crate::caller::Caller;
 use crate::context::Context;
@@ -68,6 +69,26 @@ pub(in crate::serving) async fn predict(
         // sleep: no event reports that a replica on another node is available again, and an immediate retry would only add load.
         tokio::time::sleep(ROUND_PAUSE).await;
     }
+}
+
+/// Whether a fallback stands in for the model of this replica table entry.
+pub(in crate::serving) fn has_fallback(context: &Context, name: &str) -> bool {
+    let catalog = context.control.current();
+    catalog
+        .deployments
+        .get(deployment_of(name))
+        .is_some_and(|deployment| {
+            let spec = &deployment.spec;
+            match spec
+                .ensemble
+                .as_ref()
+                .and_then(|ensemble| ensemble.fallback.as_ref())
+            {
+                Some(Fallback::Model(member)) => entry(spec, member) != name,
+                Some(Fallback::Value(_)) => true,
+                None => false,
+            }
+        })
 }
 
 /// The fallback of the deployment, and its entry if it is a model.
