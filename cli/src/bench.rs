@@ -45,16 +45,19 @@ pub(crate) struct BenchOptions {
     pub group_mib: usize,
     /// For `entities`: the number of entities to write.
     pub entities: usize,
+    /// For `training-job`: the number of training rows.
+    pub training_rows: usize,
 }
 
 /// The names of the benchmarks.
-const NAMES: [&str; 17] = [
+const NAMES: [&str; 18] = [
     "predict",
     "serving",
     "scaling",
     "features",
     "trees",
     "training",
+    "training-job",
     "tracking",
     "consensus",
     "failover",
@@ -114,6 +117,7 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
         "features" => features::measure().await?,
         "trees" => trees::measure().await?,
         "training" => training::measure().await?,
+        "training-job" => training::job::measure(options.training_rows).await?,
         "tracking" => tracking::measure().await?,
         "consensus" => consensus::measure().await?,
         "failover" => named(failover::measure().await?),

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import argparse
 import json
+import socket
+import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -82,13 +84,35 @@ def covey_store(folder: Path) -> Iterator[tuple[Write, Read]]:
 
 
 @contextmanager
+def redis_server(folder: Path) -> Iterator[str]:
+    """Runs Redis without persistence and yields its address."""
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+    with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as server:  # noqa: S603
+        try:
+            if not any("Ready to accept connections" in line for line in server.stdout or ()):
+                raise SystemExit("redis-server did not start")
+            yield f"127.0.0.1:{port}"
+        finally:
+            server.terminate()
+
+
+@contextmanager
 def feast_store(folder: Path) -> Iterator[tuple[Write, Read]]:
-    """Feast's SDK with its local online store."""
+    """Feast's SDK with a Redis online store."""
+    with redis_server(folder) as address:
+        yield feast_client(folder, address)
+
+
+def feast_client(folder: Path, redis: str) -> tuple[Write, Read]:
+    """Creates a Feast repository that uses the Redis server at this address."""
     from feast import Entity, FeatureStore, FeatureView, Field, FileSource, ValueType
     from feast.types import Float64
 
     settings = "project: bench\nprovider: local\nregistry: registry.db\n"
-    settings += "online_store: {type: sqlite, path: online.db}\nentity_key_serialization_version: 3\n"
+    settings += f"online_store: {{type: redis, connection_string: '{redis}'}}\n"
+    settings += "entity_key_serialization_version: 3\n"
     (folder / "feature_store.yaml").write_text(settings)
     store = FeatureStore(str(folder))
     key = Entity(name="key", join_keys=["key"], value_type=ValueType.INT64)
@@ -107,7 +131,7 @@ def feast_store(folder: Path) -> Iterator[tuple[Write, Read]]:
         )
     store.apply(objects)
     features = [f"v{WIDE}:n{place}" for place in range(WIDE)]
-    yield (
+    return (
         lambda rows, numbers: store.write_to_online_store(f"v{numbers}", rows),
         lambda keys: store.get_online_features(features, keys.to_dict("records")).to_df(),
     )

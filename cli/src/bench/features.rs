@@ -20,7 +20,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use comfy_table::Table;
 
-use feast::Feast;
+use super::serving::feast::FeastServer;
+use feast::FeastClient;
 use load::{Cell, Session};
 use redis::Redis;
 use store::Store;
@@ -71,7 +72,7 @@ struct Line {
 struct Systems {
     store: Store,
     redis: Option<Redis>,
-    feast: Option<Feast>,
+    feast: Option<FeastServer>,
 }
 
 /// Runs the benchmark and returns the results by name.
@@ -111,7 +112,7 @@ impl Systems {
         Ok(Self {
             store: Store::start(root).await?,
             redis: Redis::start(root, redis::Sync::Never).await?,
-            feast: Feast::start(root).await?,
+            feast: feast::start(root).await?,
         })
     }
 
@@ -134,7 +135,7 @@ impl Systems {
             Asked::RedisPacked => Session::RedisPacked(redis?.connect().await?),
             Asked::Feast => {
                 let feast = self.feast.as_ref().context("Feast's server does not run")?;
-                Session::Feast(feast.connect().await?)
+                Session::Feast(FeastClient::connect(feast).await?)
             }
         })
     }
@@ -146,7 +147,11 @@ impl Systems {
             Asked::Redis | Asked::RedisPacked => {
                 vec![self.redis.as_ref().context("Redis does not run")?.id()?]
             }
-            Asked::Feast => vec![self.feast.as_ref().context("Feast's server does not run")?.id()?],
+            Asked::Feast => self
+                .feast
+                .as_ref()
+                .context("Feast's server does not run")?
+                .process_ids()?,
         })
     }
 

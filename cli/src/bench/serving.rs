@@ -4,6 +4,7 @@
 //! server and MLServer are chained. The systems take turns, so that a slowdown of the machine affects all of them. The figures of
 //! a peer that is not installed are left out. At last the same model is asked while others are imported, loaded and unloaded.
 
+pub(super) mod feast;
 pub(super) mod http;
 mod load;
 mod neighbour;
@@ -18,6 +19,7 @@ use std::sync::atomic::AtomicU64;
 use anyhow::{Context, Result, ensure};
 use comfy_table::Table;
 
+use feast::FeastServer;
 use load::{Cell, Numbers};
 use neighbour::Neighbour;
 use node::Node;
@@ -59,13 +61,7 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
         Some(programs) => Some(Peer::mlserver(&programs, root, &model).await?),
         None => None,
     };
-    let feast = match peers::programs("feast") {
-        Some(programs) => {
-            let first = target::features_of("place-0");
-            Some(Peer::feast(&programs, root, (&rows::csv(), &first)).await?)
-        }
-        None => None,
-    };
+    let feast = FeastServer::start(root, &rows::csv(), &target::features_of("place-0")).await?;
     let mut lines = lines(&node, mlserver.as_ref(), feast.as_ref())?;
     compare_answers(&lines).await?;
     let numbers: Numbers = Arc::new(AtomicU64::new(COMPARED));
@@ -75,12 +71,15 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
             measured.with_context(|| format!("measuring {}", line.name))?;
         }
     }
+    if let Some(feast) = feast {
+        feast.stop().await?;
+    }
+    if let Some(mlserver) = mlserver {
+        mlserver.stop().await?;
+    }
     let mut neighbour = Neighbour::default();
     for _ in 0..TURNS {
         neighbour.measure(&node, &model, &numbers).await?;
-    }
-    for peer in [feast, mlserver].into_iter().flatten() {
-        peer.stop().await?;
     }
     node.stop().await?;
     println!("{}", table(&lines));
@@ -90,7 +89,7 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
 }
 
 /// What is measured, with the peers that are there.
-fn lines(node: &Node, mlserver: Option<&Peer>, feast: Option<&Peer>) -> Result<Vec<Line>> {
+fn lines(node: &Node, mlserver: Option<&Peer>, feast: Option<&FeastServer>) -> Result<Vec<Line>> {
     let line = |name, clients, target| Line {
         name,
         clients,
@@ -107,8 +106,8 @@ fn lines(node: &Node, mlserver: Option<&Peer>, feast: Option<&Peer>) -> Result<V
         lines.push(line(MLSERVER, 1, mlserver.target(Call::Inputs)?));
         lines.push(line(MLSERVER, BUSY, mlserver.target(Call::Inputs)?));
         if let Some(feast) = feast {
-            let mut chain = mlserver.target(Call::Chain(feast.address.clone()))?;
-            chain.processes.push(feast.id()?);
+            let mut chain = mlserver.target(Call::Chain(feast.address().to_owned()))?;
+            chain.processes.extend(feast.process_ids()?);
             lines.push(line(CHAIN, 1, chain));
         }
     }

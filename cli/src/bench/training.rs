@@ -2,10 +2,11 @@
 //! and on made rows that are hard in one way each. Where labels are rare, a single tree and a forest are compared with those of scikit-learn, too,
 //! and on one set k-means.
 //!
-//! Each training has a process of its own, which takes in the rows, trains, and says what that cost. Ours does the tasks of a job on a
-//! node, with the same code. All libraries get the same rows and the same parameters.
+//! Each training has a process of its own, which takes in the rows, trains, and says what that cost. This times the learner alone;
+//! [`job`] times a whole training job. All libraries get the same rows and the same parameters.
 
 mod flights;
+pub(super) mod job;
 mod made;
 mod ours;
 mod rows;

@@ -16,7 +16,7 @@ use crate::error::CliError;
                   covey bench age --binary covey-0.1.0"
 )]
 pub struct Bench {
-    /// The measurement: predict, serving, scaling, features, trees, training, tracking, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
+    /// The measurement: predict, serving, scaling, features, trees, training, training-job, tracking, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
     #[arg(required_unless_present = "all")]
     name: Option<String>,
     /// All measurements, one after the other
@@ -40,6 +40,9 @@ pub struct Bench {
     /// For groups: the size of the group that moves, at least 1000
     #[arg(long, default_value_t = 5_000, value_name = "MIB")]
     group_mib: usize,
+    /// For training-job: the number of training rows, at least 1000
+    #[arg(long, default_value_t = 2_700_000, value_name = "ROWS")]
+    training_rows: usize,
 }
 
 impl Bench {
@@ -52,6 +55,7 @@ impl Bench {
             large_entries: self.large_entries,
             group_mib: self.group_mib,
             entities: self.entities,
+            training_rows: self.training_rows,
         };
         run(options)
             .await

@@ -1,4 +1,4 @@
-//! Feast's server with the same numbers in its local store.
+//! Loads the benchmark's features into Feast, and reads them over HTTP.
 
 use std::path::Path;
 
@@ -6,38 +6,13 @@ use anyhow::Result;
 use serde::Deserialize;
 
 use super::numbers::{COLUMNS, ENTITIES, name, of};
+use crate::bench::serving::feast::FeastServer;
 use crate::bench::serving::http::Http;
-use crate::bench::serving::peers::{Peer, programs};
 use crate::bench::serving::target::ONLINE_FEATURES;
 
-/// A running server.
-pub(super) struct Feast(Peer);
-
-impl Feast {
-    /// Starts the server. `None`, after saying so, if Feast is not installed.
-    pub(super) async fn start(root: &Path) -> Result<Option<Self>> {
-        let Some(programs) = programs("feast") else {
-            return Ok(None);
-        };
-        let first = question(&[0]);
-        let peer = Peer::feast(&programs, root, (&csv(), &first)).await?;
-        Ok(Some(Self(peer)))
-    }
-
-    /// A new connection.
-    pub(super) async fn connect(&self) -> Result<FeastClient> {
-        Ok(FeastClient(Http::connect(&self.0.address).await?))
-    }
-
-    /// The process id.
-    pub(super) fn id(&self) -> Result<u32> {
-        self.0.id()
-    }
-
-    /// Ends the process.
-    pub(super) async fn stop(self) -> Result<()> {
-        self.0.stop().await
-    }
+/// Starts Feast with all entities. Returns `None` if it is not installed.
+pub(super) async fn start(root: &Path) -> Result<Option<FeastServer>> {
+    FeastServer::start(root, &csv(), &question(&[0])).await
 }
 
 fn csv() -> String {
@@ -76,6 +51,11 @@ struct Column {
 }
 
 impl FeastClient {
+    /// Opens a connection.
+    pub(super) async fn connect(server: &FeastServer) -> Result<Self> {
+        Ok(Self(Http::connect(server.address()).await?))
+    }
+
     /// The numbers of some entities, one entity after the other.
     pub(super) async fn ask(&mut self, entities: &[u64]) -> Result<Vec<f64>> {
         let online = self.0.post(ONLINE_FEATURES, &question(entities)).await?;

@@ -1,5 +1,6 @@
 //! A training set of a year of flights, with three windows as of each scheduled departure, beside the same join with polars and DuckDB. All
-//! of them read what is on disk and write a Parquet file, and their values are compared.
+//! of them read what is on disk and write a Parquet file, and their values are compared. The peers read raw Parquet files. Covey has to
+//! ingest these first, which is timed separately.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -48,10 +49,12 @@ async fn all(cluster: &DemoCluster, peers: &Peers<'_>) -> Result<Vec<(String, f6
     let definitions = peers.folder.join("join.yaml");
     std::fs::write(&definitions, DEFINITIONS)?;
     command::apply(&endpoint, &definitions).await?;
+    let started = Instant::now();
     for key in KEYS {
         let words = ["feature", "push", &format!("by_{key}"), "--file"];
         command::run_with(&endpoint, &words, &peers.folder.join(format!("{key}.parquet"))).await?;
     }
+    let ingestion = started.elapsed().as_secs_f64();
     let examples = peers.folder.join("examples.parquet");
     let build = [
         "dataset",
@@ -77,6 +80,7 @@ async fn all(cluster: &DemoCluster, peers: &Peers<'_>) -> Result<Vec<(String, f6
     Ok(vec![
         ("join_ratio".to_owned(), polars.min(duckdb) / covey),
         ("covey_join_s".to_owned(), covey),
+        ("covey_join_ingestion_s".to_owned(), ingestion),
         ("polars_join_s".to_owned(), polars),
         ("duckdb_join_s".to_owned(), duckdb),
     ])

@@ -6,12 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::numbers::{COLUMNS, ENTITIES, name, of};
 use crate::bench::serving::peers::Peer;
-use crate::demo::free_port;
 
 /// Time limit for an answer.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
@@ -29,32 +27,28 @@ pub(super) enum Sync {
     Always,
 }
 
+/// How an entity is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// A hash with one field per feature.
+    Hash,
+    /// One binary value with all features.
+    Packed,
+}
+
 /// A running server.
 pub(super) struct Redis(Peer);
 
 impl Redis {
     /// Starts a server with the numbers of all entities. `None`, after saying so, if Redis is not installed.
     pub(super) async fn start(root: &Path, sync: Sync) -> Result<Option<Self>> {
-        let is_there = Command::new("redis-server").arg("--version").output().await;
-        if is_there.is_err() {
-            println!(
-                "redis-server is not installed, so Covey is not compared with it; `deploy/prerequisites.sh --bench` installs it"
-            );
+        let options: &[&str] = match sync {
+            Sync::Never => &[],
+            Sync::Always => &["--appendonly", "yes", "--appendfsync", "always"],
+        };
+        let Some(peer) = Peer::redis(&root.join(format!("redis-{sync:?}")), options).await? else {
             return Ok(None);
-        }
-        let folder = root.join(format!("redis-{sync:?}"));
-        std::fs::create_dir_all(&folder)?;
-        let port = free_port()?;
-        let mut command = Command::new("redis-server");
-        command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""]);
-        command.arg("--dir").arg(&folder);
-        if sync == Sync::Always {
-            command.args(["--appendonly", "yes", "--appendfsync", "always"]);
-        }
-        let mut peer = Peer::spawn(command, &folder, port)?;
-        let address = peer.address.clone();
-        peer.comes_up(async || RedisClient::connect(&address).await.map(drop))
-            .await?;
+        };
         let redis = Self(peer);
         if sync == Sync::Never {
             redis.fill().await?;
@@ -67,22 +61,13 @@ impl Redis {
         let mut client = self.connect().await?;
         for first in (0..ENTITIES).step_by(usize::try_from(WRITTEN_AT_ONCE)?) {
             let entities = first..(first + WRITTEN_AT_ONCE).min(ENTITIES);
-            let mut hashes = Hashes::default();
-            for entity in entities.clone() {
-                let numbers = of(entity);
-                hashes.add(entity, &numbers);
-                let packed = numbers.map(f64::to_le_bytes);
-                client.command(&[
-                    b"SET",
-                    format!("packed:{entity}").as_bytes(),
-                    packed.as_flattened(),
-                ]);
+            for layout in [Layout::Hash, Layout::Packed] {
+                let mut writes = Writes::new(layout);
+                entities
+                    .clone()
+                    .for_each(|entity| writes.add(entity, &of(entity)));
+                client.store(&writes).await?;
             }
-            client.send().await?;
-            for _ in entities {
-                client.simple().await?;
-            }
-            client.store(&hashes).await?;
         }
         Ok(())
     }
@@ -167,12 +152,15 @@ impl RedisClient {
         Ok(numbers)
     }
 
-    /// Stores entities as hashes, and waits until Redis has answered for all of them.
-    pub(super) async fn store(&mut self, hashes: &Hashes) -> Result<()> {
-        self.commands.extend_from_slice(&hashes.commands);
+    /// Stores entities, and waits until Redis has answered for all of them.
+    pub(super) async fn store(&mut self, writes: &Writes) -> Result<()> {
+        self.commands.extend_from_slice(&writes.commands);
         self.send().await?;
-        for _ in 0..hashes.count {
-            self.header(b':').await?;
+        for _ in 0..writes.count {
+            match writes.layout {
+                Layout::Hash => self.header(b':').await.map(drop)?,
+                Layout::Packed => self.simple().await?,
+            }
         }
         Ok(())
     }
@@ -244,32 +232,49 @@ impl RedisClient {
     }
 }
 
-/// Commands that store entities as hashes, with a field for each number.
-pub(super) struct Hashes {
+/// Commands that store entities.
+pub(super) struct Writes {
+    layout: Layout,
     commands: Vec<u8>,
     count: usize,
     /// The names of the fields, as words of a command.
     names: [Vec<u8>; COLUMNS],
 }
 
-impl Default for Hashes {
-    fn default() -> Self {
+impl Writes {
+    /// An empty batch.
+    pub(super) fn new(layout: Layout) -> Self {
         let word = |column| {
             let mut word = Vec::new();
             bulk(&mut word, name(column).as_bytes());
             word
         };
         Self {
+            layout,
             commands: Vec::new(),
             count: 0,
             names: std::array::from_fn(word),
         }
     }
-}
 
-impl Hashes {
     /// Adds the command for an entity.
     pub(super) fn add(&mut self, entity: u64, numbers: &[f64; COLUMNS]) {
+        match self.layout {
+            Layout::Hash => self.add_hash(entity, numbers),
+            Layout::Packed => self.add_packed(entity, numbers),
+        }
+        self.count += 1;
+    }
+
+    fn add_packed(&mut self, entity: u64, numbers: &[f64; COLUMNS]) {
+        let to = &mut self.commands;
+        to.extend_from_slice(b"*3\r\n");
+        bulk(to, b"SET");
+        bulk(to, format!("packed:{entity}").as_bytes());
+        bulk(to, numbers.map(f64::to_le_bytes).as_flattened());
+    }
+
+    fn add_hash(&mut self, entity: u64, numbers: &[f64; COLUMNS]) {
         let (to, mut text) = (&mut self.commands, Vec::new());
         append(to, format_args!("*{}\r\n", 2 + 2 * COLUMNS));
         bulk(to, b"HSET");
@@ -280,7 +285,6 @@ impl Hashes {
             to.extend_from_slice(name);
             bulk(to, &text);
         }
-        self.count += 1;
     }
 }
 

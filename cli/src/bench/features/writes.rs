@@ -12,7 +12,7 @@ use covey_state::Value;
 use tokio::sync::{Mutex, mpsc};
 
 use super::numbers::{COLUMNS, name, of};
-use super::redis::{Hashes, Redis, RedisClient, Sync};
+use super::redis::{Layout, Redis, RedisClient, Sync, Writes};
 use super::store::{Store, WRITTEN};
 use crate::demo::command;
 
@@ -32,12 +32,15 @@ pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f
     command::run_with(&store.endpoint()?, &["feature", "push", WRITTEN, "--file"], &file).await?;
     let ours = per_second(begun);
     let mut figures = vec![("covey_written_per_second".to_owned(), ours)];
-    if let Some(redis) = Redis::start(root, Sync::Always).await? {
-        let theirs = synced(&redis, &file).await;
+    for (system, layout) in [("redis", Layout::Hash), ("redis_packed", Layout::Packed)] {
+        let Some(redis) = Redis::start(&root.join(system), Sync::Always).await? else {
+            break;
+        };
+        let theirs = synced(&redis, &file, layout).await;
         redis.stop().await?;
         let theirs = theirs?;
-        figures.insert(0, ("redis_write_ratio".to_owned(), ours / theirs));
-        figures.push(("redis_written_per_second".to_owned(), theirs));
+        figures.insert(0, (format!("{system}_write_ratio"), ours / theirs));
+        figures.push((format!("{system}_written_per_second"), theirs));
     }
     Ok(figures)
 }
@@ -56,19 +59,19 @@ fn rows() -> Result<RecordBatch> {
     Ok(RecordBatch::try_from_iter(columns)?)
 }
 
-async fn synced(redis: &Redis, file: &Path) -> Result<f64> {
+async fn synced(redis: &Redis, file: &Path, layout: Layout) -> Result<f64> {
     let mut clients = Vec::new();
     for _ in 0..CONNECTIONS {
         clients.push(redis.connect().await?);
     }
     let (begun, file) = (Instant::now(), file.to_owned());
     let (sender, batches) = mpsc::channel(CONNECTIONS);
-    let reading = tokio::task::spawn_blocking(move || read(&file, &sender));
+    let reading = tokio::task::spawn_blocking(move || read(&file, layout, &sender));
     let batches = Mutex::new(batches);
     let next = async || batches.lock().await.recv().await;
     let write = async |client: &mut RedisClient| {
-        while let Some(hashes) = next().await {
-            client.store(&hashes).await?;
+        while let Some(writes) = next().await {
+            client.store(&writes).await?;
         }
         anyhow::Ok(())
     };
@@ -78,7 +81,7 @@ async fn synced(redis: &Redis, file: &Path) -> Result<f64> {
 }
 
 /// Makes commands of the rows of the file.
-fn read(file: &Path, batches: &mpsc::Sender<Hashes>) -> Result<()> {
+fn read(file: &Path, layout: Layout, batches: &mpsc::Sender<Writes>) -> Result<()> {
     let everything = Wanted {
         types: Types::default(),
         renames: Vec::new(),
@@ -87,16 +90,16 @@ fn read(file: &Path, batches: &mpsc::Sender<Hashes>) -> Result<()> {
     let mut file = TableFile::open(file, everything, BATCH_ROWS)?;
     let mut entities = 0..;
     while let Some(batch) = file.next_batch()? {
-        let mut hashes = Hashes::default();
+        let mut writes = Writes::new(layout);
         for (row, entity) in (0..batch.rows()).zip(&mut entities) {
             let number = |column: &Vec<Value>| column[row].as_number().unwrap_or(f64::NAN);
-            hashes.add(
+            writes.add(
                 entity,
                 &std::array::from_fn(|column| number(&batch.columns[1 + column])),
             );
         }
         batches
-            .blocking_send(hashes)
+            .blocking_send(writes)
             .ok()
             .context("nobody writes any more")?;
     }

@@ -1,8 +1,9 @@
-"""Makes a Feast repository in the current folder, with the numbers of `rows.csv` in its local online store.
+"""Creates a Feast repository in the current directory and loads `rows.csv` into its online store.
 
-The first column is the key of an entity.
+The argument is the address of a Redis server. The first column of the file is the entity key.
 """
 
+import sys
 from datetime import timedelta
 from pathlib import Path
 
@@ -12,15 +13,20 @@ from feast.types import Float64
 
 SETTINGS = """project: bench
 provider: local
-registry: registry.db
-online_store: {type: sqlite, path: online.db}
+registry:
+  path: registry.db
+  cache_mode: thread
+  cache_ttl_seconds: 3600
+online_store:
+  type: redis
+  connection_string: "{redis}"
 entity_key_serialization_version: 3
 """
 
 
 def main() -> None:
     """Declares an entity, a view with the columns of the file, and the service `numbers`, and stores the rows."""
-    Path("feature_store.yaml").write_text(SETTINGS)
+    Path("feature_store.yaml").write_text(SETTINGS.format(redis=sys.argv[1]))
     rows = pd.read_csv("rows.csv").assign(event_timestamp=pd.Timestamp.now("UTC"))
     rows.to_parquet("rows.parquet")
     key, *names = [str(name) for name in rows if name != "event_timestamp"]
@@ -34,8 +40,11 @@ def main() -> None:
         source=FileSource(path="rows.parquet", timestamp_field="event_timestamp"),
     )
     store = FeatureStore(".")
-    store.apply([entity, numbers, FeatureService(name="numbers", features=[numbers])])
+    # Feast recommends precomputed vectors, one Redis field per entity, for latency-critical services.
+    service = FeatureService(name="numbers", features=[numbers], precompute_online=True, precompute_omit_names=True)
+    store.apply([entity, numbers, service])
     store.write_to_online_store("numbers", rows)
+    store.precompute_feature_service("numbers")
 
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
-//! The servers with which Covey is compared: MLServer, in process, which is its fastest setting, and Feast's server. Each comes
-//! from an environment of its own that `deploy/prerequisites.sh --bench` makes.
+//! The server processes with which Covey is compared. `deploy/prerequisites.sh --bench` installs them. MLServer runs inference in
+//! process, which is its fastest setting.
 //!
 //! Invariant: dropping a server ends its process.
 
@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use serde_json::json;
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use super::http::Http;
-use super::target::{BY_INPUTS, Call, ONLINE_FEATURES, Target};
+use super::target::{BY_INPUTS, Call, Target};
 use crate::demo::free_port;
 
 /// Time limit for a server's first answer; Python reads many files at its first start.
@@ -22,8 +22,6 @@ const COMES_UP_WITHIN: Duration = Duration::from_secs(120);
 const STOP_WITHIN: Duration = Duration::from_secs(10);
 /// The pause between two attempts to reach a starting server.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Makes Feast's store.
-const FEAST_STORE: &str = include_str!("feast_store.py");
 
 /// The programs of a peer, or `None`, after saying so, if it is not installed.
 pub(in crate::bench) fn programs(name: &str) -> Option<PathBuf> {
@@ -78,49 +76,25 @@ impl Peer {
         Ok(peer)
     }
 
-    /// Starts Feast's server with these rows, in CSV with the key in front, in its local store. It is up when it answers the question.
-    pub(in crate::bench) async fn feast(
-        programs: &Path,
-        root: &Path,
-        (rows, question): (&str, &str),
-    ) -> Result<Self> {
-        let folder = root.join("feast");
-        std::fs::create_dir_all(&folder)?;
-        std::fs::write(folder.join("rows.csv"), rows)?;
-        std::fs::write(folder.join("feast_store.py"), FEAST_STORE)?;
-        let mut make = Command::new(programs.join("python"));
-        let made = make
-            .arg("feast_store.py")
-            .current_dir(&folder)
-            .stdin(Stdio::null())
-            .output()
-            .await?;
-        ensure!(
-            made.status.success(),
-            "Feast's store was not made: {}",
-            String::from_utf8_lossy(&made.stderr)
-        );
+    /// Starts an empty Redis, without persistence unless `options` enable it. Prints a notice and returns `None` if it is not installed.
+    pub(in crate::bench) async fn redis(directory: &Path, options: &[&str]) -> Result<Option<Self>> {
+        let version = Command::new("redis-server").arg("--version").output().await;
+        if version.is_err() {
+            println!(
+                "redis-server is not installed, so Covey is not compared with Redis or Feast; `deploy/prerequisites.sh --bench` installs it"
+            );
+            return Ok(None);
+        }
+        std::fs::create_dir_all(directory)?;
         let port = free_port()?;
-        let mut command = Command::new(programs.join("feast"));
-        // Its worker would be replaced after 1,000 requests. Feast and gunicorn leave files in the home folder.
-        command.args([
-            "serve",
-            "--host",
-            "127.0.0.1",
-            "--port",
-            &port.to_string(),
-            "--no-access-log",
-        ]);
-        command.args(["--max-requests", "0", "--registry_ttl_sec", "3600"]);
-        command.current_dir(&folder).env("HOME", &folder);
-        let mut peer = Self::spawn(command, &folder, port)?;
+        let mut command = Command::new("redis-server");
+        command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""]);
+        command.arg("--dir").arg(directory).args(options);
+        let mut peer = Self::spawn(command, directory, port)?;
         let address = peer.address.clone();
-        peer.comes_up(async || {
-            let mut feast = Http::connect(&address).await?;
-            feast.post(ONLINE_FEATURES, question).await.map(drop)
-        })
-        .await?;
-        Ok(peer)
+        peer.comes_up(async || Ok(TcpStream::connect(&address).await.map(drop)?))
+            .await?;
+        Ok(Some(peer))
     }
 
     pub(in crate::bench) fn spawn(mut command: Command, folder: &Path, port: u16) -> Result<Self> {

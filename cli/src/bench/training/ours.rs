@@ -74,7 +74,7 @@ fn partitions(path: &Path, categories: usize) -> Result<Vec<Frame>> {
     Ok(frames.collect::<covey_ml::Result<_>>()?)
 }
 
-fn name(place: usize) -> String {
+pub(super) fn name(place: usize) -> String {
     if place == INPUTS {
         LABEL.to_owned()
     } else {

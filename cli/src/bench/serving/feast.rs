@@ -1,0 +1,85 @@
+//! Feast's Python feature server on a dedicated Redis, configured according to Feast's performance tuning guide.
+
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::{Result, ensure};
+use futures::future::try_join_all;
+use tokio::process::Command;
+
+use super::http::Http;
+use super::peers::{Peer, programs};
+use super::target::ONLINE_FEATURES;
+use crate::demo::free_port;
+
+/// Creates the repository and fills the online store.
+const FEAST_STORE: &str = include_str!("feast_store.py");
+/// `--workers -1` starts 2 × cores + 1 workers. Worker recycling and registry refreshes are kept out of the measurement.
+const SERVE: &str = "serve --host 127.0.0.1 --workers -1 --worker-connections 1000 --no-access-log --gc-freeze \
+                     --max-requests 0 --registry_ttl_sec 3600";
+/// Concurrent connections during warm-up, enough to reach every worker.
+const WARM_UP_CONNECTIONS: usize = 64;
+const WARM_UP_ROUNDS: usize = 5;
+
+/// A running feature server and its online store.
+pub(in crate::bench) struct FeastServer {
+    server: Peer,
+    redis: Peer,
+}
+
+impl FeastServer {
+    /// Stores `rows` (CSV, key first) and warms the server up with `request`. Returns `None` if Feast or Redis is not installed.
+    pub(in crate::bench) async fn start(root: &Path, rows: &str, request: &str) -> Result<Option<Self>> {
+        let Some(programs) = programs("feast") else {
+            return Ok(None);
+        };
+        let Some(redis) = Peer::redis(&root.join("feast-redis"), &[]).await? else {
+            return Ok(None);
+        };
+        let directory = root.join("feast");
+        std::fs::create_dir_all(&directory)?;
+        std::fs::write(directory.join("rows.csv"), rows)?;
+        let mut fill = Command::new(programs.join("python"));
+        fill.args(["-c", FEAST_STORE, &redis.address]);
+        let filled = fill.current_dir(&directory).stdin(Stdio::null()).output().await?;
+        let errors = String::from_utf8_lossy(&filled.stderr);
+        ensure!(
+            filled.status.success(),
+            "cannot fill Feast's online store: {errors}"
+        );
+
+        let port = free_port()?;
+        let mut serve = Command::new(programs.join("feast"));
+        serve.args(SERVE.split(' ')).args(["--port", &port.to_string()]);
+        // Feast and gunicorn write to the home directory.
+        serve.current_dir(&directory).env("HOME", &directory);
+        let mut server = Peer::spawn(serve, &directory, port)?;
+        let address = server.address.clone();
+        server.comes_up(async || send(&address, request).await).await?;
+        for _ in 0..WARM_UP_ROUNDS {
+            try_join_all((0..WARM_UP_CONNECTIONS).map(|_| send(&address, request))).await?;
+        }
+        Ok(Some(Self { server, redis }))
+    }
+
+    /// The HTTP address of the feature server.
+    pub(in crate::bench) fn address(&self) -> &str {
+        &self.server.address
+    }
+
+    /// The processes whose CPU time counts, together with that of their children.
+    pub(in crate::bench) fn process_ids(&self) -> Result<Vec<u32>> {
+        Ok(vec![self.server.id()?, self.redis.id()?])
+    }
+
+    /// Stops the server and Redis.
+    pub(in crate::bench) async fn stop(self) -> Result<()> {
+        self.server.stop().await?;
+        self.redis.stop().await
+    }
+}
+
+async fn send(address: &str, request: &str) -> Result<()> {
+    let mut connection = Http::connect(address).await?;
+    connection.post(ONLINE_FEATURES, request).await.map(drop)
+}
