@@ -3,6 +3,7 @@
 //! Invariant: a write counts as failed only if it certainly did not happen: it was never sent, or the cluster refused it with a
 //! code that is a definite answer. In all other cases its outcome is unknown (see the section on outcomes in README.md).
 
+mod artifacts;
 mod calls;
 
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! The kinds of faults, and the schedule of a run. Pure: the same seed always gives the same schedule.
 //!
 //! The faults of one lane follow each other. The lanes run in parallel, so a node can be killed while another one is partitioned.
+//! The exception is the turnover, which runs once, after all other faults.
 
 use std::time::Duration;
 
@@ -54,6 +55,8 @@ pub enum FaultKind {
     Replace,
     /// Nodes take snapshots of groups, and their logs are cut
     Snapshot,
+    /// After all other faults, every node is replaced by an empty one, back to back
+    Turnover,
 }
 
 /// A sequence of faults that never overlap each other.
@@ -74,7 +77,7 @@ pub enum Lane {
 
 impl FaultKind {
     /// All kinds of faults.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Kill,
         Self::Blackout,
         Self::Pause,
@@ -92,6 +95,7 @@ impl FaultKind {
         Self::Drain,
         Self::Replace,
         Self::Snapshot,
+        Self::Turnover,
     ];
 
     /// The name of the kind in options and in the evidence.
@@ -114,6 +118,7 @@ impl FaultKind {
             Self::Drain => "drain",
             Self::Replace => "replace",
             Self::Snapshot => "snapshot",
+            Self::Turnover => "turnover",
         }
     }
 
@@ -126,7 +131,7 @@ impl FaultKind {
             Self::SlowDisk => Lane::Disks,
             Self::Partition | Self::OneWay | Self::Bridge | Self::Loss | Self::Latency => Lane::Network,
             Self::Clock | Self::NextDay => Lane::Clocks,
-            Self::Drain | Self::Replace | Self::Snapshot => Lane::Members,
+            Self::Drain | Self::Replace | Self::Snapshot | Self::Turnover => Lane::Members,
         }
     }
 }
@@ -164,6 +169,7 @@ pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
     let mut steps = Vec::new();
     for lane in Lane::ALL {
         let mut ours: Vec<FaultKind> = kinds.iter().copied().filter(|kind| kind.lane() == lane).collect();
+        ours.retain(|kind| *kind != FaultKind::Turnover);
         ours.sort_unstable();
         ours.dedup();
         ours.shuffle(&mut random);
@@ -182,6 +188,15 @@ pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
             });
             at_ms += lasts_ms + random.gen_range(CALM_MS);
         }
+    }
+    if kinds.contains(&FaultKind::Turnover) {
+        steps.push(Step {
+            number: 0,
+            kind: FaultKind::Turnover,
+            at_ms: end_ms,
+            lasts_ms: 0,
+            seed: random.r#gen(),
+        });
     }
     steps.sort_by_key(|step| step.at_ms);
     for (index, step) in steps.iter_mut().enumerate() {
@@ -243,6 +258,13 @@ mod tests {
                 assert_eq!(overlapping, None, "seed {seed}: during {step:?}");
             }
         }
+    }
+
+    #[test]
+    fn the_turnover_runs_once_after_all_other_faults() {
+        let steps = plan(7, &FaultKind::ALL, MINUTE);
+        let first = steps.iter().position(|step| step.kind == FaultKind::Turnover);
+        assert_eq!(first, Some(steps.len() - 1));
     }
 
     #[test]

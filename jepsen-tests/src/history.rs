@@ -77,6 +77,22 @@ pub enum Call {
         /// The amount.
         amount: i64,
     },
+    /// Uploads a file and registers a model version that references it.
+    Publish {
+        /// The checksum of the content.
+        checksum: u64,
+    },
+    /// Downloads a file while faults are active.
+    Download,
+    /// Downloads a file that a version references after the cluster has recovered. Retried only if it fails.
+    FinalDownload,
+}
+
+impl Call {
+    /// Whether the request can change the object.
+    pub(crate) fn is_write(&self) -> bool {
+        !matches!(self, Self::Read { .. } | Self::Download | Self::FinalDownload)
+    }
 }
 
 /// The consistency of a read.
@@ -162,6 +178,11 @@ pub enum Answer {
         /// The prediction.
         prediction: f64,
     },
+    /// A completely downloaded file.
+    File {
+        /// The checksum of the content.
+        checksum: u64,
+    },
 }
 
 /// How long writes took to be acknowledged.
@@ -232,9 +253,8 @@ impl Recorder {
     pub fn acknowledgements(&self, part: Range<u64>) -> Acknowledgements {
         let written = self.lock();
         let ours = written.events.iter().filter(|event| {
-            let is_write = !matches!(event.call, Call::Read { .. });
             let within = part.contains(&event.called_us) && part.contains(&event.ended_us);
-            is_write && within && matches!(event.outcome, Outcome::Ok { .. })
+            event.call.is_write() && within && matches!(event.outcome, Outcome::Ok { .. })
         });
         let mut took: Vec<u64> = ours.map(|event| event.ended_us - event.called_us).collect();
         took.sort_unstable();

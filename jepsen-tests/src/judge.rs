@@ -4,6 +4,7 @@
 //! the order of operations (no acknowledged write is missing, nothing is applied twice, no money is lost).
 
 mod append;
+mod artifact;
 mod bank;
 mod follower;
 mod linear;
@@ -95,6 +96,7 @@ pub fn judge(kind: WorkloadKind, history: &[Event]) -> Findings {
     match kind {
         WorkloadKind::Register | WorkloadKind::Rows => linear::registers(&events, &mut findings),
         WorkloadKind::Append => append::judge(&events, &mut findings),
+        WorkloadKind::Artifact => artifact::judge(&events, &mut findings),
         WorkloadKind::Set => set::judge(&events, &mut findings),
         WorkloadKind::Window => window::judge(&events, &mut findings),
         WorkloadKind::Bank => bank::judge(&events, &mut findings),

@@ -193,6 +193,7 @@ impl Nemesis {
                 members::drain(&self.fleet, victim, lasts).await
             }
             FaultKind::Replace => members::replace(&self.fleet).await,
+            FaultKind::Turnover => members::turnover(&self.fleet, &mut random).await,
             FaultKind::Snapshot => members::snapshot(&self.fleet, &mut random).await,
         }
     }

@@ -13,6 +13,9 @@ use covey_jepsen::fleet::{DiskKind, FleetConfig, NetworkKind};
 use covey_jepsen::run::{self, RunConfig};
 use covey_jepsen::workload::WorkloadKind;
 
+/// A soak stops after this many consecutive runs have aborted without a verdict.
+const ABORTS_MAX: usize = 3;
+
 /// Breaks a cluster of real Covey processes, and checks everything that clients were told meanwhile
 #[derive(Debug, Parser)]
 #[command(name = "covey-jepsen", version)]
@@ -89,9 +92,12 @@ struct Run {
     /// Where the evidence goes; must be empty or not be there
     #[arg(long)]
     output: PathBuf,
-    /// Add the run to the results in this file
-    #[arg(long)]
+    /// Record each run, passed or failed, in this file under the commit given by --commit
+    #[arg(long, requires = "commit")]
     results: Option<PathBuf>,
+    /// The commit from which the binary under test was built
+    #[arg(long, requires = "results", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    commit: Option<String>,
     /// Keep the nodes' data after a run that has passed
     #[arg(long)]
     keep: bool,
@@ -169,11 +175,12 @@ impl Run {
 
     async fn run(&self, config: &RunConfig) -> Result<Verdict> {
         println!("seed {}, evidence in {}", config.seed, config.output.display());
-        let verdict = run::run(config).await?;
-        println!("{}", verdict.summary());
-        if let Some(results) = &self.results {
-            Results::append(results, &verdict)?;
+        let outcome = run::run(config).await;
+        if let (Some(results), Some(commit)) = (&self.results, &self.commit) {
+            Results::append(results, commit, config.seed, &outcome)?;
         }
+        let verdict = outcome?;
+        println!("{}", verdict.summary());
         if verdict.passed && !self.keep {
             for node in 1..=covey_jepsen::fleet::NODES_MAX {
                 let data = config.fleet.directory.join(format!("node-{node}"));
@@ -186,6 +193,10 @@ impl Run {
 
     async fn config(&self) -> Result<RunConfig> {
         let covey = self.binary()?;
+        if let Some(results) = &self.results {
+            // Reports an unusable file before the run instead of after it.
+            Results::read(results)?;
+        }
         let fleet = FleetConfig {
             covey,
             directory: std::path::absolute(&self.output)?.join("nodes"),
@@ -247,14 +258,24 @@ impl Soak {
     async fn carry_out(&self) -> Result<bool> {
         let end = tokio::time::Instant::now() + Duration::from_secs_f64(self.hours * 3_600.0);
         let first = self.run.schedule.seed();
-        let (mut passed, mut number) = (true, 0);
-        while tokio::time::Instant::now() < end {
+        let (mut passed, mut number, mut aborts) = (true, 0, 0);
+        while tokio::time::Instant::now() < end && aborts < ABORTS_MAX {
             let mut run = self.run.clone();
             let seed = first.wrapping_add(number);
             run.schedule.seed = Some(seed);
             run.output = self.run.output.join(format!("run-{seed}"));
             let config = run.config().await?;
-            passed &= run.run(&config).await?.passed;
+            match run.run(&config).await {
+                Ok(verdict) => {
+                    passed &= verdict.passed;
+                    aborts = 0;
+                }
+                Err(error) => {
+                    eprintln!("ABORTED, seed {seed}: {error:#}");
+                    passed = false;
+                    aborts += 1;
+                }
+            }
             number += 1;
         }
         Ok(passed)

@@ -1,5 +1,6 @@
 //! A run: starts a cluster, clients and faults, and gives a verdict.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +14,7 @@ use tokio::task::JoinSet;
 use crate::client::Client;
 use crate::divergence;
 use crate::evidence::{self, Demand, Verdict, write_json};
-use crate::fault::{FaultKind, Injected, Lane, plan};
+use crate::fault::{FaultKind, Injected, Lane, Step, plan};
 use crate::fleet::{Clocks, DiskKind, Fleet, FleetConfig};
 use crate::history::{self, Event, Recorder};
 use crate::judge::{Findings, judge};
@@ -25,6 +26,8 @@ use crate::workload::{self, Workload, WorkloadKind};
 const THINK_MS: std::ops::Range<u64> = 5..60;
 /// The smallest number of answered operations per second that a run needs, for each workload.
 const OK_PER_SECOND: f64 = 0.5;
+/// The minimum time for which clients run during the turnover.
+const TURNOVER_MIN: Duration = Duration::from_secs(1);
 
 const HISTORY: &str = "history.jsonl";
 const FAULTS: &str = "faults.json";
@@ -89,38 +92,29 @@ pub async fn run(config: &RunConfig) -> Result<Verdict> {
     let work = Work::prepare(config, &fleet, &recorder).await?;
     // Waits for all replicas, so that a stale read cannot return data from before the workloads' initial writes.
     divergence::settled(&fleet).await?;
-    let began_us = recorder.now_us();
-    let steps = plan(config.seed, &config.faults, config.length);
-    let (work, injected) = under_faults(config, work, (&fleet, &recorder), &steps).await?;
-    let seconds = Duration::from_micros(recorder.now_us() - began_us).as_secs_f64();
-    let mut trouble = evidence::broken(&injected);
-    let healed = match nemesis::restore(&fleet).await {
-        Ok(healed) => u64::try_from(healed.as_millis()).ok(),
-        Err(error) => {
-            trouble.push(format!("the cluster did not heal: {error:#}"));
-            None
-        }
-    };
-    trouble.extend(work.finish().await.into_iter().map(|error| format!("{error:#}")));
-    let history = recorder.history()?;
-    let different = divergence::find(&fleet, &history).await.unwrap_or_else(|error| {
-        trouble.push(format!("the replicas could not be compared: {error:#}"));
-        Vec::new()
-    });
-    trouble.extend(different.iter().take(20).cloned());
-    fleet.stop().await;
-    let verdict = Verdict {
-        passed: false,
-        vacuous: Vec::new(),
-        trouble,
-        seed: config.seed,
-        seconds,
-        network: fleet.network().name().to_owned(),
-        healed_in_ms: healed,
-        findings: Vec::new(),
-        divergent: different.len(),
-        faults: evidence::count(&injected),
-    };
+    let mut run = Run::new(config, fleet, recorder);
+    let mut steps = plan(config.seed, &config.faults, config.length);
+    let turnover = steps.pop_if(|step| step.kind == FaultKind::Turnover);
+    let mut work = run.under_faults(work, &steps, config.length).await?;
+    if let Some(step) = turnover.filter(|_| run.verdict.healed_in_ms.is_some()) {
+        // The turnover deletes every replica, and with them any divergence that the other faults have caused.
+        run.compare_replicas().await?;
+        let (active, idle) = work
+            .0
+            .into_iter()
+            .partition(|(workload, _)| workload.runs_during_turnover());
+        work = run
+            .under_faults(Work(active), &[Step { at_ms: 0, ..step }], TURNOVER_MIN)
+            .await?;
+        work.0.extend(idle);
+    }
+    let errors = work.finish().await;
+    run.verdict
+        .trouble
+        .extend(errors.iter().map(|error| format!("{error:#}")));
+    run.compare_replicas().await?;
+    run.fleet.stop().await;
+    let (history, verdict, injected) = (run.recorder.history()?, run.verdict, run.injected);
     write_json(&output.join(FAULTS), &injected)?;
     conclude(
         output,
@@ -131,20 +125,77 @@ pub async fn run(config: &RunConfig) -> Result<Verdict> {
     .await
 }
 
-/// Lets the clients work until all faults have been repaired.
-async fn under_faults(
-    config: &RunConfig,
-    work: Work,
-    (fleet, recorder): (&Arc<Fleet>, &Arc<Recorder>),
-    steps: &[crate::fault::Step],
-) -> Result<(Work, Vec<Injected>)> {
-    let stop = Arc::new(AtomicBool::new(false));
-    let working = tokio::spawn(work.work_until(stop.clone()));
-    let began = tokio::time::Instant::now();
-    let injected = nemesis::carry_out(fleet, recorder, steps, config.length).await;
-    pause(config.length.saturating_sub(began.elapsed())).await;
-    stop.store(true, Ordering::Relaxed);
-    Ok((working.await.context("the clients have panicked")??, injected))
+/// A run in progress.
+struct Run {
+    fleet: Arc<Fleet>,
+    recorder: Arc<Recorder>,
+    injected: Vec<Injected>,
+    /// Everything observed so far; the findings are added at the end.
+    verdict: Verdict,
+}
+
+impl Run {
+    fn new(config: &RunConfig, fleet: Arc<Fleet>, recorder: Arc<Recorder>) -> Self {
+        let verdict = Verdict {
+            passed: false,
+            vacuous: Vec::new(),
+            trouble: Vec::new(),
+            seed: config.seed,
+            seconds: 0.0,
+            network: fleet.network().name().to_owned(),
+            healed_in_ms: None,
+            findings: Vec::new(),
+            divergent: 0,
+            faults: BTreeMap::new(),
+        };
+        Self {
+            fleet,
+            recorder,
+            injected: Vec::new(),
+            verdict,
+        }
+    }
+
+    /// Runs the clients until the faults have ended, for at least `length`. Then waits for the cluster to recover.
+    async fn under_faults(&mut self, work: Work, steps: &[Step], length: Duration) -> Result<Work> {
+        let stop = Arc::new(AtomicBool::new(false));
+        let working = tokio::spawn(work.work_until(stop.clone()));
+        let began = tokio::time::Instant::now();
+        let injected = nemesis::carry_out(&self.fleet, &self.recorder, steps, length).await;
+        pause(length.saturating_sub(began.elapsed())).await;
+        stop.store(true, Ordering::Relaxed);
+        let work = working.await.context("the clients have panicked")??;
+        let verdict = &mut self.verdict;
+        verdict.seconds += began.elapsed().as_secs_f64();
+        verdict.trouble.extend(evidence::broken(&injected));
+        self.injected.extend(injected);
+        verdict.faults = evidence::count(&self.injected);
+        verdict.healed_in_ms = match nemesis::restore(&self.fleet).await {
+            Ok(healed) => u64::try_from(healed.as_millis()).ok().max(verdict.healed_in_ms),
+            Err(error) => {
+                verdict
+                    .trouble
+                    .push(format!("the cluster did not heal: {error:#}"));
+                None
+            }
+        };
+        Ok(work)
+    }
+
+    /// Adds the differences between replicas to the verdict. The clients must be stopped.
+    async fn compare_replicas(&mut self) -> Result<()> {
+        let verdict = &mut self.verdict;
+        match divergence::find(&self.fleet, &self.recorder.history()?).await {
+            Ok(different) => {
+                verdict.divergent += different.len();
+                verdict.trouble.extend(different.into_iter().take(20));
+            }
+            Err(error) => verdict
+                .trouble
+                .push(format!("the replicas could not be compared: {error:#}")),
+        }
+        Ok(())
+    }
 }
 
 /// Judges a history, and writes the verdict and the timeline.

@@ -3,6 +3,7 @@
 //! A workload only produces histories. [`crate::judge`] decides from the history alone whether the promises were kept.
 
 mod append;
+mod artifact;
 mod bank;
 mod catalog;
 pub(crate) mod dated;
@@ -46,11 +47,13 @@ pub enum WorkloadKind {
     Follower,
     /// Predictions that see one's own writes
     Predict,
+    /// Model files: every acknowledged or referenced file downloads intact
+    Artifact,
 }
 
 impl WorkloadKind {
     /// All workloads.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Register,
         Self::Append,
         Self::Rows,
@@ -59,6 +62,7 @@ impl WorkloadKind {
         Self::Bank,
         Self::Follower,
         Self::Predict,
+        Self::Artifact,
     ];
 
     /// The name of the workload in histories.
@@ -72,6 +76,7 @@ impl WorkloadKind {
             Self::Bank => "bank",
             Self::Follower => "follower",
             Self::Predict => "predict",
+            Self::Artifact => "artifact",
         }
     }
 
@@ -91,6 +96,7 @@ impl WorkloadKind {
             Self::Bank => Arc::new(bank::Banks::new(clients)),
             Self::Follower => Arc::new(follower::Followers::new(clients)),
             Self::Predict => Arc::new(predict::Predictions::new(clients)),
+            Self::Artifact => Arc::new(artifact::Artifacts::default()),
         }
     }
 }
@@ -105,6 +111,11 @@ pub(crate) trait Workload: Send + Sync {
 
     /// Does one operation, or several that belong together. Returns false after an error, so that the client pauses briefly.
     async fn step(&self, client: &mut Client) -> bool;
+
+    /// Whether the clients continue during the turnover. Load slows it down, which lets background repair hide a premature removal.
+    fn runs_during_turnover(&self) -> bool {
+        false
+    }
 
     /// Settles open writes and does the final reads, after all faults have been repaired.
     async fn finish(&self, client: &mut Client) -> Result<()>;

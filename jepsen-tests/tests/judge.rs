@@ -176,3 +176,45 @@ fn followers_show_answers_that_are_older_than_their_bound_or_their_claim() {
     assert_eq!(after_two(read(Fresh::OwnWrites, 1, 50)).stale, 1);
     assert_eq!(after_two(read(Fresh::Linearizable, 9, 0)).stale, 1);
 }
+
+/// The numbers of lost, duplicated and corrupt files after a file with checksum 7 was published and then downloaded.
+fn artifact_anomalies(published: Outcome, downloads: &[(Call, Outcome)]) -> [usize; 3] {
+    let publish = [(Call::Publish { checksum: 7 }, published)];
+    let findings = found(WorkloadKind::Artifact, &[&publish, downloads].concat());
+    assert_eq!(findings.checked, 1);
+    [findings.lost, findings.duplicated, findings.stale]
+}
+
+fn file(checksum: u64) -> Outcome {
+    ok(Answer::File { checksum })
+}
+
+#[test]
+fn an_acknowledged_artifact_must_download_intact_at_the_end() {
+    let check = |downloads: &[(Call, Outcome)]| artifact_anomalies(ok(Answer::Done), downloads);
+    let early = |outcome| (Call::Download, outcome);
+    let last = |outcome| (Call::FinalDownload, outcome);
+    assert_eq!(
+        check(&[early(failed()), last(failed()), last(file(7))]),
+        [0, 0, 0]
+    );
+    assert_eq!(
+        check(&[early(file(7)), last(failed()), last(failed())]),
+        [1, 0, 0]
+    );
+    assert_eq!(check(&[early(file(7))]), [1, 0, 0]);
+    assert_eq!(check(&[last(file(7)), last(file(7))]), [0, 1, 0]);
+    assert_eq!(check(&[last(file(8))]), [0, 0, 1]);
+    assert_eq!(check(&[early(file(8)), last(file(7))]), [0, 0, 1]);
+}
+
+#[test]
+fn an_unacknowledged_artifact_may_be_absent_but_must_download_if_it_is_referenced() {
+    let last = |outcome| [(Call::FinalDownload, outcome)];
+    assert_eq!(artifact_anomalies(unknown(), &[]), [0, 0, 0]);
+    assert_eq!(artifact_anomalies(unknown(), &last(file(7))), [0, 0, 0]);
+    assert_eq!(artifact_anomalies(unknown(), &last(failed())), [1, 0, 0]);
+    assert_eq!(artifact_anomalies(failed(), &[]), [0, 0, 0]);
+    assert_eq!(artifact_anomalies(failed(), &last(file(7))), [0, 1, 0]);
+    assert_eq!(found(WorkloadKind::Artifact, &last(file(7))).stale, 1);
+}

@@ -26,7 +26,7 @@ fn covey() -> std::path::PathBuf {
 /// The faults that certainly take effect within two minutes. Others may not, and then a run proves nothing: a flipped bit may
 /// never be read, and there may be no write while the network is slow. `make jepsen` runs long enough for both.
 const FAULTS: &str = "kill,blackout,pause,disk-full,power-loss,partition,one-way,bridge,loss,clock,next-day,drain,replace,\
-                      snapshot";
+                      snapshot,turnover";
 
 /// The disk that loses power is a file system of this crate, which needs root and FUSE.
 fn disk() -> &'static str {
@@ -67,7 +67,7 @@ fn every_promise_is_kept_while_nodes_die_pause_and_are_cut_off() {
     }
     let verdict = std::fs::read_to_string(output.join("verdict.json")).unwrap();
     let verdict: Verdict = serde_json::from_str(&verdict).unwrap();
-    assert!(verdict.passed && verdict.findings.len() == 8, "{said}");
+    assert!(verdict.passed && verdict.findings.len() == 9, "{said}");
     assert!(verdict.findings.iter().all(|found| found.checked > 0), "{said}");
     let judged_again = Command::new(env!("CARGO_BIN_EXE_covey-jepsen"))
         .arg("check")

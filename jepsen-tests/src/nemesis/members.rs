@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use covey_proto::v1;
 use covey_proto::v1::admin_client::AdminClient;
 use covey_proto::v1::cluster_client::ClusterClient;
 use rand::Rng;
+use rand::seq::SliceRandom;
 use rand_xoshiro::Xoshiro256PlusPlus;
 use tonic::Status;
 
-use super::Effect;
+use super::{Broken, Effect};
 use crate::fleet::Fleet;
 use crate::waiting::{pause, until};
 
 /// The number of the node that joins and leaves; nodes with lower numbers stay.
 pub(super) const GUEST: usize = crate::fleet::NODES_MAX;
-/// The number of the node that temporarily replaces a damaged one.
+/// The number of the node that temporarily replaces another one.
 pub(super) const STAND_IN: usize = GUEST - 1;
 /// Time limit until a node accepts a command, despite other faults.
 const ORDER_LIMIT: Duration = Duration::from_secs(60);
@@ -58,16 +59,46 @@ pub(super) async fn replace(fleet: &Fleet) -> Result<Effect> {
     })
 }
 
+/// Replaces every node, in random order. No other fault is active, so a replacement that does not complete fails the run.
+pub(super) async fn turnover(fleet: &Fleet, random: &mut Xoshiro256PlusPlus) -> Result<Effect> {
+    let mut nodes: Vec<usize> = (1..=fleet.size()).collect();
+    nodes.shuffle(random);
+    let before = member_ids(fleet).await.context(Broken)?;
+    replace_all(fleet, &nodes).await.context(Broken)?;
+    let after = member_ids(fleet).await.context(Broken)?;
+    Ok(Effect {
+        nodes,
+        what: "each node is replaced by an empty one, and its data is deleted".to_owned(),
+        shown: format!("the members were {before:?} and are now {after:?}"),
+        took: after.iter().all(|id| !before.contains(id)),
+    })
+}
+
+/// Each new node takes the address of the node removed before it, so the cluster ends up at the addresses that clients know.
+async fn replace_all(fleet: &Fleet, nodes: &[usize]) -> Result<()> {
+    join(fleet, STAND_IN).await?;
+    for number in nodes {
+        remove(fleet, *number).await?;
+        join(fleet, *number).await?;
+    }
+    remove(fleet, STAND_IN).await
+}
+
+/// The ids of the members, once the cluster has settled.
+async fn member_ids(fleet: &Fleet) -> Result<Vec<String>> {
+    let nodes = fleet.settled(fleet.size()).await?.nodes.into_iter();
+    let members = nodes.filter(|node| node.state() != v1::NodeState::Removed);
+    Ok(members.map(|node| node.id).collect())
+}
+
 /// Adds an empty node and waits until it has replicas. Returns how many.
 pub(super) async fn join(fleet: &Fleet, number: usize) -> Result<u64> {
     let members = (1..=fleet.size()).filter(|member| *member != number);
     let members: Vec<String> = members.map(|member| fleet.api(member)).collect();
     fleet.node(number).await.start(Some(&members.join(","))).await?;
-    let id = until("the new node is a member", MOVE_LIMIT, async || {
-        fleet.id_of(number).await
-    })
-    .await?;
     until("the new node holds a replica", MOVE_LIMIT, async || {
+        // A lagging node may still report the previous member at this address, so the id is looked up each time.
+        let id = fleet.id_of(number).await?;
         node(fleet, &id)
             .await
             .map(|node| node.replicas)
@@ -129,12 +160,19 @@ fn is_removed(refused: &Status) -> bool {
 pub(super) async fn set_state(fleet: &Fleet, id: &str, state: v1::NodeState) -> Result<()> {
     let what = format!("node {id} becomes {state:?}");
     let is_leaving = [v1::NodeState::Decommissioning, v1::NodeState::Removed].contains(&state);
-    until(&what, ORDER_LIMIT, async || {
+    // A removal is rejected until the node's replicas and artifacts have moved.
+    let limit = if state == v1::NodeState::Removed {
+        MOVE_LIMIT
+    } else {
+        ORDER_LIMIT
+    };
+    until(&what, limit, async || {
         for number in 1..=fleet.size() {
             let mut client = ClusterClient::new(fleet.channel(number).ok()?);
             let request = v1::SetNodeStateRequest {
                 node: id.to_owned(),
                 state: state.into(),
+                allow_artifact_loss: false,
             };
             match client.set_node_state(request).await {
                 Ok(_) => return Some(()),

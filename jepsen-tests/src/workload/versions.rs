@@ -69,7 +69,8 @@ async fn make_model(fleet: &Fleet, model: &'static str, artifact: &v1::Artifact)
     Ok(())
 }
 
-fn spec(artifact: &v1::Artifact) -> v1::VersionSpec {
+/// A version of the linear model with this file.
+pub(super) fn spec(artifact: &v1::Artifact) -> v1::VersionSpec {
     v1::VersionSpec {
         artifacts: vec![artifact.clone()],
         algorithm: "linear_regression".to_owned(),
@@ -96,7 +97,7 @@ async fn upload(fleet: &Fleet) -> Result<v1::Artifact> {
 }
 
 /// The linear model in the format of a model file.
-fn line() -> serde_json::Value {
+pub(super) fn line() -> serde_json::Value {
     json!({
         "format_version": 1,
         "algorithm": {"LinearRegression": {"l2": 0.0}},

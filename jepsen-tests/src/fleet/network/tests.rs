@@ -67,14 +67,9 @@ fn reached() -> (bool, bool) {
 }
 
 #[tokio::test]
+#[ignore = "needs namespaces"]
 async fn nodes_reach_each_other_on_a_machine_that_forbids_forwarding() {
-    let machine = match Machine::that_forbids_forwarding().await {
-        Ok(machine) => machine,
-        Err(error) => {
-            eprintln!("not tried, because no namespace can be made here: {error:#}");
-            return;
-        }
-    };
+    let machine = Machine::that_forbids_forwarding().await.unwrap();
     let entrance = Path::new(ENTRANCES).join(&machine.0);
     assert_eq!(within(entrance, reached).join().unwrap(), (true, true));
 }
