@@ -1,4 +1,4 @@
-//! Upgrades three nodes from a release to the built binary, one after the other as `docs/operations.md` describes, while clients
+//! Upgrades three nodes from a release to the built binary, one after the other as the upgrade guide describes, while clients
 //! write and request predictions. Then it finalizes the upgrade, after which the old release must be refused.
 
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::Instant;
 use crate::answers::{Answer, assert_kept};
 use crate::load::{Fleet, Load};
 use crate::nodes::{Nodes, until};
-use crate::release::{self, Release};
+use crate::release::{self, Questions, Release};
 use crate::terminal::Terminal;
 use crate::world;
 
@@ -17,8 +17,9 @@ const NODES: usize = 3;
 const LEFT_OUT: &str = "when all nodes are upgraded";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs releases"]
 async fn nodes_of_a_release_change_over_under_load_and_no_row_and_no_prediction_is_lost() {
-    for release in release::all("changing over under load") {
+    for release in release::all() {
         let root = tempfile::tempdir().unwrap();
         let released = release.covey(root.path());
         let mut cluster = three_nodes(&release, &released).await;
@@ -34,7 +35,7 @@ async fn nodes_of_a_release_change_over_under_load_and_no_row_and_no_prediction_
             load.goes_on();
             compare_replicas(&cluster, position).await;
         }
-        let has_risen = finalize(&Terminal::at(cluster.node(0)));
+        let raised_to = finalize(&Terminal::at(cluster.node(0)));
         compare_replicas(&cluster, NODES - 1).await;
         let done = load.stop().await;
         println!(
@@ -44,8 +45,8 @@ async fn nodes_of_a_release_change_over_under_load_and_no_row_and_no_prediction_
             begun.elapsed(),
             fleet.repeats()
         );
-        if has_risen {
-            the_release_is_refused(&mut cluster, &released).await;
+        if let Some(version) = raised_to {
+            the_release_is_refused(&mut cluster, &released, version).await;
         }
         for position in 0..NODES {
             let node = cluster.node(position);
@@ -75,7 +76,7 @@ async fn three_nodes(release: &Release, released: &Path) -> Nodes {
 }
 
 fn everything(release: &Release, terminal: &Terminal) -> Vec<Answer> {
-    [release.ask(terminal), world::ask(terminal)].concat()
+    [release.ask(terminal, Questions::Data), world::ask(terminal)].concat()
 }
 
 /// Replaces the binary of a node with the commands that an operator uses.
@@ -142,28 +143,36 @@ async fn compare_replicas(cluster: &Nodes, replaced: usize) {
     );
 }
 
-/// Finalizes the upgrade. Returns whether that raised the cluster version.
-fn finalize(terminal: &Terminal) -> bool {
+/// Finalizes the upgrade. Returns the new cluster version if that raised it.
+fn finalize(terminal: &Terminal) -> Option<u64> {
     let before = terminal.must(&["upgrade", "status"]);
     let after = terminal.must(&["upgrade", "finalize"]);
     assert_eq!(after["cluster_version"], before["newest_version"], "{after}");
-    after["cluster_version"] != before["cluster_version"]
+    (after["cluster_version"] != before["cluster_version"])
+        .then(|| after["cluster_version"].as_u64().unwrap())
 }
 
 /// The released binary must refuse to start in the directory of a finalized node and must not join as a new node; both errors
 /// give the reason.
-async fn the_release_is_refused(cluster: &mut Nodes, released: &Path) {
+async fn the_release_is_refused(cluster: &mut Nodes, released: &Path, version: u64) {
     const LAST: usize = NODES - 1;
     let identity = cluster.node(LAST).dir().join("identity.json");
     until("the node to write down the cluster's version", || async {
         let written = std::fs::read_to_string(&identity).unwrap();
-        written.contains("cluster_version").then_some(())
+        let written: serde_json::Value = serde_json::from_str(&written).unwrap();
+        (written["cluster_version"] == version).then_some(())
     })
     .await;
     run_by(cluster, LAST, released).await;
     let node = cluster.node_mut(LAST);
     assert!(!node.ended().await, "the release must not run on it");
-    assert!(node.log().contains("cluster_version"), "{}", node.log());
+    // Release 0.1 rejects the field as unknown; later releases report its value.
+    let reasons = [
+        "unknown field `cluster_version`".to_owned(),
+        format!("belongs to a cluster at version {version}"),
+    ];
+    let log = node.log();
+    assert!(reasons.iter().any(|reason| log.contains(reason)), "{log}");
     node.run_by(Path::new(env!("CARGO_BIN_EXE_covey")));
     node.start(None);
 

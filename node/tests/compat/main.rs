@@ -6,8 +6,10 @@
 //! all folders, so the next release adds two folders and no test. The lists are written on the release's commit with
 //!
 //! ```text
-//! COVEY_RECORD_RELEASE=<commit> cargo test --workspace --test compat release_is_recorded
+//! COVEY_RECORD_RELEASE=<commit> cargo test --workspace --test compat release_is_recorded -- --include-ignored
 //! ```
+//!
+//! The Python package of each release is tested by `python/tests/test_releases.py`.
 
 #![allow(
     clippy::unwrap_used,
@@ -15,6 +17,7 @@
 )]
 
 mod answers;
+mod archives;
 mod changeover;
 mod command_line;
 mod interface;
@@ -22,6 +25,7 @@ mod load;
 #[path = "../support/nodes.rs"]
 mod nodes;
 mod opening;
+mod programs;
 mod record;
 mod release;
 mod terminal;

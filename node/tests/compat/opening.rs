@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use crate::answers::{Answer, assert_kept};
 use crate::nodes::{Node, until};
-use crate::release::{self, Release};
+use crate::release::{self, Questions, Release};
 use crate::terminal::Terminal;
 use crate::world;
 
@@ -17,8 +17,9 @@ struct Copy<'a> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs releases"]
 async fn what_a_release_stored_opens_and_answers_as_it_did_and_the_way_back_is_free() {
-    for release in release::all("opening what a release stored") {
+    for release in release::all() {
         let root = tempfile::tempdir().unwrap();
         let node = Node::new(root.path(), 1);
         release.data(node.dir());
@@ -37,7 +38,7 @@ impl Copy<'_> {
     /// The built binary must give the recorded answers, to its own command line and to the released one; afterwards the release
     /// must do so again.
     async fn answers_as_recorded_and_lets_go_back(&mut self) {
-        let recorded = self.release.answers();
+        let recorded = self.release.answers(Questions::Data);
         assert!(recorded.len() > 20, "only {} answers were read", recorded.len());
         self.start(&self.built.clone()).await;
         for typed in [&self.built, &self.released] {
@@ -54,7 +55,11 @@ impl Copy<'_> {
     async fn lets_go_back_with_what_was_written_meanwhile(&mut self) {
         let everything = |copy: &Self| -> Vec<Answer> {
             let terminal = Terminal::with(&copy.released, &copy.node);
-            [copy.release.ask(&terminal), world::ask(&terminal)].concat()
+            [
+                copy.release.ask(&terminal, Questions::Data),
+                world::ask(&terminal),
+            ]
+            .concat()
         };
         self.start(&self.built.clone()).await;
         world::make(&Terminal::at(&self.node), &self.node, 1).await;
@@ -67,7 +72,8 @@ impl Copy<'_> {
 
     /// The answers to the release's questions, asked with the command line of this binary.
     fn ask(&self, covey: &Path) -> Vec<Answer> {
-        self.release.ask(&Terminal::with(covey, &self.node))
+        self.release
+            .ask(&Terminal::with(covey, &self.node), Questions::Data)
     }
 
     /// Starts the node with this binary, and waits until it leads its groups and serves its models.

@@ -49,11 +49,12 @@ fn write(path: &Path, record: &Record) {
 
 fn advice(commit: &str) -> String {
     format!(
-        "on that commit, run `{RECORD}={commit} cargo test --workspace --test compat release_is_recorded`"
+        "on that commit, run `{RECORD}={commit} cargo test --workspace --test compat release_is_recorded -- --include-ignored`"
     )
 }
 
 #[test]
+#[ignore = "needs releases"]
 fn each_release_is_recorded_as_its_binary_says() {
     let built = Path::new(env!("CARGO_BIN_EXE_covey"));
     if let Ok(commit) = std::env::var(RECORD) {
@@ -62,7 +63,7 @@ fn each_release_is_recorded_as_its_binary_says() {
         write(&folder.join(INTERFACE), &interface::built());
         write(&folder.join(COMMAND_LINE), &command_line::of(built));
     }
-    for release in release::all("comparing records with released binaries") {
+    for release in release::all() {
         let recorded = read(&Path::new(FOLDER).join(&release.commit).join(COMMAND_LINE));
         let folder = tempfile::tempdir().unwrap();
         let said = command_line::of(&release.covey(folder.path()));

@@ -1,17 +1,21 @@
-//! The releases in the folder next to the checkout: a binary, a data directory, and the answers that it gave.
+//! The releases in the directory next to the checkout: their binaries, their stored data, and their recorded responses.
 
 use std::fs::File;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use jiff::Timestamp;
+
 use crate::answers::{self, Answer};
+use crate::record;
 use crate::terminal::Terminal;
 
-/// The folder of the releases, relative to the package.
+/// The directory of the releases, relative to the package.
 const FOLDER: &str = "../../shared/compat";
-/// The processor architecture of their binaries.
-const PROCESSOR: &str = "x86_64";
+/// The CPU architecture of their binaries.
+const ARCHITECTURE: &str = "x86_64";
+/// The script that queries a cluster.
+const SCRIPT: &str = "answers.sh";
 
 /// One release.
 pub(crate) struct Release {
@@ -20,27 +24,46 @@ pub(crate) struct Release {
     folder: PathBuf,
 }
 
-/// All releases that can run on this machine. Prints a message if there is none, because then the calling test proves nothing.
-pub(crate) fn all(test: &str) -> Vec<Release> {
-    let found = if std::env::consts::ARCH == PROCESSOR {
-        found()
-    } else {
-        Vec::new()
-    };
-    if found.is_empty() {
-        // Does not use `eprintln!`, whose output appears only if the test fails.
-        let said = format!("{test} DID NOT RUN: no release for this machine in {FOLDER}\n");
-        io::stderr().write_all(said.as_bytes()).unwrap();
-    }
-    found
+/// A set of queries in a release's script.
+#[derive(Clone, Copy)]
+pub(crate) enum Questions {
+    /// The permanent contents of the data directory and of its backup.
+    Data,
+    /// The contents of the encrypted directory, as different users see them.
+    Encrypted,
+    /// The records that are deleted after a retention period.
+    Expiring,
 }
 
-fn found() -> Vec<Release> {
-    let Ok(folders) = std::fs::read_dir(FOLDER) else {
-        return Vec::new();
-    };
-    let folders = folders.map(|folder| folder.unwrap().path());
+impl Questions {
+    /// The file with the recorded responses.
+    pub(crate) fn file(self) -> &'static str {
+        match self {
+            Self::Data => "answers.txt",
+            Self::Encrypted => "answers-encrypted.txt",
+            Self::Expiring => "answers-expiring.txt",
+        }
+    }
+
+    fn argument(self) -> &'static str {
+        match self {
+            Self::Data => "data",
+            Self::Encrypted => "encrypted",
+            Self::Expiring => "expiring",
+        }
+    }
+}
+
+/// All releases. Fails the test if one that is recorded in the repository is missing or cannot run on this machine.
+pub(crate) fn all() -> Vec<Release> {
+    assert_eq!(
+        std::env::consts::ARCH,
+        ARCHITECTURE,
+        "the released binaries cannot run here"
+    );
+    let folders = std::fs::read_dir(FOLDER).unwrap_or_else(|error| panic!("{FOLDER}: {error}"));
     let mut releases: Vec<Release> = folders
+        .map(|folder| folder.unwrap().path())
         .filter(|folder| folder.is_dir())
         .map(|folder| Release {
             commit: folder.file_name().unwrap().to_str().unwrap().to_owned(),
@@ -48,25 +71,62 @@ fn found() -> Vec<Release> {
         })
         .collect();
     releases.sort_by(|one, other| one.commit.cmp(&other.commit));
+    for (commit, _) in record::all(record::INTERFACE) {
+        let is_present = releases.iter().any(|release| release.commit == commit);
+        assert!(is_present, "release {commit} is missing from {FOLDER}");
+    }
     releases
 }
 
+/// The releases that include this file. Fails the test if there is none.
+pub(crate) fn with_file(name: &str) -> Vec<Release> {
+    let mut releases = all();
+    releases.retain(|release| release.folder.join(name).is_file());
+    assert!(!releases.is_empty(), "no release in {FOLDER} has {name}");
+    releases
+}
+
+/// Copies a file with these permissions, and returns the path of the copy.
+///
+/// Another process must write an executable. If this one did, a child process that another test starts at the same time could
+/// inherit the open file, and the kernel does not execute a file that is open for writing.
+pub(crate) fn install(source: &Path, target: PathBuf, mode: &str) -> PathBuf {
+    let mut install = Command::new("install");
+    install.args(["--mode", mode]).arg(source).arg(&target);
+    assert!(install.status().unwrap().success());
+    target
+}
+
 impl Release {
-    /// Extracts the binary into a folder.
+    /// Extracts the binary into a directory.
     pub(crate) fn covey(&self, into: &Path) -> PathBuf {
         let unpacked = into.join("unpacked");
         zstd::stream::copy_decode(self.open("covey.zst"), File::create(&unpacked).unwrap()).unwrap();
-        // Another process must write the program file. If this one did, a child process that another test starts at the same time
-        // could inherit the open file, and the kernel does not execute a file that is open for writing.
-        let path = into.join(format!("covey-{}", self.commit));
-        let mut install = Command::new("install");
-        install.arg("--mode=755").args([&unpacked, &path]);
-        assert!(install.status().unwrap().success());
-        path
+        install(&unpacked, into.join(format!("covey-{}", self.commit)), "755")
+    }
+
+    /// Copies the encryption key into a directory, with the permissions that Covey requires.
+    pub(crate) fn key(&self, into: &Path) -> PathBuf {
+        install(&self.folder.join("test.key"), into.join("test.key"), "600")
+    }
+
+    /// The administrator's token for the encrypted directory.
+    pub(crate) fn admin_token(&self) -> String {
+        self.word_after("test-tokens.txt", "admin ")
+    }
+
+    /// When the data directory was created.
+    pub(crate) fn recorded_at(&self) -> Timestamp {
+        self.word_after(SCRIPT, " made=").parse().unwrap()
     }
 
     /// Extracts the data directory to `directory`.
     pub(crate) fn data(&self, directory: &Path) {
+        self.extract("data.tar.zst", directory);
+    }
+
+    /// Extracts the top-level directory of an archive to `directory`.
+    pub(crate) fn extract(&self, archive: &str, directory: &Path) {
         std::fs::create_dir(directory).unwrap();
         let mut tar = Command::new("tar")
             .args(["--extract", "--strip-components=1", "--directory"])
@@ -74,28 +134,46 @@ impl Release {
             .stdin(Stdio::piped())
             .spawn()
             .unwrap();
-        zstd::stream::copy_decode(self.open("data.tar.zst"), tar.stdin.take().unwrap()).unwrap();
+        zstd::stream::copy_decode(self.open(archive), tar.stdin.take().unwrap()).unwrap();
         assert!(tar.wait().unwrap().success());
     }
 
-    /// The recorded answers.
-    pub(crate) fn answers(&self) -> Vec<Answer> {
-        answers::read(&std::fs::read_to_string(self.folder.join("answers.txt")).unwrap())
+    /// The recorded responses.
+    pub(crate) fn answers(&self, questions: Questions) -> Vec<Answer> {
+        let recorded = answers::read(&self.read(questions.file()));
+        assert!(!recorded.is_empty(), "{} has no responses", questions.file());
+        recorded
     }
 
-    /// The current answers to the same questions.
-    pub(crate) fn ask(&self, terminal: &Terminal) -> Vec<Answer> {
-        let script = self.folder.join("answers.sh");
+    /// The current responses to the same queries.
+    pub(crate) fn ask(&self, terminal: &Terminal, questions: Questions) -> Vec<Answer> {
         let output = Command::new("bash")
-            .arg(script)
+            .arg(self.folder.join(SCRIPT))
             .arg(terminal.covey())
-            .arg(terminal.endpoint())
+            .args([terminal.endpoint(), questions.argument()])
             .output()
             .unwrap();
-        answers::read(&String::from_utf8(output.stdout).unwrap())
+        let current = answers::read(&String::from_utf8(output.stdout).unwrap());
+        assert!(
+            !current.is_empty(),
+            "{SCRIPT}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        current
+    }
+
+    fn word_after(&self, name: &str, prefix: &str) -> String {
+        let text = self.read(name);
+        let (_, rest) = text.split_once(prefix).unwrap();
+        rest.split_whitespace().next().unwrap().to_owned()
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::io::read_to_string(self.open(name)).unwrap()
     }
 
     fn open(&self, name: &str) -> File {
-        File::open(self.folder.join(name)).unwrap()
+        let path = self.folder.join(name);
+        File::open(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     }
 }

@@ -1,0 +1,109 @@
+//! Opens a release's backup, its encrypted data directory and its expiring records with the built binary.
+
+use std::path::{Path, PathBuf};
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::answers::assert_kept;
+use crate::nodes::{Node, until};
+use crate::release::{self, Questions, Release};
+use crate::terminal::Terminal;
+
+const BACKUP: &str = "backup.tar.zst";
+const ENCRYPTED: &str = "encrypted.tar.zst";
+
+#[tokio::test]
+#[ignore = "needs releases"]
+async fn the_encrypted_incremental_backup_of_a_release_restores_completely() {
+    for release in release::with_file(BACKUP) {
+        let root = tempfile::tempdir().unwrap();
+        let backup = root.path().join("backup");
+        release.extract(BACKUP, &backup);
+        let mut node = Node::new(root.path(), 1);
+        let mut restore = node.command("restore");
+        restore
+            .arg(&backup)
+            .arg("--backup-key-file")
+            .arg(release.key(root.path()));
+        let output = restore.output().unwrap();
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        node.start(None);
+        let terminal = Terminal::at(&node);
+        wait_for_deployments(&terminal, &[]).await;
+        assert_recorded(&release, &terminal, Questions::Data);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs releases"]
+async fn the_encrypted_directory_of_a_release_opens_with_its_tokens_and_masking() {
+    for release in release::with_file(ENCRYPTED) {
+        let root = tempfile::tempdir().unwrap();
+        let key = release.key(root.path());
+        let mut node = Node::new(root.path(), 1).with(&["--key-file", key.to_str().unwrap()]);
+        release.extract(ENCRYPTED, node.dir());
+        // The release runs second: a rollback must work until the upgrade is finalized.
+        for covey in [env!("CARGO_BIN_EXE_covey").into(), release.covey(root.path())] {
+            node.run_by(&covey);
+            node.start(None);
+            let terminal = Terminal::with(&covey, &node);
+            wait_for_deployments(&terminal, &["--token", &release.admin_token()]).await;
+            assert_recorded(&release, &terminal, Questions::Encrypted);
+            assert!(node.stop().await, "{}", node.log());
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs releases_and_faketime"]
+async fn the_expiring_records_of_a_release_are_kept_within_their_retention() {
+    for release in release::with_file(Questions::Expiring.file()) {
+        let root = tempfile::tempdir().unwrap();
+        let covey = with_clock_at(release.recorded_at() + SignedDuration::from_hours(1), root.path());
+        let mut node = Node::new(root.path(), 1);
+        release.data(node.dir());
+        node.run_by(&covey);
+        node.start(None);
+        let terminal = Terminal::with(&covey, &node);
+        wait_for_deployments(&terminal, &[]).await;
+        assert_recorded(&release, &terminal, Questions::Expiring);
+    }
+}
+
+fn assert_recorded(release: &Release, terminal: &Terminal, questions: Questions) {
+    assert_kept(&release.commit, &release.answers(questions), || {
+        release.ask(terminal, questions)
+    });
+}
+
+/// Waits until every deployment has a ready replica.
+async fn wait_for_deployments(terminal: &Terminal, options: &[&str]) {
+    until("every deployment to be ready", || async {
+        let output = terminal.run(&[&["deploy", "list"], options].concat());
+        let listed: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).ok()?;
+        (!listed.is_empty() && listed.iter().all(|deployment| deployment["ready"] == 1)).then_some(())
+    })
+    .await;
+}
+
+/// Writes a script that runs the built binary with a wall clock that currently shows `time`.
+fn with_clock_at(time: Timestamp, directory: &Path) -> PathBuf {
+    let library = std::fs::read_dir("/usr/lib")
+        .unwrap()
+        .map(|entry| entry.unwrap().path().join("faketime/libfaketimeMT.so.1"))
+        .find(|library| library.is_file())
+        .expect("this test needs libfaketime");
+    let script = format!(
+        "#!/bin/sh\nexport LD_PRELOAD='{}' FAKETIME={:+} FAKETIME_DONT_FAKE_MONOTONIC=1\nexec '{}' \"$@\"\n",
+        library.display(),
+        time.as_second() - Timestamp::now().as_second(),
+        env!("CARGO_BIN_EXE_covey"),
+    );
+    let source = directory.join("script");
+    std::fs::write(&source, script).unwrap();
+    release::install(&source, directory.join("covey"), "755")
+}

@@ -1,0 +1,47 @@
+"""A program written for a released Python package works with the current server, with either package."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pyarrow as pa
+import pytest
+from manual import ROOT
+
+import covey
+
+RELEASES = ROOT.parent / "shared" / "compat"
+RECORDED = ROOT / "node" / "tests" / "compat" / "released"
+WITHOUT_PACKAGE = {"77fd508"}
+PROGRAM = Path(__file__).with_name("released_program.py")
+
+
+def run_program(packages: Path, directory: Path) -> None:
+    """Runs the program against a new node, and checks that it imported `covey` from `packages`."""
+    with covey.start(directory / "node", timeout=60) as client:
+        assert client.node
+        result = subprocess.run(
+            [sys.executable, str(PROGRAM), client.node.endpoint],
+            env={**os.environ, "PYTHONPATH": str(packages)},
+            capture_output=True,
+            text=True,
+            timeout=300,
+            check=False,
+        )
+    assert result.returncode == 0, result.stderr
+    assert Path(result.stdout.splitlines()[-1]) == packages / "covey" / "__init__.py"
+
+
+@pytest.mark.skipif(not RELEASES.is_dir(), reason="needs releases")
+@pytest.mark.parametrize("commit", sorted({path.name for path in RECORDED.iterdir()} - WITHOUT_PACKAGE))
+def test_a_released_package_works_with_the_current_server(commit: str, tmp_path: Path) -> None:
+    with pa.input_stream(RELEASES / commit / "python.tar.zst", compression="zstd") as archive:
+        subprocess.run(["tar", "--extract"], input=archive.read(), cwd=tmp_path, check=True)
+    run_program(tmp_path / "python", tmp_path)
+
+
+def test_the_same_program_works_with_the_current_package(tmp_path: Path) -> None:
+    run_program(Path(covey.__file__).parents[1], tmp_path)
