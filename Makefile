@@ -1,9 +1,10 @@
 # Covey's everyday commands. `make` alone lists them.
-# Everything is built with --workspace and through deploy/cargo.sh, so that the targets share what they compile.
+# Targets share their build artifacts: all go through deploy/cargo.sh, and development builds always use --workspace.
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 COVEY := $(TARGET_DIR)/debug/covey
-export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH)
+RELEASE := $(TARGET_DIR)/release/covey
+export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/covey/helm/bin
 
 CARGO := deploy/cargo.sh
 WORKSPACE := --workspace --locked
@@ -17,13 +18,12 @@ help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(MAKEFILE_LIST) | expand -t 24
 
 .PHONY: demo
-demo: build ## build Covey and run the flights example on three nodes of this machine
-	@$(COVEY) demo
+demo: release ## build Covey and run the flights example on three nodes of this machine
+	@$(RELEASE) demo
 
 .PHONY: test
-test: prerequisites ## run every test
-	@deploy/prerequisites.sh --jepsen
-	@$(CARGO) test $(WORKSPACE) --no-fail-fast
+test: python-environment ## run every test, and list those that lack a prerequisite as skipped
+	@COVEY_PARITY_PYTHON=$(PYTHON)/environment/bin/python deploy/test.sh $(WORKSPACE) --no-fail-fast
 	@$(MAKE) --no-print-directory python-check
 
 .PHONY: check
@@ -41,27 +41,28 @@ fix: prerequisites ## format, and apply what clippy can mend by itself
 	@cargo fmt --all
 
 .PHONY: bench
-bench: ## run every benchmark in a release build; prints tables and writes bench-results/*.json
+bench: release ## run every benchmark in a release build; prints tables and writes bench-results/*.json
 	@deploy/prerequisites.sh --bench
-	@$(CARGO) build --release $(WORKSPACE)
-	@$(TARGET_DIR)/release/covey bench --all --output-dir bench-results
+	@$(RELEASE) bench --all --output-dir bench-results
 
 # As root, the nodes run in network namespaces with every fault; otherwise on loopback with the faults that need neither, and the
 # output says so.
 JEPSEN = $(TARGET_DIR)/debug/covey-jepsen
 JEPSEN_DISK = $(if $(filter 0,$(shell id -u)),volatile,directory)
 JEPSEN_OUTPUT = jepsen-results/$(shell date -u +%Y%m%dT%H%M%SZ)
+JEPSEN_COMMIT = $(shell git rev-parse --short=8 HEAD)$(shell git diff --quiet HEAD -- . ':!jepsen-tests/results.json' || echo -dirty)
+JEPSEN_RESULTS = --results jepsen-tests/results.json --commit $(JEPSEN_COMMIT)
 
 .PHONY: jepsen
 jepsen: build ## break a real cluster in every way for ten minutes, and check what clients were told
 	@deploy/prerequisites.sh --jepsen
-	@$(JEPSEN) run --seconds 600 --disk $(JEPSEN_DISK) --output $(JEPSEN_OUTPUT) --results jepsen-tests/results.json
+	@$(JEPSEN) run --seconds 600 --disk $(JEPSEN_DISK) --output $(JEPSEN_OUTPUT) $(JEPSEN_RESULTS)
 
 .PHONY: jepsen-long
 jepsen-long: build ## the same in runs of five minutes, each with a new seed, for HOURS=1 or more
 	@deploy/prerequisites.sh --jepsen
 	@$(JEPSEN) soak --hours $(or $(HOURS),1) --seconds 300 --disk $(JEPSEN_DISK) --output $(JEPSEN_OUTPUT) \
-		--results jepsen-tests/results.json
+		$(JEPSEN_RESULTS)
 
 .PHONY: jepsen-bugs
 jepsen-bugs: prerequisites ## put each planted bug back into real nodes and tell how soon it is found
@@ -91,7 +92,7 @@ parity: prerequisites ## train models with XGBoost, LightGBM, CatBoost and sciki
 		cp $(PARITY_WANTED) $(PARITY)/installed.txt; }
 	@PYTHONDONTWRITEBYTECODE=1 $(PARITY)/environment/bin/python formats/tests/parity/all_models.py $(PARITY)/models
 	@COVEY_PARITY_DIR=$(PARITY)/models $(CARGO) test $(WORKSPACE) --test parity every_model -- --nocapture
-	@COVEY_PARITY_PYTHON=$(PARITY)/environment/bin/python $(CARGO) test $(WORKSPACE) --test exported themselves -- --nocapture
+	@COVEY_PARITY_PYTHON=$(PARITY)/environment/bin/python $(CARGO) test $(WORKSPACE) --test exported themselves -- --ignored --nocapture
 
 # The Python package takes the program along. Its tools are kept beside the build; the tests use the wheel as users install it.
 PYTHON = $(abspath $(TARGET_DIR))/python
@@ -99,11 +100,10 @@ PYTHON_WANTED = python/tests/requirements.txt
 PIP = $(PYTHON)/environment/bin/python -m pip --quiet --disable-pip-version-check
 
 .PHONY: wheel
-wheel: prerequisites ## build the Python package with the server inside, for this platform, in python/dist
+wheel: release ## build the Python package with the server inside, for this platform, in python/dist
 	@deploy/prerequisites.sh --jepsen
-	@$(CARGO) build --release $(WORKSPACE)
 	@test -e $(PYTHON)/environment || python3 -m venv $(PYTHON)/environment
-	@strip -o $(PYTHON)/covey $(TARGET_DIR)/release/covey
+	@strip -o $(PYTHON)/covey $(RELEASE)
 	@rm -rf python/dist
 	@COVEY_BINARY=$(PYTHON)/covey $(PIP) wheel --no-deps --wheel-dir python/dist ./python
 	@ls python/dist/*.whl
@@ -120,14 +120,17 @@ python-bench: wheel ## measure how fast data frames travel, beside Feast's SDK a
 python-test: build ## test the Python package with a real node
 	@$(MAKE) --no-print-directory python-check
 
-# With the program that was built last, which `make test` has just done.
-.PHONY: python-check
-python-check:
+.PHONY: python-environment
+python-environment:
 	@deploy/prerequisites.sh --jepsen
 	@cmp -s $(PYTHON_WANTED) $(PYTHON)/installed.txt || { \
 		python3 -m venv --clear $(PYTHON)/environment && \
 		$(PIP) install -r $(PYTHON_WANTED) && \
 		cp $(PYTHON_WANTED) $(PYTHON)/installed.txt; }
+
+# Uses the most recently built binary.
+.PHONY: python-check
+python-check: python-environment
 	@strip -o $(PYTHON)/covey $(COVEY)
 	@rm -rf $(PYTHON)/wheel
 	@COVEY_BINARY=$(PYTHON)/covey $(PIP) wheel --no-deps --wheel-dir $(PYTHON)/wheel ./python
@@ -144,9 +147,17 @@ fuzz: prerequisites ## change model files at random for SECONDS=60 a format, and
 	@COVEY_FUZZ_SECONDS=$(SECONDS) $(CARGO) test $(WORKSPACE) --test hostile fuzz:: -- --nocapture --test-threads=1
 
 .PHONY: deb
-deb: prerequisites ## build the Debian package in the folder of the build
-	@$(CARGO) build --release $(WORKSPACE)
-	@deploy/package.sh $(TARGET_DIR)/release/covey $(TARGET_DIR)
+deb: release ## build the Debian package in the folder of the build
+	@deploy/package.sh $(RELEASE) $(TARGET_DIR)
+
+.PHONY: dist
+dist: wheel ## build the wheel, the Debian package and a tarball from one compile, with checksums, in dist/
+	@rm -rf dist && mkdir dist
+	@cp python/dist/*.whl dist
+	@deploy/package.sh $(RELEASE) dist >/dev/null
+	@tar --create --gzip --owner 0 --group 0 --file "dist/covey-$$($(RELEASE) --version | cut -d ' ' -f 2)-linux-$$(uname -m).tar.gz" \
+		LICENSE README.md --directory $(PYTHON) covey
+	@cd dist && sha256sum covey* >SHA256SUMS && cat SHA256SUMS
 
 .PHONY: containers
 containers: ## build the image and try three nodes, where docker or podman is there
@@ -155,6 +166,10 @@ containers: ## build the image and try three nodes, where docker or podman is th
 .PHONY: build
 build: prerequisites ## build covey, covey-jepsen and covey-sim
 	@$(CARGO) build $(WORKSPACE)
+
+.PHONY: release
+release: prerequisites ## build the optimized covey binary that the demo, benchmarks and packages use
+	@$(CARGO) build --release --locked --package covey
 
 .PHONY: prerequisites
 prerequisites: ## install what the build needs (as root), or name it and stop
