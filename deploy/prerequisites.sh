@@ -3,13 +3,14 @@
 # packages and how to get Rust, and fails. If nothing is missing, it changes nothing.
 # With --bench it also checks for etcd and Redis, with which Covey is compared, and for libfaketime, which changes the clock, and
 # installs the other servers and libraries with which Covey is compared; with --jepsen for what the tests need: the tools that inject faults into networks and
-# clocks, Python for the clients of other servers, and Chromium for the page.
+# clocks, Python for the clients of other servers, Chromium for the web UI, and Helm if micromamba can install it.
 set -euo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 rust_wanted="$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$here/Cargo.toml")"
 rustup_url="https://static.rust-lang.org/rustup/rustup-init.sh"
 export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
+helm_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/helm"
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
@@ -104,6 +105,17 @@ install_rust() {
     rust_is_ready || stop_and_name_what_is_missing
 }
 
+# Debian has no Helm package. The Makefile adds this prefix to the PATH.
+install_helm() {
+    if has helm || [ -x "$helm_prefix/bin/helm" ]; then return 0; fi
+    if has micromamba; then
+        say "installing Helm in $helm_prefix"
+        micromamba create --quiet --yes --prefix "$helm_prefix" --override-channels --channel conda-forge kubernetes-helm=4 </dev/null >&2 &&
+            return 0
+    fi
+    say "The Helm chart tests are skipped without Helm."
+}
+
 # Other servers, from PyPI. Each has an environment of its own, because they need different versions of the same libraries. Covey is
 # not compared with one that cannot be installed.
 install_peer() {
@@ -150,7 +162,8 @@ main() {
     elif [ -n "$(missing_packages)" ] || ! rust_is_ready; then
         stop_and_name_what_is_missing
     fi
-    if lacks_browser; then say "The tests of the page are left out without Chromium. As root: apt-get install -y chromium"; fi
+    if lacks_browser; then say "The web UI tests are skipped without Chromium. As root: apt-get install -y chromium"; fi
+    if [ "$against" = --jepsen ]; then install_helm; fi
     if [ "$against" = --bench ]; then
         install_peer mlserver
         install_peer feast

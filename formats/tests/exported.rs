@@ -1,6 +1,6 @@
 //! Models that Covey has trained answer the same in other libraries.
 //!
-//! The files are read back here, by readers that answer as the libraries do. With `COVEY_PARITY_PYTHON`, which `make parity` sets, ONNX
+//! The files are read back here, by readers that answer as the libraries do. With `COVEY_PARITY_PYTHON`, which `make test` sets, ONNX
 //! Runtime and LightGBM themselves answer, too (`exported/answers.py`).
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
@@ -142,10 +142,10 @@ fn other_models_are_refused_by_name() {
 }
 
 #[test]
+#[ignore = "needs model_libraries"]
 fn the_libraries_themselves_answer_the_same() {
-    let Some(python) = env::var_os(PYTHON) else {
-        return;
-    };
+    let python =
+        env::var_os(PYTHON).expect("COVEY_PARITY_PYTHON names a Python with LightGBM and ONNX Runtime");
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("exported");
     fs::create_dir_all(&folder).unwrap();
     let rows = rows();

@@ -12,12 +12,11 @@ const DIRECTORY: &str = "COVEY_KILL_DIRECTORY";
 const POINT: &str = "COVEY_KILL_POINT";
 
 /// What the child process runs: a leader that has purged its log and a learner that needs a snapshot, in one process, which dies
-/// at the given point. Does nothing in the parent.
+/// at the given point.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "subprocess"]
 async fn child_that_is_killed_at_a_step_of_a_snapshot() {
-    let Ok(directory) = std::env::var(DIRECTORY) else {
-        return;
-    };
+    let directory = std::env::var(DIRECTORY).unwrap();
     let cluster = Cluster::within(Path::new(&directory), 2, config()).await;
     let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
     let founder = vec![leader.peer.clone()];
@@ -51,6 +50,7 @@ async fn child_that_is_killed_at_a_step_of_a_snapshot() {
 fn run(directory: &Path, point: &str) -> u64 {
     let output = Command::new(std::env::current_exe().unwrap())
         .args([
+            "--ignored",
             "--exact",
             "kills::child_that_is_killed_at_a_step_of_a_snapshot",
             "--nocapture",

@@ -1,4 +1,4 @@
-//! External models from container images. The image is made of files of this machine; without Docker or Podman nothing is tried.
+//! External models from container images. The image is made of files of this machine.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -95,12 +95,10 @@ impl Drop for Image {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs containers"]
 async fn an_image_answers_in_a_container_with_few_rights_which_goes_with_its_node() {
     let python = tokio::task::spawn_blocking(Python::prepare).await.unwrap();
-    let Some(image) = Image::make(&python) else {
-        eprintln!("not tried, because neither Docker nor Podman answers here");
-        return;
-    };
+    let image = Image::make(&python).expect("a running Docker or Podman");
     let mut cluster = Cluster::start_with_options(1, &["--allow-external-models"]).await;
     world::declare(&cluster).await;
     world::push(&cluster, &trips(0..1, 0.0)).await;

@@ -20,11 +20,11 @@ use super::receiver::{self, Receiver};
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// `None` if this user may not mount anything.
-    fn at(folder: &Path) -> Option<Self> {
+    fn at(folder: &Path) -> Self {
         fs::create_dir_all(folder).unwrap();
         let mounted = mount("tmpfs", folder, "tmpfs", MountFlags::empty(), c"size=256m");
-        mounted.ok().map(|()| Self(folder.to_owned()))
+        mounted.expect("permission to mount a tmpfs");
+        Self(folder.to_owned())
     }
 
     /// Writes a file until a hundredth of the disk is left. Returns its path.
@@ -79,13 +79,11 @@ fn assert_names(refused: &Status, nodes: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs mounts"]
 async fn a_node_with_a_full_disk_takes_no_data_answers_reads_and_goes_on_when_there_is_room() {
     let mut cluster = Nodes::empty();
     let node = cluster.plan().with(&["--memory", "512MiB"]);
-    let Some(disk) = SmallDisk::at(node.dir()) else {
-        println!("skipped: only root may mount a small disk");
-        return;
-    };
+    let disk = SmallDisk::at(node.dir());
     cluster.found(node, 1, 1);
     cluster.settled(1).await;
     let node = cluster.node(0);

@@ -13,6 +13,7 @@ mod metadata;
 mod modules;
 mod names;
 mod paths;
+mod skips;
 mod sleep;
 mod tree;
 mod unfinished;
@@ -56,6 +57,7 @@ fn check_file(file: &SourceFile) -> Vec<Violation> {
         violations.extend(header::check(file));
         violations.extend(names::check(file, &masked));
         violations.extend(unfinished::check(file, &masked));
+        violations.extend(skips::check(file, &masked));
         violations.extend(sleep::check(file, &masked));
     }
     violations

@@ -1,17 +1,10 @@
-//! Checks that nothing is unfinished: no placeholders, no debugging output, and no tests that are skipped or expect a panic.
+//! Checks that nothing is unfinished: no placeholders, no debugging output, and no tests that expect a panic.
 
 use crate::mask::Masked;
 use crate::tree::SourceFile;
 use crate::violation::Violation;
 
 const MACROS: [&str; 3] = ["todo", "unimplemented", "dbg"];
-const ATTRIBUTES: [(&str, &str); 2] = [
-    ("ignore", "a test runs or is deleted"),
-    (
-        "should_panic",
-        "assert on the error that is returned; a panic is a fault, not an answer",
-    ),
-];
 
 /// Reports each placeholder macro and each forbidden test attribute.
 pub(crate) fn check(file: &SourceFile, masked: &Masked) -> Vec<Violation> {
@@ -24,19 +17,17 @@ pub(crate) fn check(file: &SourceFile, masked: &Masked) -> Vec<Violation> {
             }
         }
     }
-    for (name, reason) in ATTRIBUTES {
-        for (line, before, _) in masked.words(name) {
-            if is_attribute(before) {
-                let advice = format!("`#[{name}]`: {reason}");
-                violations.push(Violation::new(&file.path, line, "unfinished", advice));
-            }
+    for (line, before, _) in masked.words("should_panic") {
+        if is_attribute(before) {
+            let advice = "`#[should_panic]`: assert on the returned error instead".to_owned();
+            violations.push(Violation::new(&file.path, line, "unfinished", advice));
         }
     }
     violations
 }
 
 /// Whether `before` ends at the beginning of an attribute, or inside a `cfg_attr`.
-fn is_attribute(before: &str) -> bool {
+pub(crate) fn is_attribute(before: &str) -> bool {
     let before = before.trim_end();
     before.ends_with("#[")
         || before
@@ -65,13 +56,8 @@ mod tests {
     }
 
     #[test]
-    fn skipped_tests_are_reported() {
-        assert_eq!(
-            lines(
-                "#[ignore]\n#[ignore = \"slow\"]\n#[cfg_attr(miri, ignore)]\n#[should_panic(expected = \"a\")]\n"
-            ),
-            [1, 2, 3, 4]
-        );
+    fn expected_panics_are_reported() {
+        assert_eq!(lines("#[test]\n#[should_panic(expected = \"a\")]\n"), [2]);
     }
 
     #[test]

@@ -26,10 +26,11 @@ const PASSED_FIRST: u64 = 3;
 const ID: GroupId = GroupId::new(5);
 const NEIGHBOUR: GroupId = GroupId::new(6);
 
-/// The child's part. Does nothing in the parent.
+/// The child's part.
 #[test]
+#[ignore = "subprocess"]
 fn child_that_is_killed_at_a_durable_step() {
-    let Ok(task) = std::env::var(TASK) else { return };
+    let task = std::env::var(TASK).unwrap();
     let directory = std::env::var(DIRECTORY).unwrap();
     let point = std::env::var(POINT).unwrap();
     let scenario = fail::FailScenario::setup();
@@ -68,6 +69,7 @@ fn say(what: &str, number: u64) {
 fn run(task: &str, directory: &Path, point: &str) -> BTreeMap<String, u64> {
     let output = Command::new(std::env::current_exe().unwrap())
         .args([
+            "--ignored",
             "--exact",
             "kill::child_that_is_killed_at_a_durable_step",
             "--nocapture",

@@ -28,12 +28,11 @@ fn entry(group: GroupId, index: u64) -> LogEntry {
     }
 }
 
-/// The child's part: appends until it is killed, and prints each entry that is durable. Does nothing in the parent.
+/// The child's part: appends until it is killed, and prints each entry that is durable.
 #[test]
+#[ignore = "subprocess"]
 fn child_that_appends_until_it_is_killed() {
-    let Ok(directory) = std::env::var(DIRECTORY) else {
-        return;
-    };
+    let directory = std::env::var(DIRECTORY).unwrap();
     let db = RaftDb::open(Path::new(&directory), RaftDbConfig::default()).unwrap();
     let logs: Vec<_> = (1..=GROUPS)
         .map(|number| db.group(GroupId::new(number)))
@@ -75,6 +74,7 @@ fn next_index(db: &RaftDb, group: GroupId) -> u64 {
 fn run_and_kill(directory: &Path, lines: usize) -> BTreeMap<u64, u64> {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args([
+            "--ignored",
             "--exact",
             "log_crash::child_that_appends_until_it_is_killed",
             "--nocapture",

@@ -1,0 +1,44 @@
+#!/usr/bin/env bash
+# Runs `cargo test` with the given Cargo options, including every test whose prerequisite this machine has.
+#
+# The test harness cannot skip a test at run time. Such a test is therefore marked `#[ignore = "needs NAME"]` and fails if it runs
+# without its prerequisite. This script runs it if `has_NAME` succeeds, and otherwise reports it as skipped.
+# `#[ignore = "subprocess"]` marks an entry point that only another test starts.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+has_avx512_vbmi() { grep -w avx512vbmi /proc/cpuinfo; }
+
+# Like a node, uses the first engine that is installed.
+has_containers() { if command -v docker; then docker info; else podman info; fi; }
+
+has_model_libraries() { [ -n "${COVEY_PARITY_PYTHON:-}" ]; }
+
+has_mounts() { unshare --mount mount -t tmpfs tmpfs /tmp; }
+
+has_namespaces() { unshare --mount --net sh -c 'ip link add type bridge && ip link add type veth && iptables -w -P FORWARD DROP'; }
+
+has_releases() { [ "$(uname -m)" = x86_64 ] && compgen -G '../shared/compat/*/covey.zst'; }
+
+has_releases_and_faketime() { has_releases && compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1'; }
+
+# Prints the name and the reason of each ignored test.
+ignored_tests() {
+    find . -name target -prune -o -name '*.rs' -exec awk -F '"' '
+        /^ *#\[ignore = "/ { reason = $2 }
+        reason && match($0, /fn [a-z0-9_]+\(/) { print substr($0, RSTART + 3, RLENGTH - 4), reason; reason = "" }' {} + | sort
+}
+
+filters=() report=""
+while read -r name kind prerequisite; do
+    if [ "$kind" = needs ]; then
+        if "has_$prerequisite" </dev/null >/dev/null 2>&1; then continue; fi
+        report+="skipped: $name (needs $prerequisite)"$'\n'
+    fi
+    filters+=(--skip "$name")
+done < <(ignored_tests)
+
+status=0
+deploy/cargo.sh test "$@" -- --include-ignored "${filters[@]}" || status=$?
+printf '%s' "$report"
+exit "$status"
