@@ -1,4 +1,4 @@
-# What is known of cards, what became of their payments, and what a model is told when a card pays.
+# Card payment features, fraud labels and the feature service for the fraud model.
 kind: Entity
 name: card
 join_keys:

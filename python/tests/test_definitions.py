@@ -12,7 +12,8 @@ import pytest
 import covey
 from covey.node import find_program
 
-PAGE = Path(__file__).parents[2] / "docs" / "definitions.md"
+DOCS = Path(__file__).parents[2] / "docs"
+PAGES = [*sorted((DOCS / "reference" / "yaml").glob("*.md")), DOCS / "guides" / "vector-search.md"]
 
 PAYMENTS: list[covey.Definition] = [
     covey.Namespace(name="payments", groups=4),
@@ -22,7 +23,7 @@ PAYMENTS: list[covey.Definition] = [
     covey.Entity(name="payment", join_keys={"payment_id": "int64"}),
     covey.FeatureView(
         name="card_payments",
-        description="Payments of a card, at the moment they were made",
+        description="Card payments",
         entity="card",
         ttl="90d",
         columns=[covey.Column("amount", "float64", min=0)],
@@ -34,7 +35,7 @@ PAYMENTS: list[covey.Definition] = [
     ),
     covey.FeatureView(
         name="payment_outcomes",
-        description="What became of each payment; the examples to learn from",
+        description="Labeled payments for training",
         entity="payment",
         columns=[
             covey.Column("card_id", "string"),
@@ -92,7 +93,8 @@ PAYMENTS: list[covey.Definition] = [
 
 def documents() -> list[str]:
     """The objects of the manual that need neither rows nor files nor other models and views."""
-    blocks = re.findall(r"^```yaml\n(.*?)^```", PAGE.read_text(), re.MULTILINE | re.DOTALL)
+    text = "\n".join(page.read_text() for page in PAGES)
+    blocks = re.findall(r"^```yaml\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
     objects = [part for block in blocks for part in block.split("---\n") if part.startswith("kind:")]
     kinds = tuple(f"kind: {type(each).__name__}\n" for each in PAYMENTS)
     return [

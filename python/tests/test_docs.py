@@ -41,7 +41,7 @@ def _answers(text: str) -> list[dict[str, Any]]:
 
 
 def test_every_block_of_the_page_about_python_runs(tmp_path: Path) -> None:
-    texts = [text for _, text in blocks("docs/python.md", "python")]
+    texts = [text for _, text in blocks("docs/reference/python.md", "python")]
     assert len(texts) > 5
     (tmp_path / "page.py").write_text("\n".join(texts))
     run = subprocess.run(
@@ -53,9 +53,13 @@ def test_every_block_of_the_page_about_python_runs(tmp_path: Path) -> None:
 
 
 def test_the_first_prediction_and_the_calls_without_a_client_run_as_they_stand(tmp_path: Path) -> None:
-    commands = _commands("README.md") + _commands("docs/api.md")
+    commands = _commands("README.md") + _commands("docs/reference/api.md")
     here = [command for command in commands if not command.startswith(_RUN_ALREADY)]
     assert len(here) == len(commands) - 5, commands
+    # Running the example again must not duplicate its rows.
+    here += [command for command in here if command.startswith(("covey apply", "python - "))]
+    for view in ("card_payments", "outcomes"):
+        here.append(f"covey sql 'select count(*) as stored from history.{view}' --output json")
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     address = free_address()
     script = "\n".join(["set -e", "trap 'kill $(jobs -p)' EXIT", *here]).replace(_DEFAULT, address)
@@ -69,7 +73,9 @@ def test_the_first_prediction_and_the_calls_without_a_client_run_as_they_stand(t
         ["bash", "-c", script], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
     )
     assert run.returncode == 0, run.stderr
-    short, full, models, description = _answers(run.stdout)
+    short, full, models, description, *counts = _answers(run.stdout)
+    payments = len((EXAMPLE / "payments.csv").read_text().splitlines()) - 1
+    assert counts == [{"stored": payments}] * 2
     for answer in (short, full):
         assert answer["predictions"][0] > 0.5, answer
     assert models["models"][0]["aliases"] == {"champion": "1"}
@@ -78,7 +84,7 @@ def test_the_first_prediction_and_the_calls_without_a_client_run_as_they_stand(t
 
 def test_every_make_target_of_the_manual_exists() -> None:
     targets = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE)
-    pages = [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]
+    pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
     named = {name for page in pages for name in re.findall(r"(?:`|\$ )make ([a-z-]+)", page.read_text())}
     assert {"demo", "test", "wheel"} <= named
     assert named <= set(targets), named

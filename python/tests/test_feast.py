@@ -95,7 +95,7 @@ def test_a_repository_becomes_definitions_and_what_cannot_is_named(
         "COVEY_ENDPOINT": f"http://{client.node.endpoint}",
         **QUICK,
     }
-    importing, applying = commands("docs/feast.md")
+    importing, applying = commands("docs/integrations/feast.md")
     told = reader.type(importing.replace("path/to", "rides") + " 2>&1")
     for left_out in (
         "`driver_profile`",

@@ -164,7 +164,13 @@ def test_refusals_name_what_is_wrong_and_feasts_exception(rides: covey.Client) -
             "`fares`",
         ),
         ("materialize", {"start_ts": None, "end_ts": None}, 501, "FeastError", "nothing to materialize"),
-        ("materialize-incremental?async=true", {"end_ts": "2026-03-01"}, 501, "FeastError", "docs/feast.md"),
+        (
+            "materialize-incremental?async=true",
+            {"end_ts": "2026-03-01"},
+            501,
+            "FeastError",
+            "docs/integrations/feast.md",
+        ),
         ("search", {"features": [], "top_k": 1}, 501, "FeastError", "similar vectors"),
     ]:
         status, detail = refusal(rides, path, request)

@@ -31,7 +31,7 @@ def test_a_script_logs_its_run_and_its_model_with_the_token_of_its_job(reader: R
     reader.environment["COVEY_TOKEN"] = re.findall(r"covey_\S+", made)[0]
     reader.type("covey auth enable")
     reader.write("train.py", SCRIPT)
-    reader.write("job.yaml", block("docs/jobs.md", "yaml", "kind: Job"))
+    reader.write("job.yaml", block("docs/guides/custom-jobs.md", "yaml", "kind: Job"))
     reader.type("covey apply -f job.yaml || { covey job logs churn-7; false; }")
     assert "trained" in reader.type("covey job logs churn-7")
     assert len(reader.json("covey model versions churn")) == 1

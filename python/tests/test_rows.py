@@ -15,7 +15,9 @@ from test_security import guard
 
 import covey
 
-PAGE = "docs/rows.md"
+PAGE = "docs/guides/ingest-files.md"
+SQL_PAGE = "docs/guides/sql-queries.md"
+FLIGHT_PAGE = "docs/integrations/arrow-flight.md"
 PAYMENTS = """card_id,paid_at,amount
 c1,2026-01-01T10:00:00Z,5
 c1,2026-01-02T10:00:00Z,7
@@ -46,12 +48,12 @@ def test_the_page_as_it_stands(reader: Reader) -> None:
     (folder / "first.csv").write_text(PAYMENTS)
     declare(reader, folder)
     reader.until("covey source list --output json", '"rows": 2')
-    _, listed, newest, days, letters = (reader.json(command) for command in commands(PAGE))
+    _, listed, newest, days, letters = map(reader.json, commands(PAGE) + commands(SQL_PAGE))
     assert (listed[0]["refused"], listed[0]["last_unreadable"]) == (2, f"line 5 of {folder}/first.csv")
     assert newest == [{"card_id": "c1", "amount": 7}]
     assert [list(day.values()) for day in days] == [["2026-01-01", 5], ["2026-01-02", 7]]
     assert [letter["card"] for letter in letters] == ["c2"]
-    reader.write("fly.py", reader.here(block(PAGE, "python", "flight")))
+    reader.write("fly.py", reader.here(block(FLIGHT_PAGE, "python", "flight")))
     printed = reader.type(f"{sys.executable} fly.py")
     assert '"accepted":1' in printed
     assert "12.5" in printed

@@ -118,7 +118,7 @@ def declare(client: covey.Client, *, is_personal: bool) -> pd.DataFrame:
 def apply_the_manual(client: covey.Client, reader: Reader) -> None:
     assert client.node
     reader.environment["COVEY_ENDPOINT"] = f"http://{client.node.endpoint}"
-    reader.write("fraud.yaml", block("docs/transformations.md", "yaml", "kind: FeatureService"))
+    reader.write("fraud.yaml", block("docs/guides/transformations.md", "yaml", "kind: FeatureService"))
     reader.type("covey apply -f fraud.yaml")
     assert reader.json("covey apply -f fraud.yaml --dry-run")[0]["change"] == "unchanged"
     spine = covey.Spine(view="card_payments", since="2026-01-01", until="2026-02-01")

@@ -80,7 +80,7 @@ async fn status(access: &Access, deployment: &str) -> Result<(), CliError> {
     let client = access.connect().await?;
     let found = find(&client, deployment).await?;
     let Some(status) = found.rollout else {
-        let hint = "declare `rollout` for it: see docs/rollouts.md";
+        let hint = "declare `rollout` for it: see docs/guides/rollouts.md";
         return Err(CliError::refused(format!("`{deployment}` has no rollouts"), hint));
     };
     let (output, mut moves) = (access.output, history());

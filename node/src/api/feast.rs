@@ -40,7 +40,7 @@ const INLINE_MAX: usize = 10_000;
 
 const NOTHING_TO_MATERIALIZE: &str = "there is nothing to materialize: Covey has one store, and what is written to it can be read at once, \
      online and for training; write rows with /push or /write-to-online-store, or let Feast itself materialize from its offline store with \
-     the online store covey.feast.CoveyOnlineStore (see docs/feast.md)";
+     the online store covey.feast.CoveyOnlineStore (see docs/integrations/feast.md)";
 const NO_SEARCH: &str =
     "Covey does not search for similar vectors; read features by their entities with /get-online-features";
 

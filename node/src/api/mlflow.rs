@@ -3,7 +3,7 @@
 //! Runs and experiments are those of Covey, and so are registered models, whoever made them. Every write may be repeated. What makes
 //! something answers 429 only if nothing was done, because clients repeat it then.
 //!
-//! Not here are traces, prompts, evaluation and everything else for language models; see docs/mlflow.md.
+//! Not here are traces, prompts, evaluation and everything else for language models; see docs/integrations/mlflow.md.
 
 mod asked;
 mod experiments;
@@ -155,7 +155,7 @@ fn registry() -> Router<Context> {
 async fn unknown(request: Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     Refused::no_endpoint(format!(
-        "Covey has no {method} {path}; docs/mlflow.md lists what it has"
+        "Covey has no {method} {path}; docs/integrations/mlflow.md lists what it has"
     ))
     .into_response()
 }

@@ -46,7 +46,7 @@ def main():
             python_model=Constant(), **place("constant"), registered_model_name=models["python"], **common
         )
     if RELEASE == "3":
-        page = Path(__file__).parents[3].joinpath("docs/mlflow.md").read_text()
+        page = Path(__file__).parents[3].joinpath("docs/integrations/mlflow.md").read_text()
         exec(re.search(r"```python\n(.*?)```", page, re.DOTALL)[1], {"mlflow": mlflow, "model": boosted})
         mlflow.end_run()
         assert mlflow.MlflowClient().get_model_version("fraud", "1").status == "READY"

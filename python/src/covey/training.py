@@ -48,8 +48,8 @@ def train(
 
     Args:
         dataset: The training set.
-        algorithm: For instance `gradient_boosting` or `logistic_regression`; `docs/definitions.md` has all
-            with their parameters.
+        algorithm: For instance `gradient_boosting` or `logistic_regression`; see
+            `docs/reference/yaml/training.md` for all algorithms and their parameters.
         model: The model; it is made if it is new.
         alias: An alias to point to the new version.
         parameters: The hyper-parameters, which are numbers and words.

@@ -1,4 +1,4 @@
-// Calls of the API: the same JSON over HTTP that everybody can use, see docs/api.md.
+// Calls of the API: the same JSON over HTTP that everybody can use, see docs/reference/api.md.
 
 /** What a call answers. Whole numbers of 64 bits are texts, and fields with their defaults are left out. @typedef {any} Reply */
 

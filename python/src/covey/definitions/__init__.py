@@ -1,6 +1,6 @@
 """Definitions as dataclasses, one for each `kind` of the YAML, with the same fields, defaults and meaning.
 
-`docs/definitions.md` is the reference of all of them. The cluster checks them when they are applied.
+See `docs/reference/yaml/` for their fields. The cluster checks them when they are applied.
 """
 
 from __future__ import annotations

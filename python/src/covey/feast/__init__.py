@@ -6,7 +6,7 @@
 
     python -m covey.feast import REPO
 
-Nothing else in this package needs Feast. What works how is in `docs/feast.md`.
+Nothing else in this package needs Feast. What works how is in `docs/integrations/feast.md`.
 """
 
 from __future__ import annotations
