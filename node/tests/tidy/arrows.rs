@@ -86,7 +86,7 @@ fn check_drawn(package: &Package, arrows: &Arrows) -> Vec<Violation> {
     let all = ours(package, |_| true);
     let missing_from_drawing = all.difference(drawn).map(|to| {
         let advice =
-            format!("{name} depends on {to}, an arrow that {DRAWING} does not draw; see docs/adr to add one");
+            format!("{name} depends on {to}, an arrow that {DRAWING} does not draw; see docs/internals/adr");
         Violation::new(&manifest(package), 1, "arrows", advice)
     });
     let missing_from_manifest = drawn.difference(&ordinary).map(|to| {
