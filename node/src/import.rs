@@ -25,7 +25,7 @@ use crate::service_plan::ServicePlan;
 /// The purpose of the reserved memory, for error messages.
 const IMPORTING: Purpose = Purpose {
     what: "importing this model",
-    hint: "save it with fewer trees",
+    hint: "use a smaller model",
 };
 /// The memory that reading a model needs for each byte of its file: the file itself, its plain form and its compiled form.
 const READ_FACTOR: u64 = 4;

@@ -72,7 +72,7 @@ fn none(version: &ModelVersion) -> Failure {
     } else {
         (
             "without a report, because it was not trained here",
-            "`covey monitor` and `covey drift` show what it is worth while it serves",
+            "deploy it with --log-predictions, push labels, and run `covey drift performance DEPLOYMENT`",
         )
     };
     Failure::Rejected(Rejection::WrongState {

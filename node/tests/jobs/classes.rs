@@ -90,6 +90,7 @@ async fn classes_keep_their_names_from_the_label_column_to_the_predictions() {
     );
     let refused = terminal.refused("model report copy");
     assert!(refused.contains("was not trained here"), "{refused}");
+    assert!(refused.contains("`covey drift performance"), "{refused}");
     let refused =
         terminal.refused("train --dataset payments --algorithm linear_regression --model outcome --wait");
     assert!(refused.contains("texts are classes"), "{refused}");

@@ -21,7 +21,7 @@ use crate::scorer::{KEPT, READ_LIMIT, Scorer};
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {
     what: "reading this model",
-    hint: "save it with fewer trees",
+    hint: "use a smaller model",
 };
 /// The memory that reading a model needs for each byte of its file: the file itself, its plain form and its compiled form.
 const READ_FACTOR: u64 = 4;
