@@ -26,13 +26,14 @@ const ENDPOINT: &str = "http://127.0.0.1:7400";
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Connection")]
 pub struct Access {
-    /// Any node of the cluster [default: that of the context, or http://127.0.0.1:7400]
+    /// URL of any node in the cluster [default: the context's endpoint, or http://127.0.0.1:7400]
     #[arg(long, global = true, env = "COVEY_ENDPOINT", value_name = "URL")]
     pub(crate) endpoint: Option<String>,
-    /// The cluster to work with, as `covey login` has named it [default: the one of `covey context use`]
+    /// Cluster context to use, as saved by `covey login` [default: the context selected with `covey context use`]
     #[arg(long, global = true, env = "COVEY_CONTEXT", value_name = "NAME")]
     pub(crate) context: Option<String>,
-    /// API token that proves who asks; other users of this machine can see options, so rather use `covey login` or the variable
+    /// API token for authentication. Prefer `covey login` or the environment variable, because other users of this machine can
+    /// see command-line arguments
     #[arg(
         long,
         global = true,
@@ -41,10 +42,10 @@ pub struct Access {
         value_name = "TOKEN"
     )]
     pub token: Option<String>,
-    /// Certificate of the cluster's authority; with it, connections use TLS
+    /// CA certificate used to verify the cluster. Enables TLS
     #[arg(long, global = true, env = "COVEY_CA", value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// Certificate that proves who asks, with --key
+    /// Client certificate for mutual TLS authentication. Requires --key
     #[arg(
         long,
         global = true,
@@ -53,7 +54,7 @@ pub struct Access {
         requires = "key"
     )]
     pub(crate) cert: Option<PathBuf>,
-    /// Key of that certificate
+    /// Private key for the client certificate given in --cert
     #[arg(
         long,
         global = true,
@@ -62,7 +63,7 @@ pub struct Access {
         requires = "cert"
     )]
     pub(crate) key: Option<PathBuf>,
-    /// How long to wait for an answer
+    /// Request timeout
     #[arg(
         long,
         global = true,
@@ -71,10 +72,10 @@ pub struct Access {
         value_name = "LENGTH"
     )]
     pub(crate) timeout: Length,
-    /// Who asks, while the cluster wants no proof [default: the name of the account]
+    /// User name to send when authentication is disabled [default: the current OS user]
     #[arg(long, global = true, env = "COVEY_USER", value_name = "NAME")]
     pub(crate) user: Option<String>,
-    /// How to print results
+    /// Output format
     #[arg(
         long,
         global = true,

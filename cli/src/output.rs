@@ -10,10 +10,10 @@ use covey_files::moment_text;
 /// How results are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Output {
-    /// A table for people.
+    /// Human-readable table.
     #[default]
     Table,
-    /// JSON for programs.
+    /// Machine-readable JSON.
     Json,
 }
 

@@ -50,15 +50,15 @@ use crate::{bench, demo};
 /// What a client of a cluster can ask for, and what runs nodes of its own to show or measure something.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// Show the cluster at a glance
+    /// Show the cluster status
     Status(status::Status),
-    /// Watch what the cluster does now
+    /// Monitor live cluster activity
     Top(top::Top),
-    /// Show what models, views and teams cost, and what is idle
+    /// Show resource usage by model, view and team, and list idle resources
     Cost(cost::Cost),
-    /// Find what is wrong, or soon will be, and what to do about it
+    /// Diagnose cluster problems and suggest fixes
     Doctor(doctor::Doctor),
-    /// Collect what helps others to find a fault
+    /// Collect diagnostics for troubleshooting
     #[command(subcommand, after_help = "Examples:\n  covey debug bundle")]
     Debug(debug::Debug),
     /// List, add, drain and remove nodes
@@ -70,7 +70,7 @@ pub enum Verb {
             covey node drain n2"
     )]
     Node(node::Node),
-    /// Show where the groups are and how far their logs are; move their replicas and leaders
+    /// Inspect Raft groups, move replicas and transfer leadership
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -79,11 +79,11 @@ pub enum Verb {
             covey group move g3 --from n1 --to n4"
     )]
     Group(group::Group),
-    /// Plan anew where the groups should be
+    /// Rebalance Raft groups across nodes
     Rebalance(rebalance::Rebalance),
-    /// Change how many replicas each group has
+    /// Change the number of replicas per Raft group
     ReplicationFactor(replication::Factor),
-    /// See how far an upgrade is, and end it
+    /// Inspect or finalize a rolling upgrade
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -91,9 +91,9 @@ pub enum Verb {
             covey upgrade finalize"
     )]
     Upgrade(upgrade::Upgrade),
-    /// Compare the replicas of the groups and name the first difference
+    /// Check replica consistency and report the first difference
     Verify(verify::Verify),
-    /// Copy everything that the cluster holds into a folder or a bucket, and look after the copies
+    /// Create and manage cluster backups
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -101,7 +101,7 @@ pub enum Verb {
             covey backup verify /backups/fraud"
     )]
     Backup(backup::BackupVerb),
-    /// Declare what the groups of some entities are to survive, and where they are at home
+    /// Manage namespaces, their primary regions and fault tolerance
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -109,7 +109,7 @@ pub enum Verb {
             covey namespace create payments --home eu --survive region --groups 8"
     )]
     Namespace(namespace::Namespace),
-    /// Look at, write and read features
+    /// Inspect, write and read features
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -117,18 +117,18 @@ pub enum Verb {
             covey feature get flight_delay --file flights.csv"
     )]
     Feature(feature::Feature),
-    /// Look at the places from which the cluster fetches rows
+    /// Manage ingestion sources
     #[command(subcommand, after_help = "Examples:\n  covey source list")]
     Source(source::Source),
-    /// Ask a question about views, their history, dead letters and datasets in SQL
+    /// Query feature views, history, dead letters and datasets with SQL
     Sql(sql::Sql),
-    /// Come over from Feast
+    /// Migrate from Feast
     #[command(
         subcommand,
         after_help = "Examples:\n  covey feast import feature_repo --to definitions.yaml"
     )]
     Feast(feast::Feast),
-    /// Build and look at point-in-time training sets
+    /// Build and inspect point-in-time training sets
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -139,7 +139,7 @@ pub enum Verb {
     Dataset(dataset::Dataset),
     /// Submit a training job
     Train(train::Train),
-    /// Follow training jobs
+    /// Manage training, batch prediction, script and container jobs
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -148,10 +148,10 @@ pub enum Verb {
             covey job cancel 0198c1d2"
     )]
     Job(job::Job),
-    /// Look at experiments
+    /// List experiments
     #[command(subcommand, after_help = "Examples:\n  covey experiment list")]
     Experiment(experiment::Experiment),
-    /// Look at runs and compare them
+    /// Inspect and compare experiment runs
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -159,7 +159,7 @@ pub enum Verb {
             covey run show 4f0c1e2d8a7b4c5e9f1a2b3c4d5e6f70"
     )]
     Run(run::Run),
-    /// Look at models, their versions and aliases
+    /// Manage models, versions and aliases
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -167,9 +167,9 @@ pub enum Verb {
             covey model alias set flight_delay champion 2"
     )]
     Model(model::Model),
-    /// Serve a model, and look at what is served
+    /// Deploy a model, or manage deployments
     Deploy(deploy::Deploy),
-    /// Follow a new version of a deployment, and decide on it
+    /// Monitor and control shadow and canary rollouts
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -178,21 +178,21 @@ pub enum Verb {
             covey rollout abort fraud --reason 'too many false alarms'"
     )]
     Rollout(rollout::Rollout),
-    /// Ask a deployment for predictions
+    /// Request predictions from a deployment
     Predict(predict::Predict),
-    /// Look at what was served
+    /// Export logged predictions
     #[command(
         subcommand,
         after_help = "Examples:\n  covey predictions export flight-delay --file served.parquet"
     )]
     Predictions(predictions::Predictions),
-    /// Send labels that have become known
+    /// Submit ground-truth labels for logged predictions
     #[command(
         subcommand,
         after_help = "Examples:\n  covey label push flight-delay --file outcomes.csv"
     )]
     Label(label::Label),
-    /// Look at drift, alerts and live performance
+    /// Inspect drift, drift alerts and live model performance
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -201,7 +201,7 @@ pub enum Verb {
             covey drift performance flight-delay"
     )]
     Drift(drift::Drift),
-    /// Look at alerts, silence them, and remove their rules
+    /// Manage alerts and alert rules
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -209,7 +209,7 @@ pub enum Verb {
             covey alert silence full-disks --for 2h"
     )]
     Alert(alert::Alert),
-    /// Look at and start retraining pipelines
+    /// Manage retraining pipelines
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -217,11 +217,11 @@ pub enum Verb {
             covey pipeline start flight_delay_retrain --reason 'new carrier'"
     )]
     Pipeline(pipeline::Pipeline),
-    /// Declare what YAML files define
+    /// Create or update resources from YAML files
     Apply(apply::Apply),
-    /// Keep the endpoint and the token of a cluster, and use it from now on
+    /// Save a cluster's endpoint and credentials as the current context
     Login(context::Login),
-    /// Choose the cluster to work with
+    /// Manage saved cluster contexts
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -229,7 +229,7 @@ pub enum Verb {
             covey context use prod"
     )]
     Context(context::ContextVerb),
-    /// Make, list and revoke API tokens
+    /// Create, list and revoke API tokens
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -237,7 +237,7 @@ pub enum Verb {
             covey token revoke ci"
     )]
     Token(token::Token),
-    /// Make the certificates of a cluster's nodes and users
+    /// Create TLS certificates for nodes and clients
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -246,7 +246,7 @@ pub enum Verb {
             covey cert create-client alice --group risk"
     )]
     Cert(cert::Cert),
-    /// Look at who may do what, and turn authentication on
+    /// Manage authentication and role-based access control (RBAC)
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -254,7 +254,7 @@ pub enum Verb {
             covey auth enable"
     )]
     Auth(auth::Auth),
-    /// Look at who has done what, and check that nobody has changed it
+    /// Query, export and verify the audit log
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -262,9 +262,9 @@ pub enum Verb {
             covey audit verify"
     )]
     Audit(audit::Audit),
-    /// Run the flights demo on a cluster of its own
+    /// Run the flights demo on its own local cluster
     Demo(demo::verb::Demo),
-    /// Measure this machine
+    /// Run benchmarks on this machine
     Bench(bench::verb::Bench),
     /// Print the version
     Version(version::Version),

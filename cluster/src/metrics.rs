@@ -73,27 +73,27 @@ impl HostMetrics {
             connections,
             beats: counter(
                 "covey_raft_beats_total",
-                "Times at which all groups led here made their heartbeats.",
+                "Heartbeat rounds across all groups led by this node.",
             )?,
             snapshots_sent: counter("covey_raft_snapshots_sent_total", "Snapshots sent.")?,
             snapshots_received: counter("covey_raft_snapshots_received_total", "Snapshots received.")?,
-            snapshot_bytes_sent: counter("covey_raft_snapshot_sent_bytes_total", "Bytes of snapshots sent.")?,
+            snapshot_bytes_sent: counter("covey_raft_snapshot_sent_bytes_total", "Snapshot bytes sent.")?,
             snapshot_bytes_received: counter(
                 "covey_raft_snapshot_received_bytes_total",
-                "Bytes of snapshots received.",
+                "Snapshot bytes received.",
             )?,
             snapshot_bytes_resumed: counter(
                 "covey_raft_snapshot_resumed_bytes_total",
-                "Bytes of snapshots that were there already when a transfer went on.",
+                "Snapshot bytes reused when resuming an interrupted transfer.",
             )?,
-            entries_applied: counter("covey_raft_entries_applied_total", "Entries applied.")?,
+            entries_applied: counter("covey_raft_entries_applied_total", "Log entries applied.")?,
             batches_applied: counter(
                 "covey_raft_batches_applied_total",
-                "Batches in which entries were applied.",
+                "Batches of log entries applied.",
             )?,
             read_rounds: counter(
                 "covey_raft_read_rounds_total",
-                "Rounds that confirmed leadership for one or more reads.",
+                "Leadership confirmation rounds for linearizable reads.",
             )?,
             faults: counter(
                 "covey_raft_faults_total",
@@ -175,27 +175,27 @@ fn of_peers() -> Result<[IntCounterVec; 6], Error> {
         )?,
         counters(
             "covey_raft_messages_sent_total",
-            "Consensus messages sent to a peer.",
+            "Raft messages sent to a peer.",
             &["peer"],
         )?,
         counters(
             "covey_raft_messages_refused_total",
-            "Consensus messages that found a peer's outbox full.",
+            "Raft messages rejected because a peer's send queue was full.",
             &["peer"],
         )?,
         counters(
             "covey_raft_answer_frames_sent_total",
-            "Frames of answers sent to a peer.",
+            "Response frames sent to a peer.",
             &["peer"],
         )?,
         counters(
             "covey_raft_forwarded_refused_total",
-            "Proposals and reads that a peer forwarded beyond its limit.",
+            "Forwarded proposals and reads rejected for exceeding the per-peer limit.",
             &["peer"],
         )?,
         counters(
             "covey_raft_connections_total",
-            "Connections to a peer that came up.",
+            "Connections established to a peer.",
             &["peer"],
         )?,
     ])
@@ -206,22 +206,22 @@ fn of_groups() -> Result<[IntGaugeVec; 4], Error> {
     Ok([
         gauges(
             "covey_raft_group_role",
-            "1 for the role of this node's replica.",
+            "1 for the current Raft role of this node's replica.",
             &["group", "role"],
         )?,
         gauges(
             "covey_raft_group_term",
-            "Term of this node's replica.",
+            "Current Raft term of this node's replica.",
             &["group"],
         )?,
         gauges(
             "covey_raft_group_committed_index",
-            "Last entry known committed.",
+            "Index of the last log entry known to be committed.",
             &["group"],
         )?,
         gauges(
             "covey_raft_group_applied_index",
-            "Last entry applied.",
+            "Index of the last applied log entry.",
             &["group"],
         )?,
     ])

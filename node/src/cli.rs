@@ -29,12 +29,12 @@ const WORKERS_MIN: usize = 2;
     version,
     arg_required_else_help = true,
     after_help = "Examples:\n  \
-        covey demo                                       see everything at work on this machine\n  \
-        covey init --data-dir n1                         make a cluster\n  \
-        covey start --data-dir n1                        run its first node\n  \
-        covey apply -f entities.yaml -f views.yaml       declare what features are about, and the features\n  \
-        covey status                                     see how it is\n\n\
-        Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 not available now"
+        covey demo                                       run an end-to-end demo locally\n  \
+        covey init --data-dir n1                         create a cluster\n  \
+        covey start --data-dir n1                        start its first node\n  \
+        covey apply -f entities.yaml -f views.yaml       define entities and feature views\n  \
+        covey status                                     check cluster health\n\n\
+        Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 temporarily unavailable"
 )]
 struct Cli {
     #[command(flatten)]
@@ -45,32 +45,32 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Make a new cluster: write the identity of its first node
+    /// Create a cluster by initializing its first node's data directory
     Init(init::Init),
-    /// Make a new cluster from a backup: write everything into the data directory of its first node
+    /// Restore a backup into the first node of a new cluster
     Restore(Box<restore::Restore>),
-    /// Make a new cluster of a node that is left when most others are lost for good
+    /// Create a cluster from a surviving node after permanent quorum loss
     Recover(Box<recover::Recover>),
-    /// Follow a cluster from another region, and take over from it
+    /// Mirror a cluster to another region for disaster recovery
     #[command(
         subcommand,
         after_help = "Examples:\n  covey mirror follow --data-dir mirror --context production"
     )]
     Mirror(Box<mirror::MirrorVerb>),
-    /// Run a node until it is told to stop
+    /// Run a node in the foreground
     Start(Box<start::Start>),
     #[command(flatten)]
     Client(Box<covey_cli::Verb>),
-    /// Run a node of the database that `bench consensus` measures
+    /// Run a key-value node for `covey bench consensus`
     #[command(hide = true)]
     KvNode(kv_node::KvNode),
-    /// Fit a model by a library, for the node that started this
+    /// Train a model with an external library on behalf of the parent node
     #[command(hide = true)]
     Fit(fit::Fit),
-    /// Run an external model, for the node that started this
+    /// Run an external model or custom job on behalf of the parent node
     #[command(hide = true)]
     RunExternal(run_external::RunExternal),
-    /// Print a shell's completion script
+    /// Generate a shell completion script
     Completion(completion::Completion),
 }
 

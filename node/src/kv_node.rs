@@ -36,25 +36,25 @@ const IDLE: Duration = Duration::from_millis(1);
 /// What one node is started with.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct KvNodeOptions {
-    /// Where it keeps everything
+    /// Directory for the node's persistent data
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
-    /// Its place in both lists of addresses, counted from 1
+    /// Position of this node in --peers and --clients, starting at 1
     #[arg(long)]
     pub(crate) node: u64,
-    /// How many groups the keys are dealt out over; a power of two
+    /// Number of Raft groups to partition the keys across. Must be a power of two
     #[arg(long)]
     pub(crate) groups: u64,
-    /// The peer addresses of all nodes
+    /// Peer addresses of all nodes
     #[arg(long, value_delimiter = ',')]
     pub(crate) peers: Vec<String>,
-    /// The client addresses of all nodes
+    /// Client addresses of all nodes
     #[arg(long, value_delimiter = ',')]
     pub(crate) clients: Vec<String>,
-    /// The cluster, the same on all nodes
+    /// Cluster ID. Use the same value on every node
     #[arg(long)]
     pub(crate) cluster: Uuid,
-    /// How long every sync of the log takes at the least, as on a slow disk
+    /// Minimum duration of each log fsync in milliseconds, to simulate a slow disk
     #[arg(long, default_value_t = 0)]
     pub(crate) sync_takes_ms: u64,
 }

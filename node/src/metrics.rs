@@ -113,10 +113,10 @@ impl Metrics {
     pub fn new() -> Result<Self, Failure> {
         let metrics = Self {
             registry: Registry::new(),
-            requests: counters("covey_requests_total", "requests by method and gRPC code")?,
+            requests: counters("covey_requests_total", "Requests by method and gRPC code.")?,
             request_seconds: seconds(
                 "covey_request_duration_seconds",
-                "seconds per request by method and code",
+                "Request latency in seconds, by method and gRPC code.",
             )?,
             serving: ServingMetrics::new()?,
             inference: InferenceMetrics::new()?,
@@ -128,12 +128,12 @@ impl Metrics {
             spending: Spending::new(),
             certificate_ends_at: IntGauge::new(
                 "covey_certificate_end_timestamp_seconds",
-                "when the certificate of this node ends; 0 if it has none",
+                "Unix time when this node's certificate expires, or 0 if it has none.",
             )
             .map_err(failed)?,
             older_key_bytes: IntGauge::new(
                 "covey_older_key_bytes",
-                "stored bytes that are encrypted with older data keys than new files are",
+                "Stored bytes still encrypted with a previous data key.",
             )
             .map_err(failed)?,
         };
@@ -178,11 +178,8 @@ impl MemoryMetrics {
         let gauge =
             |name: &str, help: &str| IntGaugeVec::new(Opts::new(name, help), &["part"]).map_err(failed);
         Ok(Self {
-            used: gauge("covey_memory_used_bytes", "bytes that a part of the memory holds")?,
-            limit: gauge(
-                "covey_memory_limit_bytes",
-                "bytes that a part of the memory may hold",
-            )?,
+            used: gauge("covey_memory_used_bytes", "Memory used by each pool, in bytes.")?,
+            limit: gauge("covey_memory_limit_bytes", "Memory limit of each pool, in bytes.")?,
         })
     }
 
@@ -202,13 +199,13 @@ impl ClockMetrics {
     fn new() -> Result<Self, Failure> {
         let ahead = Opts::new(
             "covey_clock_ahead_seconds",
-            "how far this node's clock is ahead of that of another node",
+            "Clock offset from a peer in seconds, positive if this node is ahead.",
         );
         Ok(Self {
             ahead: GaugeVec::new(ahead, &["peer"]).map_err(failed)?,
             doubted: IntGauge::new(
                 "covey_clock_doubted",
-                "1 while this node takes no writes because other clocks differ",
+                "1 if this node is rejecting writes because of clock skew.",
             )
             .map_err(failed)?,
         })
@@ -232,23 +229,23 @@ impl VerifyMetrics {
         };
         let last_equal = Opts::new(
             "covey_verify_last_equal_timestamp_seconds",
-            "when all replicas of a group were last found the same",
+            "Unix time of the last check in which all of a group's replicas matched.",
         );
         Ok(Self {
             last_equal: IntGaugeVec::new(last_equal, &["group"]).map_err(failed)?,
             differences: counter(
                 "covey_verify_differences_total",
-                "replicas found different, disputed or damaged",
+                "Replicas found to be divergent, disputed or corrupt.",
                 "group",
             )?,
             replicas: counter(
                 "covey_verify_replicas_total",
-                "replicas by what was found of them",
+                "Replica consistency checks by result.",
                 "verdict",
             )?,
             bytes: IntCounter::new(
                 "covey_verify_bytes_total",
-                "bytes compared, once for all replicas",
+                "Bytes verified, counted once across replicas.",
             )
             .map_err(failed)?,
         })
@@ -275,46 +272,46 @@ impl ServingMetrics {
         let buckets = exponential_buckets(0.000_05, 2.0, 18).map_err(failed)?;
         let seconds = HistogramOpts::new(
             "covey_prediction_duration_seconds",
-            "seconds per prediction request",
+            "Prediction request latency in seconds.",
         );
         let seconds = HistogramVec::new(seconds.buckets(buckets), &["deployment"]).map_err(failed)?;
         Ok(Self {
             predictions: counter(
                 "covey_predictions_total",
-                "rows predicted",
+                "Rows scored.",
                 &["deployment", "version"],
             )?,
             cache_hits: counter(
                 "covey_prediction_cache_hits_total",
-                "rows from the cache",
+                "Rows served from the prediction cache.",
                 &["deployment"],
             )?,
             seconds,
             refused: counter(
                 "covey_predictions_refused_total",
-                "requests refused by full queues",
+                "Prediction requests rejected because queues were full.",
                 &["deployment"],
             )?,
             failed: counter(
                 "covey_predictions_failed_total",
-                "requests that a model failed, or that no replica answered in time",
+                "Prediction requests that failed in the model or timed out.",
                 &["deployment"],
             )?,
             fallbacks: counter(
                 "covey_prediction_fallbacks_total",
-                "requests answered by the fallback",
+                "Prediction requests served by the fallback.",
                 &["deployment"],
             )?,
-            queue_depth: gauge("covey_replica_queue_depth", "requests that wait at replicas here")?,
-            wanted: gauge("covey_replicas_wanted", "replicas that deployments are to have")?,
+            queue_depth: gauge("covey_replica_queue_depth", "Requests queued at local replicas.")?,
+            wanted: gauge("covey_replicas_wanted", "Desired number of model replicas.")?,
             restarts: counter(
                 "covey_replica_restarts_total",
-                "replicas started again",
+                "Model replica restarts.",
                 &["deployment"],
             )?,
             uncounted: counter(
                 "covey_drift_uncounted_total",
-                "served rows drift had to drop",
+                "Served rows dropped by drift monitoring.",
                 &["deployment"],
             )?,
         })

@@ -35,30 +35,42 @@ impl RaftDbMetrics {
     /// Metrics that are not registered yet.
     pub(crate) fn new() -> Self {
         Self {
-            batch_jobs: histogram("covey_raftdb_batch_jobs", "jobs per batch", 1.0, 2.0, 14),
+            batch_jobs: histogram("covey_raftdb_batch_jobs", "Log writes per batch.", 1.0, 2.0, 14),
             batch_entries: histogram(
                 "covey_raftdb_batch_entries",
-                "log entries per batch",
+                "Raft log entries per write batch.",
                 1.0,
                 2.0,
                 16,
             ),
-            batch_groups: histogram("covey_raftdb_batch_groups", "groups per batch", 1.0, 2.0, 10),
-            batch_bytes: histogram("covey_raftdb_batch_bytes", "bytes per batch", 64.0, 4.0, 12),
+            batch_groups: histogram(
+                "covey_raftdb_batch_groups",
+                "Raft groups per batch.",
+                1.0,
+                2.0,
+                10,
+            ),
+            batch_bytes: histogram("covey_raftdb_batch_bytes", "Batch size in bytes.", 64.0, 4.0, 12),
             write_seconds: histogram(
                 "covey_raftdb_write_seconds",
-                "seconds per batch write",
+                "Raft log batch write latency in seconds.",
                 1e-5,
                 2.0,
                 16,
             ),
-            sync_seconds: histogram("covey_raftdb_sync_seconds", "seconds per fsync", 1e-4, 2.0, 16),
-            jobs: counter("covey_raftdb_jobs_total", "log jobs made durable"),
-            entries: counter("covey_raftdb_entries_total", "log entries made durable"),
-            syncs: counter("covey_raftdb_syncs_total", "fsyncs of the log"),
+            sync_seconds: histogram(
+                "covey_raftdb_sync_seconds",
+                "Raft log fsync latency in seconds.",
+                1e-4,
+                2.0,
+                16,
+            ),
+            jobs: counter("covey_raftdb_jobs_total", "Raft log writes persisted."),
+            entries: counter("covey_raftdb_entries_total", "Raft log entries persisted."),
+            syncs: counter("covey_raftdb_syncs_total", "Raft log fsync calls."),
             refused: counter(
                 "covey_raftdb_refused_total",
-                "log jobs refused because the queue was full",
+                "Raft log writes rejected because the queue was full.",
             ),
         }
     }

@@ -19,25 +19,25 @@ pub struct Bench {
     /// The measurement: predict, serving, scaling, features, trees, training, tracking, consensus, failover, idle, overload, memory, age, distance, restart, groups or entities
     #[arg(required_unless_present = "all")]
     name: Option<String>,
-    /// All measurements, one after the other
+    /// Run all benchmarks in sequence
     #[arg(long, conflicts_with = "name")]
     all: bool,
-    /// How many entities the measurement `entities` writes; ten million take minutes and several gigabytes of disk
+    /// Number of entities to write in the `entities` benchmark. Ten million take minutes and several gigabytes of disk space
     #[arg(long, default_value_t = 200_000, value_name = "NUMBER")]
     entities: usize,
-    /// Where to write the results
+    /// Directory to write the results to
     #[arg(long, default_value = "bench-results", value_name = "DIR")]
     output_dir: PathBuf,
-    /// What the nodes of `distance` and `age` run, such as the binary of an earlier release [default: this program]
+    /// Node binary for the `distance` and `age` benchmarks, such as an earlier release [default: this binary]
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// For restart: entries of 1 KiB that the node has written before it is killed
+    /// Number of 1 KiB entries to write before killing the node in the `restart` benchmark
     #[arg(long, default_value_t = 1_000_000, value_name = "ENTRIES")]
     small_entries: usize,
-    /// For restart: entries of 1 MiB, likewise
+    /// Number of 1 MiB entries to write before killing the node in the `restart` benchmark
     #[arg(long, default_value_t = 20_000, value_name = "ENTRIES")]
     large_entries: usize,
-    /// For groups: the size of the group that moves, at least 1000
+    /// Size of the group to move in the `groups` benchmark, at least 1000
     #[arg(long, default_value_t = 5_000, value_name = "MIB")]
     group_mib: usize,
 }

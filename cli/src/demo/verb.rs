@@ -9,13 +9,14 @@ use crate::error::CliError;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  covey demo\n  covey demo --keep --dir flights-demo")]
 pub struct Demo {
-    /// Leave the cluster running at the end, to look around
+    /// Keep the cluster running after the demo finishes
     #[arg(long)]
     keep: bool,
-    /// Where the nodes keep their data and the report is written; an earlier demo there is removed
+    /// Directory for node data and the report. Any previous demo in it is deleted
     #[arg(long, default_value = "covey-demo")]
     dir: PathBuf,
-    /// The definitions, with `data` and `models` beneath them [default: examples/flights, or the copy of it that comes with covey]
+    /// Directory containing the definitions and the `data` and `models` subdirectories
+    /// [default: examples/flights, or the bundled copy]
     #[arg(long, value_name = "DIR")]
     definitions: Option<PathBuf>,
 }

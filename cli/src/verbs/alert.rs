@@ -14,27 +14,27 @@ use crate::output::{Listing, moment, remark};
 /// Verbs of `covey alert`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Alert {
-    /// List the alerts that are raised
+    /// List firing alerts
     #[command(after_help = "Examples:\n  covey alert list\n  covey alert list --output json")]
     List,
-    /// List the rules
+    /// List alert rules
     #[command(after_help = "Examples:\n  covey alert rules")]
     Rules,
-    /// Tell nobody of a rule's alerts for a while; 0s ends that
+    /// Temporarily silence notifications for an alert rule
     #[command(
         after_help = "Examples:\n  covey alert silence full-disks --for 2h\n  covey alert silence full-disks --for 0s"
     )]
     Silence {
-        /// The rule
+        /// Name of the alert rule
         rule: String,
-        /// For how long
+        /// Duration of the silence. Use 0s to end an active silence
         #[arg(long, value_name = "LENGTH")]
         r#for: Length,
     },
-    /// Remove a rule with its alerts; nobody is told of their end
+    /// Remove a rule and its alerts without sending resolved notifications
     #[command(after_help = "Examples:\n  covey alert remove full-disks")]
     Remove {
-        /// The rule
+        /// Name of the alert rule
         rule: String,
     },
 }

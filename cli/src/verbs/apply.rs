@@ -23,18 +23,20 @@ use prune::Prunable;
     covey apply -f examples/flights/entities.yaml -f examples/flights/views.yaml\n  \
     covey apply -f definitions\n  \
     covey apply -f definitions --prune Deployment,Monitor --dry-run\n\n\
-    Kinds, in the order in which they are applied: Namespace, Entity, FeatureView, FeatureService, Source, Model, Dataset, Training,\n\
-    Pipeline, Deployment, Monitor, AlertRule, Role, RoleBinding, BatchPrediction, Job. Applying the same again changes nothing.\n\
-    A Training needs the rows of its Dataset, a Deployment the version it serves: apply them once those are there.\n\
-    A Model is registered again only if its file, service or inputs have changed. Paths of files are relative to the YAML file.")]
+    Resources are applied in this order: Namespace, Entity, FeatureView, FeatureService, Source,\n\
+    Model, Dataset, Training, Pipeline, Deployment, Monitor, AlertRule, Role, RoleBinding,\n\
+    BatchPrediction, Job. Reapplying unchanged definitions has no effect.\n\n\
+    Apply a Training after its Dataset's rows are ingested, and a Deployment after its model version\n\
+    exists. A Model gets a new version only if its file, service or inputs have changed. File paths\n\
+    are relative to the YAML file.")]
 pub struct Apply {
-    /// A YAML file, or a folder of them
+    /// YAML file, or directory of YAML files
     #[arg(short, long, value_name = "FILE_OR_DIR", required = true)]
     file: Vec<PathBuf>,
-    /// Only say what would change, and fail if the cluster would refuse something
+    /// Show the changes without applying them, and fail if the cluster would reject any
     #[arg(long)]
     dry_run: bool,
-    /// Remove everything of these kinds that the files do not define
+    /// Remove resources of these kinds that are not defined in the files
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     prune: Vec<Prunable>,
 }

@@ -18,19 +18,19 @@ use covey_client::Client;
 /// Which records.
 #[derive(Debug, clap::Args)]
 pub struct Which {
-    /// How far back
+    /// Only include records newer than this duration, such as 7d
     #[arg(long, value_name = "LENGTH", conflicts_with = "from")]
     since: Option<Length>,
-    /// From this moment on
+    /// Only include records at or after this time
     #[arg(long, value_name = "TIME", value_parser = moment_option)]
     from: Option<Timestamp>,
-    /// Before this moment
+    /// Only include records before this time
     #[arg(long, value_name = "TIME", value_parser = moment_option)]
     until: Option<Timestamp>,
-    /// Of this user or token; --user means the same here
+    /// Filter by user or token name. For this command, --user is equivalent
     #[arg(long = "by", value_name = "NAME")]
     by: Option<String>,
-    /// About this object, such as model/fraud, or model for all models
+    /// Filter by resource, such as `model/fraud`, or by kind, such as `model`
     #[arg(long, value_name = "KIND/NAME")]
     object: Option<String>,
 }
@@ -38,31 +38,32 @@ pub struct Which {
 /// Verbs of `covey audit`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Audit {
-    /// List who has done what, and who was denied what
+    /// List audit records, including denied requests
     #[command(after_help = "Examples:\n  \
         covey audit list --since 7d\n  \
         covey audit list --since 7d --by alice --object model/fraud\n\n\
-        Pushes, labels and denials are counted for ten minutes before they get their record.")]
+        Pushes, labels and denied requests are aggregated for ten minutes before they are recorded.")]
     List(Which),
-    /// Write the records as JSON lines
+    /// Export audit records as JSON Lines
     #[command(after_help = "Examples:\n  \
         covey audit export --since 30d --file audit.jsonl\n  \
         covey audit export | jq 'select(.outcome == \"denied\")'")]
     Export {
         #[command(flatten)]
         which: Which,
-        /// Where to; standard output if not given
+        /// Output file [default: standard output]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
     },
-    /// Check every record against its seal, and name the first that does not fit; exit code 1 if there is one
+    /// Verify the audit log's hash chain. Reports the first invalid record and exits with code 1 if verification fails
     #[command(after_help = "Examples:\n  covey audit verify\n\n\
-        Keep the last seals elsewhere: whoever can write all files of all nodes could seal a changed trail anew, but not with those.")]
+        Store the latest hashes (seals) outside the cluster. An attacker with write access to every node's\n\
+        files could rewrite the chain, but it would no longer match the hashes you saved.")]
     Verify,
-    /// Set how long records are kept
+    /// Set the retention period of the audit log
     #[command(after_help = "Examples:\n  covey audit keep 730d")]
     Keep {
-        /// How long
+        /// Retention period, such as 730d
         length: Length,
     },
 }

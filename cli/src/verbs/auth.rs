@@ -12,59 +12,60 @@ use covey_state::access::Limits;
 /// Verbs of `covey auth`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Auth {
-    /// Show how the cluster sees you
+    /// Show your current identity
     #[command(after_help = "Examples:\n  covey auth whoami")]
     Whoami,
-    /// Ask whether you, a user or a token may do something, and why; exit code 1 if not
+    /// Check whether an action is permitted and explain why. Exits with code 1 if it is denied
     #[command(after_help = "Examples:\n  \
         covey auth can-i predict deployment/fraud\n  \
         covey auth can-i predict deployment/fraud --as alice --group risk\n  \
         covey auth can-i alter model/fraud --as token:ci\n\n\
         Actions: describe, read, write, predict, alter, join, run.\n\
-        Objects: cluster, access, audit, and KIND/NAME or KIND/* of namespace, entity, view, column, service, dataset, artifact,\n\
-        model, deployment, job, pipeline and experiment.")]
+        Objects: cluster, access, audit, KIND/NAME or KIND/*, where KIND is namespace, entity, view,\n\
+        column, service, dataset, artifact, model, deployment, job, pipeline or experiment.")]
     CanI {
-        /// What is to be done
+        /// Action to check
         action: String,
-        /// With what
+        /// Resource to check, such as deployment/fraud
         object: String,
-        /// Somebody else: the name of a user, or token:NAME
+        /// Check the permissions of another identity: a user name, or token:NAME
         #[arg(long = "as", value_name = "WHO")]
         who: Option<String>,
-        /// A group of that user; repeat it for several
+        /// Group of the user given in --as. May be repeated
         #[arg(long = "group", value_name = "GROUP", requires = "who")]
         groups: Vec<String>,
     },
-    /// List the roles and what they allow
+    /// List roles and their permissions
     #[command(
-        after_help = "Examples:\n  covey auth roles\n\nMake your own with `kind: Role` and `covey apply`."
+        after_help = "Examples:\n  covey auth roles\n\nCreate custom roles with `kind: Role` and `covey apply`."
     )]
     Roles,
-    /// List who has which role
+    /// List role bindings
     #[command(
-        after_help = "Examples:\n  covey auth bindings\n\nMake them with `kind: RoleBinding` and `covey apply`."
+        after_help = "Examples:\n  covey auth bindings\n\nCreate bindings with `kind: RoleBinding` and `covey apply`."
     )]
     Bindings,
-    /// Remove a role that nobody has
+    /// Remove an unused role
     #[command(after_help = "Examples:\n  covey auth remove-role fraud-team")]
     RemoveRole {
-        /// Its name
+        /// Name of the role
         name: String,
     },
-    /// Take back what a binding gives
+    /// Remove a role binding and revoke the permissions it grants
     #[command(after_help = "Examples:\n  covey auth remove-binding fraud-team")]
     RemoveBinding {
-        /// Its name
+        /// Name of the role binding
         name: String,
     },
-    /// Let every request prove who sends it
+    /// Require clients to authenticate
     #[command(after_help = "Examples:\n  \
         covey token create root --role admin --expires 365d\n  \
         covey login --endpoint http://127.0.0.1:7400\n  \
         covey auth enable\n\n\
-        It needs a good token with the role `admin`. If the last one ends, start a node with --without-authentication.")]
+        Requires a valid token with the `admin` role. If the last admin token expires, start a node with\n\
+        --without-authentication to regain access.")]
     Enable,
-    /// Let everybody do everything, under any name
+    /// Disable authentication, allowing any caller to perform any action as any user
     #[command(after_help = "Examples:\n  covey auth disable")]
     Disable,
 }

@@ -30,40 +30,41 @@ pub(super) use replacement::Replacement;
 /// Verbs of `covey backup`.
 #[derive(Debug, clap::Subcommand)]
 pub enum BackupVerb {
-    /// Copy everything that the cluster holds into a folder or a bucket, while it goes on
+    /// Back up a running cluster to a directory or S3 bucket
     #[command(after_help = "Examples:\n  \
         covey backup create /backups/fraud --backup-key-file backup.key\n  \
         covey backup create s3://backups/fraud --backup-key-file backup.key\n  \
         covey backup create /backups/fraud --backup-key-file <(vault kv get -field=key secret/covey)\n\n\
-        Everything that was acknowledged before is in it. What earlier backups in the folder have is not stored again. It has\n\
-        the personal data of the cluster: without a key, anybody who gets the folder can read them. A store is found by\n\
-        AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.")]
+        A backup includes every write acknowledged before it started. Backups are incremental: data\n\
+        already stored at the destination is reused. Without --backup-key-file, anyone with access to the\n\
+        backup can read it, including any personal data.\n\n\
+        Configure S3 with AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.")]
     Create {
-        /// The folder or s3://BUCKET/PREFIX, for this backup and others
+        /// Destination directory or s3://BUCKET/PREFIX, which can hold multiple backups
         folder: PathBuf,
         #[command(flatten)]
         key: KeyFile,
     },
-    /// List the backups in a folder
+    /// List the backups in a directory or S3 bucket
     #[command(after_help = "Examples:\n  covey backup list /backups/fraud")]
     List {
-        /// The folder, or s3://BUCKET/PREFIX
+        /// Backup directory or s3://BUCKET/PREFIX
         folder: PathBuf,
     },
-    /// Read a whole backup and name what is missing or damaged
+    /// Read an entire backup and report missing or corrupt data
     #[command(after_help = "Examples:\n  \
-        covey backup verify /backups/fraud                           the newest one\n  \
+        covey backup verify /backups/fraud                           verify the latest backup\n  \
         covey backup verify /backups/fraud/2026-12-20T21-40-16Z")]
     Verify {
-        /// A backup, or a folder with backups; also s3://BUCKET/PREFIX
+        /// Path or s3://BUCKET/PREFIX of a backup, or of a directory of backups
         backup: PathBuf,
         #[command(flatten)]
         key: KeyFile,
     },
-    /// Delete a backup, and what no other one in its folder needs
+    /// Delete a backup and any data that no other backup references
     #[command(after_help = "Examples:\n  covey backup remove /backups/fraud/2026-12-20T21-40-16Z")]
     Remove {
-        /// The backup
+        /// Path of the backup to delete
         backup: PathBuf,
     },
 }

@@ -19,7 +19,7 @@ const INVITED_LIFE: Duration = Duration::from_secs(365 * 86_400);
 /// Where certificates and keys are.
 #[derive(Debug, clap::Args)]
 pub struct Folder {
-    /// The folder of `ca.crt` and `ca.key`; new files are written there, too
+    /// Directory for `ca.crt`, `ca.key` and newly created certificates
     #[arg(long, default_value = "covey-certs", value_name = "DIR")]
     dir: PathBuf,
 }
@@ -27,57 +27,57 @@ pub struct Folder {
 /// Verbs of `covey cert`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Cert {
-    /// Make the authority of a cluster: ca.crt for everybody, ca.key for you alone
+    /// Create a certificate authority (CA) for a cluster. Distribute ca.crt and keep ca.key secret
     #[command(
         name = "create-ca",
         after_help = "Examples:\n  covey cert create-ca --cluster fraud"
     )]
     Ca {
-        /// The name of the cluster
+        /// Name of the cluster
         #[arg(long, default_value = "covey", value_name = "NAME")]
         cluster: String,
-        /// How long it is good
+        /// Validity period of the certificate
         #[arg(long, default_value = "3650d", value_name = "LENGTH")]
         life: Length,
         #[command(flatten)]
         folder: Folder,
     },
-    /// Make the certificate of a node, or a new one for it
+    /// Create or renew a node certificate
     #[command(
         name = "create-node",
         after_help = "Examples:\n  \
         covey cert create-node covey-1 --host 10.0.0.1 --host covey-1.example.org\n\n\
         Then copy ca.crt, covey-1.crt and covey-1.key to the node, and start it there with\n  \
         covey start --tls-ca ca.crt --tls-cert covey-1.crt --tls-key covey-1.key ...\n\n\
-        A node reads changed files by itself."
+        Nodes reload changed certificate files automatically."
     )]
     Node {
-        /// The name of the node
+        /// Name of the node
         name: String,
-        /// A name or IP address at which others reach it; repeat it for several
+        /// Hostname or IP address used to reach the node. May be repeated
         #[arg(long = "host", required = true, value_name = "HOST")]
         hosts: Vec<String>,
-        /// How long it is good
+        /// Validity period of the certificate
         #[arg(long, default_value = "365d", value_name = "LENGTH")]
         life: Length,
         #[command(flatten)]
         folder: Folder,
     },
-    /// Make the certificate of a user or a program
+    /// Create a client certificate for a user or service
     #[command(
         name = "create-client",
         after_help = "Examples:\n  \
         covey cert create-client alice --group risk\n  \
         covey status --ca covey-certs/ca.crt --cert covey-certs/alice.crt --key covey-certs/alice.key\n\n\
-        What alice may do is said by `kind: RoleBinding` with user:alice or group:risk."
+        Grant permissions with a `kind: RoleBinding` for user:alice or group:risk."
     )]
     Client {
-        /// The name of the user
+        /// Name of the user
         name: String,
-        /// A group that the user belongs to; repeat it for several
+        /// Group that the user belongs to. May be repeated
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
-        /// How long it is good
+        /// Validity period of the certificate
         #[arg(long, default_value = "90d", value_name = "LENGTH")]
         life: Length,
         #[command(flatten)]

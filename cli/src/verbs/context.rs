@@ -16,10 +16,11 @@ use crate::output::{Card, Listing, remark};
     covey login prod --endpoint http://10.0.0.1:7400 < token.txt\n  \
     covey login prod --ca ca.crt --cert alice.crt --key alice.key --endpoint https://10.0.0.1:7400\n  \
     covey login laptop\n\n\
-    The token is read from --token, COVEY_TOKEN or standard input, checked, and kept in a file that only you can read:\n\
-    COVEY_CONTEXTS, or ~/.config/covey/contexts.json. It is sent to this endpoint only.")]
+    The token is read from --token, COVEY_TOKEN or standard input, and validated. It is saved with\n\
+    owner-only permissions to the file named by COVEY_CONTEXTS (default:\n\
+    ~/.config/covey/contexts.json), and is sent only to this endpoint.")]
 pub struct Login {
-    /// The name of the context to make or change
+    /// Name of the context to create or update
     #[arg(default_value = "default")]
     name: String,
 }
@@ -89,21 +90,21 @@ pub(crate) fn identity_card(identity: &v1::Identity) -> Card {
 /// Verbs of `covey context`.
 #[derive(Debug, clap::Subcommand)]
 pub enum ContextVerb {
-    /// List the contexts, without their tokens
+    /// List contexts, omitting their tokens
     #[command(after_help = "Examples:\n  covey context list")]
     List,
-    /// Use a context from now on
+    /// Set the current context
     #[command(
-        after_help = "Examples:\n  covey context use prod\n  COVEY_CONTEXT=test covey status      for one command"
+        after_help = "Examples:\n  covey context use prod\n  COVEY_CONTEXT=test covey status      override it for one command"
     )]
     Use {
-        /// Its name
+        /// Name of the context
         name: String,
     },
-    /// Forget a context with its token; the token stays good until it is revoked
+    /// Remove a context and its saved token. The token remains valid until it expires or is revoked
     #[command(after_help = "Examples:\n  covey context remove test")]
     Remove {
-        /// Its name
+        /// Name of the context
         name: String,
     },
 }

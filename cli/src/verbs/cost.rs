@@ -19,9 +19,10 @@ use crate::output::{Listing, Output, measure, number, remark, say, say_json};
 #[command(after_help = "Examples:\n  \
     covey cost\n  \
     covey cost --prices prices.yaml\n\n\
-    Each node counts from its last start on; what is stored is as of now.")]
+    Usage is measured since each node's last start. Storage figures are current.")]
 pub struct Cost {
-    /// YAML with the prices `processor_hour`, `stored_gib_month`, `moved_gib` and `million_requests`, for an estimate per month
+    /// YAML price list for estimating the monthly cost, with the keys `processor_hour` (one CPU hour), `stored_gib_month`,
+    /// `moved_gib` and `million_requests`
     #[arg(long, value_name = "FILE")]
     prices: Option<PathBuf>,
 }

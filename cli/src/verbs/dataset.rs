@@ -20,43 +20,44 @@ use examples::Examples;
 /// Verbs of `covey dataset`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Dataset {
-    /// Build a new version
+    /// Build a new dataset version with a point-in-time join
     #[command(after_help = "Examples:\n  \
         covey dataset build flight_delay --service flight_delay --label late \\\n      \
         --spine-view flight_outcomes --timestamp scheduled_departure --from 2013-01-01 --until 2013-04-01\n  \
         covey dataset build flight_delay --service flight_delay --label late \\\n      \
         --spine-file examples.parquet --timestamp at\n  \
         covey dataset build flight_served --service flight_delay --label late --spine-deployment flight-delay\n\n\
-        Each row of the spine gets its features as they were known at its timestamp; those of a deployment keep the features\n\
-        that were served, and their labels are those that came with `covey label push`.")]
+        The spine supplies the training examples. Each row is joined with the feature values known at its\n\
+        timestamp. With --spine-deployment, rows keep the features that were served and use the labels\n\
+        submitted with `covey label push`.")]
     Build(Build),
-    /// List versions
+    /// List dataset versions
     #[command(after_help = "Examples:\n  covey dataset list\n  covey dataset list flight_delay")]
     List {
-        /// Only of this dataset
+        /// Only list versions of this dataset
         name: Option<String>,
     },
-    /// Show a version: what it was built from, as of which log positions
+    /// Show a dataset version, including its sources and their log positions
     #[command(
         after_help = "Examples:\n  covey dataset show flight_delay\n  covey dataset show flight_delay@3"
     )]
     Show {
-        /// NAME or NAME@VERSION; without a version the newest
+        /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
         dataset: Named,
     },
-    /// Fetch a version as a Parquet file
+    /// Download a dataset version as a Parquet file
     #[command(after_help = "Examples:\n  covey dataset download flight_delay@3 --to flight_delay.parquet")]
     Download {
-        /// NAME or NAME@VERSION; without a version the newest
+        /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
         dataset: Named,
-        /// The file to write [default: NAME-VERSION.parquet]
+        /// Output file [default: NAME-VERSION.parquet]
         #[arg(long, value_name = "FILE")]
         to: Option<PathBuf>,
     },
-    /// Build a version again from its manifest and compare the bytes
+    /// Rebuild a dataset version from its manifest and check that it is byte-identical
     #[command(after_help = "Examples:\n  covey dataset verify flight_delay@3")]
     Verify {
-        /// NAME or NAME@VERSION; without a version the newest
+        /// Dataset, as NAME or NAME@VERSION. Uses the latest version if none is given
         dataset: Named,
     },
 }
@@ -96,12 +97,12 @@ impl std::str::FromStr for Named {
 /// Options of `covey dataset build`.
 #[derive(Debug, clap::Args)]
 pub struct Build {
-    /// The dataset
+    /// Name of the dataset
     name: String,
-    /// The feature service whose features are joined
+    /// Feature service that defines the features to join
     #[arg(long)]
     service: String,
-    /// The view whose rows are the examples; needs --from and --until
+    /// Read training examples from this feature view. Requires --from and --until
     #[arg(
         long,
         value_name = "VIEW",
@@ -109,7 +110,7 @@ pub struct Build {
         requires_all = ["from", "until"]
     )]
     spine_view: Option<String>,
-    /// A file whose rows are the examples, of any kind that `covey feature push` reads; needs --timestamp
+    /// Read training examples from this file, in any format that `covey feature push` supports. Requires --timestamp
     #[arg(
         long,
         value_name = "FILE",
@@ -117,19 +118,19 @@ pub struct Build {
         requires = "timestamp"
     )]
     spine_file: Option<PathBuf>,
-    /// A deployment whose logged predictions are the examples, with the features as they were served
+    /// Use this deployment's logged predictions as training examples, with the feature values that were served
     #[arg(long, value_name = "DEPLOYMENT", conflicts_with_all = ["spine_view", "spine_file", "timestamp"])]
     spine_deployment: Option<String>,
-    /// The column whose moment features are read as of [default, for a view: the event time]
+    /// Timestamp column for the point-in-time join [default: the event time, with --spine-view]
     #[arg(long, value_name = "COLUMN")]
     timestamp: Option<String>,
-    /// Examples before this are left out
+    /// Only include examples at or after this time
     #[arg(long, value_name = "TIME", value_parser = cell::moment_option, conflicts_with = "spine_file")]
     from: Option<Timestamp>,
-    /// Examples at or after this are left out
+    /// Only include examples before this time
     #[arg(long, value_name = "TIME", value_parser = cell::moment_option, conflicts_with = "spine_file")]
     until: Option<Timestamp>,
-    /// The label's column; of a deployment, the name that it is to have
+    /// Label column. With --spine-deployment, the name to give the label column
     #[arg(long, value_name = "COLUMN")]
     label: Option<String>,
 }

@@ -19,15 +19,15 @@ use crate::output::{remark, say};
 /// Verbs of `covey debug`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Debug {
-    /// Write a tar file with what helps to find a fault
+    /// Write a diagnostic bundle as a tar archive
     #[command(after_help = "Examples:\n  \
         covey debug bundle\n  \
         covey debug bundle --file fault-of-friday.tar\n\n\
-        It holds the state of the cluster, what `covey doctor` finds, and of each node that answers its settings without secrets,\n\
-        its metrics and the last lines of its log. No value of a user is in it: quoted texts and numbers in log lines are left out.\n\
-        Names of objects, such as models, are.")]
+        The bundle contains the cluster status, the findings of `covey doctor`, and each reachable node's\n\
+        configuration (without secrets), metrics and recent logs. Quoted strings and numbers are redacted\n\
+        from logs to exclude user data. Resource names, such as model names, are included.")]
     Bundle {
-        /// Where to write it
+        /// Output file
         #[arg(long, default_value = "covey-debug.tar", value_name = "FILE")]
         file: PathBuf,
     },

@@ -42,38 +42,38 @@ use ensemble::EnsembleOptions;
 pub struct Deploy {
     #[command(subcommand)]
     verb: Option<DeployVerb>,
-    /// The deployment, the name that predictions are asked of
+    /// Name of the deployment, used in prediction requests
     #[arg(required = true)]
     name: Option<String>,
-    /// The model
+    /// Model to serve
     #[arg(long, required = true)]
     model: Option<String>,
-    /// Serve whatever this alias points to; either this or --version is needed
+    /// Serve the version that this alias points to, and follow changes to it. Required unless --version is given
     #[arg(long, required_unless_present = "version")]
     alias: Option<String>,
-    /// Serve this version for ever
+    /// Pin the deployment to this model version
     #[arg(long, value_name = "VERSION", conflicts_with = "alias")]
     version: Option<u64>,
-    /// Replicas, spread over the nodes
+    /// Number of replicas, spread across nodes
     #[arg(long, default_value_t = 1)]
     replicas: u32,
-    /// As many replicas as the load needs: the fewest and the most, and what each is to come to, which is queue_ms, latency_ms or in_flight
+    /// Autoscale between MIN and MAX replicas to meet a per-replica target: queue_ms, latency_ms or in_flight
     #[arg(long, value_name = "MIN..MAX:TARGET=NUMBER", conflicts_with = "replicas")]
     scale: Option<String>,
-    /// Requests that may wait at one replica
+    /// Maximum number of queued requests per replica
     #[arg(long, default_value_t = 1024, value_name = "REQUESTS")]
     queue_limit: u32,
-    /// Keep predictions that come with an id: what was asked, the features as they were scored, the answer and its label
+    /// Log predictions that have an ID, including the request, feature values, result and label
     #[arg(long)]
     log_predictions: bool,
-    /// How long they are kept [default: 400d]
+    /// Retention period for logged predictions [default: 400d]
     #[arg(long, value_name = "LENGTH", requires = "log_predictions")]
     log_retention: Option<Length>,
-    /// How long to wait until all replicas are ready; 0s does not wait
+    /// How long to wait for all replicas to be ready. Use 0s to return immediately
     #[arg(long, default_value = "60s", value_name = "LENGTH")]
     wait: Length,
-    /// Let a new version take over in steps, each a share of the entities and how long it lasts at least; with the share 0 the new
-    /// version is asked and compared, and never answers; a step without a length ends with `covey rollout promote`
+    /// Roll out new versions in steps, each with a fraction of entities and a minimum duration. A fraction of 0 is shadow mode:
+    /// the new version's predictions are compared but never returned. A step without a duration waits for `covey rollout promote`
     #[arg(long, value_name = "SHARE[:LENGTH],…")]
     rollout: Option<String>,
     #[command(flatten)]
@@ -82,26 +82,26 @@ pub struct Deploy {
 
 #[derive(Debug, clap::Subcommand)]
 enum DeployVerb {
-    /// Declare everything that a YAML file or a folder of them defines; the same as `covey apply -f`
+    /// Create or update resources from YAML files. Equivalent to `covey apply -f`
     #[command(after_help = "Examples:\n  covey deploy apply -f examples/flights/serving.yaml")]
     Apply {
-        /// A YAML file, or a folder of them
+        /// YAML file, or directory of YAML files
         #[arg(short, long, value_name = "FILE_OR_DIR")]
         file: PathBuf,
     },
-    /// List the deployments
+    /// List deployments
     #[command(after_help = "Examples:\n  covey deploy list")]
     List,
     /// Show a deployment and its replicas
     #[command(after_help = "Examples:\n  covey deploy show flight-delay")]
     Show {
-        /// The deployment
+        /// Name of the deployment
         name: String,
     },
-    /// Stop serving
+    /// Remove a deployment and stop serving it
     #[command(after_help = "Examples:\n  covey deploy remove flight-delay")]
     Remove {
-        /// The deployment
+        /// Name of the deployment
         name: String,
     },
 }

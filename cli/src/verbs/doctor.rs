@@ -12,8 +12,9 @@ use crate::output::{Listing, Output, remark, say};
 #[command(after_help = "Examples:\n  \
     covey doctor\n  \
     covey doctor --output json\n\n\
-    Looks at the nodes, their disks, clocks, open files, memory and certificates, at versions, replicas, and settings that\n\
-    contradict each other. Exit codes: 0 nothing is wrong, 1 something is, 3 no node answers.")]
+    Checks nodes, disks, clocks, open files, memory, certificates, versions and replicas, and detects\n\
+    conflicting settings.\n\n\
+    Exit codes: 0 healthy, 1 problems found, 3 no node reachable")]
 pub struct Doctor {}
 
 impl Doctor {

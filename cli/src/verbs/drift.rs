@@ -13,37 +13,37 @@ use covey_client::Client;
 /// Verbs of `covey drift`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Drift {
-    /// List the verdicts per window; with --features per feature
+    /// List drift results by window
     #[command(
         after_help = "Examples:\n  covey drift list flight-delay\n  covey drift list flight-delay --features"
     )]
     List {
-        /// The deployment
+        /// Name of the deployment
         deployment: String,
-        /// One line per feature of each window
+        /// Show a result for each feature in each window
         #[arg(long)]
         features: bool,
     },
-    /// List the alerts
+    /// List drift alerts
     #[command(after_help = "Examples:\n  covey drift alerts flight-delay")]
     Alerts {
-        /// The deployment
+        /// Name of the deployment
         deployment: String,
     },
-    /// List live metrics per window, from predictions and the labels that came later
+    /// List model performance by window, computed from logged predictions and their labels
     #[command(after_help = "Examples:\n  covey drift performance flight-delay")]
     Performance {
-        /// The deployment
+        /// Name of the deployment
         deployment: String,
     },
-    /// List the monitors
+    /// List drift monitors
     #[command(after_help = "Examples:\n  covey drift monitors")]
     Monitors,
-    /// Send what has been counted so far through the log and score it now
+    /// Commit buffered drift statistics and evaluate them immediately
     #[command(after_help = "Examples:\n  covey drift flush flight-delay\n\n\
-        A window that is not over yet gets a preliminary verdict, which raises no alert.")]
+        An open window gets a preliminary result, which does not trigger alerts.")]
     Flush {
-        /// The deployment
+        /// Name of the deployment
         deployment: String,
     },
 }

@@ -9,10 +9,10 @@ use crate::output::{Listing, moment};
 /// Verbs of `covey experiment`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Experiment {
-    /// List the experiments
+    /// List experiments
     #[command(after_help = "Examples:\n  covey experiment list\n  covey experiment list --deleted")]
     List {
-        /// Deleted ones, too, which can be restored for 30 days
+        /// Include deleted experiments, which can be restored for 30 days
         #[arg(long)]
         deleted: bool,
     },

@@ -13,15 +13,15 @@ const MODULE: &str = "covey.feast";
 /// Verbs of `covey feast`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Feast {
-    /// Turn a repository of Feast into definitions for `covey apply`
+    /// Convert a Feast repository to definitions for `covey apply`
     #[command(after_help = "Examples:\n  covey feast import feature_repo --to definitions.yaml")]
     Import {
-        /// The folder with feature_store.yaml
+        /// Directory containing feature_store.yaml
         repository: PathBuf,
-        /// The file to write [default: the definitions are printed]
+        /// Output file [default: standard output]
         #[arg(long, value_name = "FILE")]
         to: Option<PathBuf>,
-        /// The Python that has the packages `covey` and `feast` [default: the one beside this program, or else python3]
+        /// Python interpreter with `covey` and `feast` installed [default: the interpreter next to this binary, or python3]
         #[arg(long, value_name = "PROGRAM")]
         python: Option<PathBuf>,
     },

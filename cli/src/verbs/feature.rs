@@ -27,82 +27,86 @@ use covey_files::Types;
 /// Verbs of `covey feature`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Feature {
-    /// List the feature views
+    /// List feature views
     #[command(after_help = "Examples:\n  covey feature list\n  covey feature list --output json")]
     List,
-    /// Show a view: its columns, conditions and aggregates
+    /// Show a feature view's columns, conditions and aggregates
     #[command(after_help = "Examples:\n  covey feature show weather")]
     Show {
-        /// The view
+        /// Name of the feature view
         view: String,
     },
-    /// Write the rows of a file into a view
+    /// Ingest rows from files into a feature view
     #[command(after_help = "Examples:\n  \
         covey feature push weather --file weather.parquet --rename time_hour=event_time\n  \
         covey feature push weather --file today.csv --producer station-7\n  \
         covey feature push planes --file planes.parquet --event-time 2012-01-01\n  \
         covey feature push sales --file sales.csv.gz --check-first\n  \
         covey feature push sales --file exports/sales\n\n\
-        The file holds the join keys, the columns and `event_time`. Of a folder, all files with rows in it and below it go in, several at \
-        a time. Rows that are in already do not go in again: after an error or an interruption, or with rows corrected or added, push the \
-        whole file or folder. A row that cannot be read is refused with its line and reason, and the others go in.")]
+        The file must contain the join keys, the view's columns and `event_time`. Directories are read\n\
+        recursively, several files at a time.\n\n\
+        Previously ingested rows are skipped, so you can push the entire file or directory again after a\n\
+        failure, or after correcting or adding rows. Invalid rows are rejected with a line number and\n\
+        reason, and the remaining rows are ingested.")]
     Push(Push),
-    /// Read the features of a service for one entity or several
+    /// Read a feature service's values for one or more entities
     #[command(after_help = "Examples:\n  \
         covey feature get flight_delay --entity origin=JFK --entity carrier=UA --entity tailnum=N14228 ...\n  \
         covey feature get flight_delay --file flights.csv --as-of 2013-07-01T12:00:00Z")]
     Get(get::Get),
-    /// Find the entities whose vectors are nearest to a given one
+    /// Find the nearest neighbors of a vector or entity
     #[command(after_help = "Examples:\n  \
         covey feature nearest items --entity item_id=42\n  \
         covey feature nearest items --vector 0.25,-1,0.5 --by euclidean --count 20\n\n\
-        All current rows of the view are compared, so the answer is exact.")]
+        The search is exact: it scans all current rows in the view.")]
     Nearest(nearest::Nearest),
-    /// Find entities, views, features and services by name, description, owner and tags
+    /// Search entities, views, features and services by name, description, owner and tags
     #[command(
         after_help = "Examples:\n  covey feature search payment\n  covey feature search risk-team gold --output json"
     )]
     Search {
-        /// Words, all of which have to be there, in letters of either case
+        /// Search terms. All must match, ignoring case
         #[arg(required = true)]
         words: Vec<String>,
     },
-    /// Show who uses each feature: services, models and deployments
+    /// Show which services, models and deployments use each feature
     #[command(
         after_help = "Examples:\n  covey feature usage\n  covey feature usage weather\n  covey feature usage --unused\n\n\
-        Of a model, the newest version and those with an alias count. Who reads features through a service without a model is not known."
+        Covers each model's latest version and any versions with an alias. Clients that read a feature\n\
+        service directly are not tracked."
     )]
     Usage {
-        /// Only the features of this view
+        /// Only show features in this view
         view: Option<String>,
-        /// Only those that no model reads
+        /// Only show features that no model uses
         #[arg(long)]
         unused: bool,
     },
-    /// Show how fresh the rows of a view are, and how many values are missing
+    /// Show data freshness and missing values for a feature view
     #[command(after_help = "Examples:\n  covey feature freshness weather")]
     Freshness {
-        /// The view
+        /// Name of the feature view
         view: String,
     },
-    /// List rows that were refused, and why
+    /// List rejected rows and the reason for each
     #[command(after_help = "Examples:\n  covey feature dead-letters weather --limit 20")]
     DeadLetters {
-        /// The view
+        /// Name of the feature view
         view: String,
-        /// At most this many
+        /// Maximum number of rows to list
         #[arg(long, default_value_t = 100)]
         limit: u32,
     },
-    /// Erase entities: everything that the cluster holds of them
+    /// Permanently erase the stored data of one or more entities
     #[command(after_help = "Examples:\n  \
         covey feature erase --entity card_id=4711\n  \
         covey feature erase --entity card_id=4711 --replace-backups /backups/fraud\n  \
         covey feature erase --file leavers.csv --output json\n\n\
-        Rows, history, windows, refused rows and recorded predictions of the entities go, and the training sets that hold them. It \
-        cannot be undone. The answer says what was erased and what was not searched. What comes later is stored again.")]
+        Deletes the entities' rows, history, window aggregates, dead letters and logged predictions, and\n\
+        any training sets that contain them. This cannot be undone. The output lists the data that was\n\
+        erased and the locations that were not searched. Data ingested later is stored as usual.")]
     Erase(erase::Erase),
-    /// Look at feature services
+    /// Manage feature services
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -115,19 +119,19 @@ pub enum Feature {
 /// Verbs of `covey feature service`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Service {
-    /// List the feature services
+    /// List feature services
     #[command(after_help = "Examples:\n  covey feature service list")]
     List,
-    /// Show a service: the features of its vectors, in order
+    /// Show a feature service's features, in vector order
     #[command(after_help = "Examples:\n  covey feature service show flight_delay")]
     Show {
-        /// The service
+        /// Name of the feature service
         service: String,
     },
-    /// Take a service away
+    /// Remove a feature service
     #[command(after_help = "Examples:\n  covey feature service remove flight_delay_plain")]
     Remove {
-        /// The service
+        /// Name of the feature service
         service: String,
     },
 }

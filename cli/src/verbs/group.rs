@@ -13,54 +13,54 @@ use covey_state::Length;
 /// Verbs of `covey group`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Group {
-    /// List the replicas on the answering node, or with --all-nodes on every node
+    /// List Raft group replicas on the connected node, or on every node with --all-nodes
     #[command(after_help = "Examples:\n  covey group list\n  covey group list --all-nodes --output json")]
     List {
-        /// Ask every node, not only the answering one
+        /// List the replicas on every node
         #[arg(long)]
         all_nodes: bool,
     },
-    /// Show where a group should be, where it is and what it weighs
+    /// Show a group's desired placement, current placement and load
     #[command(after_help = "Examples:\n  covey group show 3\n  covey group show g3 --output json")]
     Show {
-        /// The group, for instance g3; g0 is the control group
+        /// Raft group ID, such as g3. The control group is g0
         #[arg(value_parser = group_number)]
         group: u64,
     },
-    /// Have another node hold a replica of a group; it stays there until `covey rebalance` or until the node leaves
+    /// Move a replica to another node, and pin it there until `covey rebalance` runs or the node leaves
     #[command(after_help = "Examples:\n  covey group move g3 --from n1 --to n4\n\n\
-        A move that would keep the policy of the group's namespace worse is refused.")]
+        A move is rejected if it would reduce compliance with the namespace's placement policy.")]
     Move {
-        /// The group, for instance g3
+        /// Raft group ID, such as g3. The control group is g0
         #[arg(value_parser = group_number)]
         group: u64,
-        /// The node that gives its replica up
+        /// Node to move the replica from
         #[arg(long, value_name = "NODE")]
         from: String,
-        /// The node that takes it
+        /// Node to move the replica to
         #[arg(long, value_name = "NODE")]
         to: String,
-        /// How long to wait for it to be done; 0s does not wait
+        /// How long to wait for the move. Use 0s to return immediately
         #[arg(long, default_value = "10m", value_name = "LENGTH")]
         wait: Length,
     },
-    /// Have a voter lead a group, until `covey rebalance` or for as long as it can
+    /// Transfer leadership to a voter, and pin it there until `covey rebalance` runs or the voter can no longer lead
     #[command(after_help = "Examples:\n  covey group transfer-leader g3 --to n2")]
     TransferLeader {
-        /// The group, for instance g3
+        /// Raft group ID, such as g3. The control group is g0
         #[arg(value_parser = group_number)]
         group: u64,
-        /// The voter that is to lead
+        /// Node to transfer leadership to. Must be a voter in the group
         #[arg(long, value_name = "NODE")]
         to: String,
-        /// How long to wait for it to lead; 0s does not wait
+        /// How long to wait for the transfer. Use 0s to return immediately
         #[arg(long, default_value = "1m", value_name = "LENGTH")]
         wait: Length,
     },
-    /// Build a snapshot of a group on the answering node now
+    /// Create a snapshot of a group on the connected node
     #[command(after_help = "Examples:\n  covey group snapshot 3 --endpoint http://127.0.0.1:7410")]
     Snapshot {
-        /// The group, for instance g3; g0 is the control group
+        /// Raft group ID, such as g3. The control group is g0
         #[arg(value_parser = group_number)]
         group: u64,
     },

@@ -24,31 +24,31 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Verbs of `covey job`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Job {
-    /// List the jobs
+    /// List jobs
     #[command(after_help = "Examples:\n  covey job list\n  covey job list --output json")]
     List,
-    /// Show a job: state, how far it is or what it waits for, metrics, losses
+    /// Show a job's state, progress or reason for waiting, metrics and losses
     #[command(after_help = "Examples:\n  covey job show 0198c1d2")]
     Show {
-        /// The job's id
+        /// Job ID
         id: String,
     },
-    /// Follow a job until it has ended
+    /// Watch a job until it finishes
     #[command(after_help = "Examples:\n  covey job watch 0198c1d2")]
     Watch {
-        /// The job's id
+        /// Job ID
         id: String,
     },
-    /// Print the end of what the program of a job has written
+    /// Print the latest output of a script or container job
     #[command(after_help = "Examples:\n  covey job logs churn-7")]
     Logs {
-        /// The job's id
+        /// Job ID
         id: String,
     },
-    /// Stop a job for good
+    /// Cancel a job permanently
     #[command(after_help = "Examples:\n  covey job cancel 0198c1d2")]
     Cancel {
-        /// The job's id
+        /// Job ID
         id: String,
     },
 }

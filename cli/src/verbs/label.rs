@@ -23,22 +23,22 @@ const REASONS_TOLD: u64 = 20;
 /// Verbs of `covey label`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Label {
-    /// Send the labels of a file
+    /// Submit labels from a file
     #[command(after_help = "Examples:\n  \
         covey label push flight-delay --file outcomes.csv\n  \
         covey label push flight-delay --file outcomes.parquet --id-column flight_id --label-column late\n\n\
-        A label that comes before its prediction is known waits for it, for a day at least. Of several for one prediction the\n\
-        first counts.")]
+        A label that arrives before its prediction is retained for at least one day. If a prediction\n\
+        receives multiple labels, the first is used.")]
     Push {
-        /// The deployment that made the predictions
+        /// Deployment that made the predictions
         deployment: String,
-        /// The labels: .parquet, .csv, .tsv, .json or .jsonl, as they are or packed with gzip
+        /// Label file: .parquet, .csv, .tsv, .json or .jsonl, optionally gzipped
         #[arg(long, value_name = "FILE")]
         file: PathBuf,
-        /// The column with the ids that the predictions were made under
+        /// Column containing the prediction IDs
         #[arg(long, default_value = "id", value_name = "COLUMN")]
         id_column: String,
-        /// The column with the labels: numbers, true and false, or the names of the model's classes
+        /// Column containing the labels: numbers, booleans or the model's class names
         #[arg(long, default_value = "label", value_name = "COLUMN")]
         label_column: String,
     },

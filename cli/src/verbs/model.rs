@@ -25,26 +25,27 @@ use covey_client::Client;
 /// Verbs of `covey model`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Model {
-    /// List the models
+    /// List models
     #[command(after_help = "Examples:\n  covey model list")]
     List,
-    /// Show a version: inputs, metrics, lineage, files, and the deployments that serve it now
+    /// Show a model version's inputs, metrics, lineage, artifacts and current deployments
     #[command(
         after_help = "Examples:\n  covey model show flight_delay@2\n  covey model show flight_delay --alias champion"
     )]
     Show(VersionChoice),
-    /// Show what a version was worth when its training ended: metrics, calibration, importance, and the worst slices
+    /// Show a model version's evaluation report: metrics, calibration, feature importance and worst-performing slices
     #[command(after_help = "Examples:\n  covey model report flight_delay@2\n  \
         covey model report flight_delay --alias champion --output json\n\n\
-        The rows that judge are those held out from the training, and if there were none, those that it was trained on.")]
+        The report is computed at the end of training on the holdout set, or on the training set if no\n\
+        rows were held out.")]
     Report(VersionChoice),
     /// List the versions of a model
     #[command(after_help = "Examples:\n  covey model versions flight_delay")]
     Versions {
-        /// The model
+        /// Name of the model
         model: String,
     },
-    /// Move aliases and see how they moved
+    /// Manage model aliases and view their history
     #[command(
         subcommand,
         after_help = "Examples:\n  \
@@ -52,31 +53,32 @@ pub enum Model {
             covey model alias history flight_delay champion"
     )]
     Alias(alias::Alias),
-    /// Register a model that another library has trained, or a program that answers for one, as a new version
+    /// Register a model file or an external model server as a new version
     #[command(after_help = "Examples:\n  \
         covey model import flight_delay --file model.ubj --service flight_delay --alias champion\n  \
         covey model import flight_delay --file model.txt --inputs wind_speed,hour,distance --reference training.parquet\n  \
         covey model import eta --inputs distance,city:text --with server.py --command python3 server.py {port}\n  \
         covey model import eta --inputs distance,city:text --image eta:2 --command serve --listen unix:{socket}\n\n\
-        The format is found by the content of the file. The model answers exactly as in its own library. A program or image runs on\n\
-        nodes that were started with --allow-external-models.")]
+        The format is detected from the file's contents. Predictions match those of the original library.\n\
+        Commands and container images run only on nodes started with --allow-external-models.")]
     Import(import::Import),
-    /// Write a version that Covey has trained as a file of another library
+    /// Export a model version trained by Covey to LightGBM or ONNX format
     #[command(
         after_help = "Examples:\n  covey model export flight_delay@2 --format lightgbm --to model.txt\n  \
         covey model export flight_delay@2 --format onnx --to model.onnx\n\n\
-        LightGBM's `Booster(model_file=\"model.txt\")` answers as Covey does, for boosted trees. ONNX Runtime does to seven digits, for\n\
-        all trees; each feature is an input of the model, numbers as double."
+        The LightGBM format supports boosted trees. Load it with `Booster(model_file=\"model.txt\")` to\n\
+        get the same predictions as Covey. The ONNX format supports all tree models, and matches to seven\n\
+        digits in ONNX Runtime. Each feature is a separate ONNX input, and numeric inputs are doubles."
     )]
     Export(export::Export),
-    /// Copy a version to another cluster, with its files, report, reference profile and lineage
+    /// Copy a model version to another cluster, with its artifacts, report, reference profile and lineage
     Copy(copy::Transfer),
-    /// Fetch the files of a version
+    /// Download a model version's artifacts
     #[command(after_help = "Examples:\n  covey model download flight_delay@2 --to model-files")]
     Download {
         #[command(flatten)]
         which: VersionChoice,
-        /// The folder to write into
+        /// Output directory
         #[arg(long, default_value = ".", value_name = "DIR")]
         to: PathBuf,
     },
@@ -85,9 +87,9 @@ pub enum Model {
 /// A version of a model, by number or by alias.
 #[derive(Debug, clap::Args)]
 pub struct VersionChoice {
-    /// MODEL or MODEL@VERSION; without version and alias the newest
+    /// Model, as MODEL or MODEL@VERSION. Uses the latest version unless a version or --alias is given
     model: Named,
-    /// The version that this alias points to
+    /// Use the version that this alias points to
     #[arg(long)]
     alias: Option<String>,
 }

@@ -14,19 +14,19 @@ use covey_state::Length;
 /// What a namespace is to survive, as it is typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Survive {
-    /// The loss of a zone of the home region: at least three voters at home, a learner in every other region
+    /// Tolerate a zone failure: at least three voters in the primary region, and a learner in every other region
     Zone,
-    /// The loss of a region: at least five voters, two at home and at most two in any region
+    /// Tolerate a region failure: at least five voters, with two in the primary region and at most two in any region
     Region,
 }
 
 /// Home and goal.
 #[derive(Debug, clap::Args)]
 pub struct Policy {
-    /// The region in which its groups are led
+    /// Primary region, which hosts the leaders of the namespace's Raft groups
     #[arg(long, value_name = "REGION", requires = "survive")]
     home: Option<String>,
-    /// What its groups are to survive
+    /// Type of failure that the namespace must tolerate
     #[arg(long, value_enum, requires = "home")]
     survive: Option<Survive>,
 }
@@ -34,38 +34,38 @@ pub struct Policy {
 /// Verbs of `covey namespace`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Namespace {
-    /// List the namespaces
+    /// List namespaces
     #[command(after_help = "Examples:\n  covey namespace list\n  covey namespace list --output json")]
     List,
-    /// Show one namespace, and whether it would survive what it is to survive
+    /// Show a namespace and whether it meets its fault tolerance goal
     #[command(after_help = "Examples:\n  covey namespace show default")]
     Show {
-        /// Its name
+        /// Name of the namespace
         name: String,
     },
-    /// Make a namespace with groups of its own
+    /// Create a namespace with dedicated Raft groups
     #[command(after_help = "Examples:\n  \
         covey namespace create payments --home eu --survive region --groups 8\n  \
         covey namespace create scratch\n\n\
-        An entity names its namespace (`namespace: payments` in its YAML); its rows then live in these groups only.")]
+        To store an entity's rows only in these groups, set `namespace: payments` in its YAML definition.")]
     Create {
-        /// Its name
+        /// Name of the namespace
         name: String,
         #[command(flatten)]
         policy: Policy,
-        /// Groups that its rows are split into, a power of two; fixed for ever
+        /// Number of Raft groups to partition the rows across. Must be a power of two, and cannot be changed later
         #[arg(long, default_value_t = 1, value_name = "NUMBER")]
         groups: u64,
-        /// How long to wait until its groups are made; 0s does not wait
+        /// How long to wait for the groups to be created. Use 0s to return immediately
         #[arg(long, default_value = "2m", value_name = "LENGTH")]
         wait: Length,
     },
-    /// Change what a namespace is to survive; without options it has no home any more
+    /// Set a namespace's primary region and fault tolerance goal. Omit both options to clear them
     #[command(after_help = "Examples:\n  \
         covey namespace set default --home eu --survive zone\n  \
         covey namespace set payments --home us --survive region")]
     Set {
-        /// Its name
+        /// Name of the namespace
         name: String,
         #[command(flatten)]
         policy: Policy,

@@ -18,7 +18,7 @@ use covey_state::Length;
 /// How a verb that moves replicas waits for the end of it.
 #[derive(Debug, clap::Args)]
 pub struct Patience {
-    /// How long to wait for it to be done; 0s does not wait
+    /// How long to wait for the operation to finish. Use 0s to return immediately
     #[arg(long, default_value = "10m", value_name = "LENGTH")]
     wait: Length,
 }
@@ -26,68 +26,71 @@ pub struct Patience {
 /// Verbs of `covey node`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Node {
-    /// List the nodes
+    /// List nodes
     #[command(after_help = "Examples:\n  covey node list\n  covey node list --output json")]
     List,
-    /// Print the command that starts one more node
+    /// Print the command that joins a new node to the cluster
     #[command(
         after_help = "Examples:\n  covey node add\n  covey node add --data-dir n4 --host 10.0.0.4 --wait 5m\n\n\
-        Where nodes have certificates, run it where ca.key is: the new node then gets its own from the cluster."
+        If the cluster uses TLS, run this command on the machine that has ca.key. The new node then\n\
+        receives its certificate from the cluster."
     )]
     Add {
-        /// The new node's data directory
+        /// Data directory of the new node
         #[arg(long, default_value = "covey-data", value_name = "DIR")]
         data_dir: String,
-        /// The IP address of the new node's machine
+        /// IP address of the new node
         #[arg(long, default_value = "127.0.0.1", value_name = "HOST")]
         host: String,
-        /// The new node's port for clients; peers use the next one [default: the first that no node on that host uses]
+        /// API port of the new node. The peer port is one higher [default: the first port unused by other nodes on the host]
         #[arg(long, value_name = "PORT")]
         port: Option<u16>,
-        /// Wait this long until one more node has joined and holds its share
+        /// How long to wait for the new node to join and receive its replicas
         #[arg(long, value_name = "LENGTH")]
         wait: Option<Length>,
         #[command(flatten)]
         authority: Folder,
     },
-    /// Wait until a node takes part and no group is moving
+    /// Wait until a node is active and no Raft groups are moving
     #[command(after_help = "Examples:\n  covey node wait n4\n  covey node wait n4 --wait 2m")]
     Wait {
-        /// The node, for instance n4
+        /// Node ID, such as n2
         node: String,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Move leadership and model replicas off a node; its data stays
+    /// Move leadership and model replicas off a node, leaving its data in place
     #[command(
-        after_help = "Examples:\n  covey node drain n2      then restart or upgrade it, then\n  covey node undrain n2"
+        after_help = "Examples:\n  covey node drain n2      before a restart or upgrade\n  covey node undrain n2"
     )]
     Drain {
-        /// The node, for instance n2
+        /// Node ID, such as n2
         node: String,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Let a drained or decommissioning node take part again
+    /// Return a drained or decommissioning node to service
     #[command(after_help = "Examples:\n  covey node undrain n2")]
     Undrain {
-        /// The node, for instance n2
+        /// Node ID, such as n2
         node: String,
     },
-    /// Move everything off a node
-    #[command(after_help = "Examples:\n  covey node decommission n2      then\n  covey node remove n2")]
+    /// Move all data and workloads off a node
+    #[command(
+        after_help = "Examples:\n  covey node decommission n2      before removing the node\n  covey node remove n2"
+    )]
     Decommission {
-        /// The node, for instance n2
+        /// Node ID, such as n2
         node: String,
         #[command(flatten)]
         patience: Patience,
     },
-    /// Remove a node for good, once nothing is on it
+    /// Permanently remove a decommissioned node
     #[command(
-        after_help = "Examples:\n  covey node remove n2\n\nIts id is never used again; to come back it joins as a new node."
+        after_help = "Examples:\n  covey node remove n2\n\nNode IDs are never reused. A removed node must rejoin as a new node."
     )]
     Remove {
-        /// The node, for instance n2
+        /// Node ID, such as n2
         node: String,
     },
 }

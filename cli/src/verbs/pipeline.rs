@@ -15,35 +15,35 @@ use covey_state::Length;
 /// Verbs of `covey pipeline`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Pipeline {
-    /// List the pipelines
+    /// List pipelines
     #[command(after_help = "Examples:\n  covey pipeline list")]
     List,
-    /// List the runs
+    /// List pipeline runs
     #[command(after_help = "Examples:\n  covey pipeline runs\n  covey pipeline runs flight_delay_retrain")]
     Runs {
-        /// Only of this pipeline
+        /// Only list runs of this pipeline
         name: Option<String>,
     },
-    /// Remove a pipeline; its runs stay
+    /// Remove a pipeline, keeping its run history
     #[command(after_help = "Examples:\n  covey pipeline remove flight_delay_retrain")]
     Remove {
-        /// The pipeline
+        /// Name of the pipeline
         name: String,
     },
-    /// Start a run; refused while one is open or within the cool-down
+    /// Start a pipeline run. Fails if a run is in progress or the cooldown has not elapsed
     #[command(after_help = "Examples:\n  \
         covey pipeline start flight_delay_retrain --reason 'new carrier'\n  \
         covey pipeline start flight_delay_retrain --as-of 2013-07-01 --wait 10m")]
     Start {
-        /// The pipeline
+        /// Name of the pipeline
         name: String,
-        /// The event time at which the new training set ends [default: now]
+        /// Event-time cutoff for the new training set [default: now]
         #[arg(long, value_name = "TIME", value_parser = cell::moment_option)]
         as_of: Option<Timestamp>,
-        /// Why, for people
+        /// Reason to record with the run
         #[arg(long, default_value = "started by hand")]
         reason: String,
-        /// Wait this long for the end of the run
+        /// How long to wait for the run to finish
         #[arg(long, value_name = "LENGTH")]
         wait: Option<Length>,
     },

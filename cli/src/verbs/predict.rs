@@ -48,46 +48,49 @@ const ANSWERED_BY: &str = "answered_by";
     covey predict flight-delay --file year.parquet --as-of scheduled_departure --to scores.parquet\n  \
     covey predict flight-delay --dataset flight_delay@3 --to scores.parquet\n  \
     covey predict flight-delay --file tomorrow.parquet --to-view delay_scores\n\n\
-    A row holds the join keys and the request features of the model's feature service. With a column `event_time`, \
-    and without --as-of, each row is predicted for as of its own time.\n\n\
-    With --explain, each prediction has the margin that the model expects if it knows nothing, and what each of its inputs adds to it,\n\
-    the greatest amounts first (exact SHAP values). A margin is what the model adds up before it makes a probability of it.\n\n\
-    With --to, the whole cluster predicts for a file of any size, while online requests go first. The result has the columns of the\n\
-    file and, for every row in the same order, `prediction`, `model_version`, and the `reason` if there is no prediction. Repeat the\n\
-    command to go on after an interruption. `covey job cancel` stops the work. With --to-view, the rows of the result go into a\n\
-    feature view that has a column `prediction`, each at its own time or as of which it was predicted for.")]
+    Each row contains the join keys and request features of the model's feature service. If there is\n\
+    an `event_time` column and --as-of is not given, each row is scored as of its event time.\n\n\
+    With --explain, each prediction includes a base value and each input's contribution (exact SHAP\n\
+    values), largest first. These are in margin space: the raw model output before it is converted to\n\
+    a probability.\n\n\
+    With --to, a batch job scores a file of any size across the cluster, at a lower priority than\n\
+    online requests. The output keeps the input's columns and row order, and adds `prediction`,\n\
+    `model_version` and, for failed rows, `reason`. Rerun the command to resume after an interruption,\n\
+    or use `covey job cancel` to stop the job.\n\n\
+    With --to-view, results are written to a feature view that has a `prediction` column. Each row is\n\
+    stored with its own event time or the as-of time of its prediction.")]
 #[command(group = clap::ArgGroup::new("batch").multiple(true)
     .conflicts_with_all(["row", "features", "explain", "importance", "id_column", "consistency"]))]
 pub struct Predict {
-    /// The deployment
+    /// Name of the deployment
     deployment: String,
     #[command(flatten)]
     rows: Rows,
-    /// The rows hold the model's inputs themselves; nothing is read from the store
+    /// Use the rows directly as model inputs, without reading from the feature store
     #[arg(long)]
     raw: bool,
-    /// Also print the features as they were scored
+    /// Include the feature values used for each prediction
     #[arg(long)]
     features: bool,
-    /// Also print what each input added to the prediction, on the scale of the model's margins
+    /// Include each input's contribution to the prediction (SHAP values, in margin space)
     #[arg(long)]
     explain: bool,
-    /// Print the mean amount that each input added, over all rows, instead of the predictions
+    /// Print each input's mean absolute contribution across all rows instead of the predictions
     #[arg(long, conflicts_with_all = ["explain", "features"])]
     importance: bool,
-    /// The column with the ids under which labels may come later, if the deployment keeps predictions
+    /// Column of prediction IDs, used to match labels later if the deployment logs predictions
     #[arg(long, value_name = "COLUMN")]
     id_column: Option<String>,
-    /// Predict for the rows of this training set, NAME or NAME@VERSION; needs --to or --to-view
+    /// Run batch prediction on this dataset, given as NAME or NAME@VERSION. Requires --to or --to-view
     #[arg(long, conflicts_with_all = ["row", "file"], requires = "batch")]
     dataset: Option<Named>,
-    /// Write the predictions for the whole file to this Parquet file
+    /// Run batch prediction and write the results to this Parquet file
     #[arg(long, value_name = "FILE", group = "batch")]
     to: Option<PathBuf>,
-    /// Push the predictions for the whole file into this feature view
+    /// Run batch prediction and write the results to this feature view
     #[arg(long, value_name = "VIEW", group = "batch")]
     to_view: Option<String>,
-    /// The id of the job that predicts; the same job again changes nothing [default: one is made]
+    /// ID of the batch prediction job. Resubmitting the same job is idempotent [default: generated]
     #[arg(long, requires = "batch")]
     id: Option<String>,
 }

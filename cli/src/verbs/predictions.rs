@@ -16,22 +16,23 @@ use crate::{cell, progress};
 /// Verbs of `covey predictions`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Predictions {
-    /// Write what was served to a Parquet file, with the labels that have come
+    /// Export logged predictions and their labels to a Parquet file
     #[command(after_help = "Examples:\n  \
         covey predictions export flight-delay --file served.parquet\n  \
         covey predictions export flight-delay --from 2013-04-01 --until 2013-05-01 --file april.parquet\n\n\
-        A row for each prediction that came with an id: the id, the event time, model, version, prediction and label, what was\n\
-        asked, and the features as they were scored. Predictions are there some seconds after they were made.")]
+        Writes one row for each prediction that has an ID, with the ID, event time, model, version,\n\
+        prediction, label, request and feature values. Predictions can be exported a few seconds after\n\
+        they are served.")]
     Export {
-        /// The deployment
+        /// Name of the deployment
         deployment: String,
-        /// The file to write
+        /// Output file
         #[arg(long, value_name = "FILE")]
         file: PathBuf,
-        /// Predictions with an event time before this are left out
+        /// Only include predictions with an event time at or after this time
         #[arg(long, value_name = "TIME", value_parser = cell::moment_option)]
         from: Option<Timestamp>,
-        /// Predictions with an event time at or after this are left out
+        /// Only include predictions with an event time before this time
         #[arg(long, value_name = "TIME", value_parser = cell::moment_option)]
         until: Option<Timestamp>,
     },

@@ -11,15 +11,16 @@ use covey_state::Length;
 /// Options of `covey rebalance`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    covey rebalance --dry-run      say what would move and why\n  \
-    covey rebalance                move it\n\n\
-    The cluster stays balanced without it. A rebalance forgets what `covey group move` and `transfer-leader` have\n\
-    pinned, and takes the load and the bytes of now, even where they have changed by little.")]
+    covey rebalance --dry-run      show the planned moves and their reasons\n  \
+    covey rebalance                perform the moves\n\n\
+    The cluster rebalances automatically. A manual rebalance clears the pins set by `covey group move`\n\
+    and `covey group transfer-leader`, and uses the current load and data sizes even if they have\n\
+    changed only slightly.")]
 pub struct Rebalance {
-    /// Only say what would move
+    /// Show the planned moves without performing them
     #[arg(long)]
     dry_run: bool,
-    /// How long to wait for the moves; 0s does not wait
+    /// How long to wait for the moves. Use 0s to return immediately
     #[arg(long, default_value = "10m", value_name = "LENGTH")]
     wait: Length,
 }

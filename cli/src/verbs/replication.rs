@@ -11,16 +11,16 @@ use crate::waiting::{Look, wait_for};
 /// Options of `covey replication-factor`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    covey replication-factor 5            on five nodes or more: any two may be lost\n  \
-    covey replication-factor 1 --force    before a cluster shrinks to one node\n\n\
-    The cluster goes on meanwhile. `covey status` shows the present factor.")]
+    covey replication-factor 5            tolerate two failures (requires at least five nodes)\n  \
+    covey replication-factor 1 --force    prepare to scale down to one node\n\n\
+    The cluster remains available during the change. `covey status` shows the current factor.")]
 pub struct Factor {
-    /// 1, 3, 5 or 7
+    /// New replication factor: 1, 3, 5 or 7
     factor: u32,
-    /// Go down to 1, although the loss of any node then loses data
+    /// Allow a replication factor of 1, at which losing any node loses data
     #[arg(long)]
     force: bool,
-    /// How long to wait until every group has its voters; 0s does not wait
+    /// How long to wait for every group to reach the new factor. Use 0s to return immediately
     #[arg(long, default_value = "10m", value_name = "LENGTH")]
     wait: Length,
 }

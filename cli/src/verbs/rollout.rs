@@ -12,33 +12,33 @@ use crate::output::{Card, Listing, Output, measure, moment, say, version};
 /// Verbs of `covey rollout`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Rollout {
-    /// Show which versions answer, what is known of the new one, and every move with its evidence
+    /// Show the serving versions, the new version's metrics, and each rollout decision with its evidence
     #[command(
         after_help = "Examples:\n  covey rollout status fraud\n  covey rollout status fraud --output json"
     )]
     Status {
-        /// The deployment
+        /// Name of the deployment
         deployment: String,
     },
-    /// Stay at the present step, whatever the evidence says
+    /// Pause a rollout at its current step, regardless of its metrics
     #[command(after_help = "Examples:\n  covey rollout pause fraud --reason 'until Monday'")]
     Pause(Steer),
-    /// Go by the evidence again
+    /// Resume a paused rollout
     #[command(after_help = "Examples:\n  covey rollout resume fraud")]
     Resume(Steer),
-    /// Go on with the next step; after the last one the new version answers everything
+    /// Advance to the next step. After the last step, the new version serves all traffic
     #[command(after_help = "Examples:\n  covey rollout promote fraud\n  covey rollout promote fraud --full")]
     Promote {
         #[command(flatten)]
         steer: Steer,
-        /// Leave out all further steps
+        /// Skip all remaining steps
         #[arg(long)]
         full: bool,
     },
-    /// Go back to the version before
+    /// Roll back to the previous version
     #[command(after_help = "Examples:\n  covey rollout abort fraud --reason 'too many false alarms'")]
     Abort(Steer),
-    /// Try the version again that was rolled back
+    /// Retry the rollout of a version that was rolled back
     #[command(after_help = "Examples:\n  covey rollout retry fraud --reason 'the store was slow'")]
     Retry(Steer),
 }
@@ -46,9 +46,9 @@ pub enum Rollout {
 /// A decision.
 #[derive(Debug, clap::Args)]
 pub struct Steer {
-    /// The deployment
+    /// Name of the deployment
     deployment: String,
-    /// Why, for people
+    /// Reason to record in the rollout history
     #[arg(long, default_value = "decided by hand")]
     reason: String,
 }

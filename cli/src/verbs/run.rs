@@ -15,57 +15,57 @@ use crate::output::{Card, Listing, Output, measure, moment, remark};
 /// Verbs of `covey run`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Run {
-    /// List runs, the newest first
+    /// List runs, newest first
     #[command(after_help = "Examples:\n  \
         covey run list\n  \
         covey run list churn --where \"metrics.auc > 0.9 AND params.lr = '0.1'\" --order 'metrics.auc DESC'\n  \
         covey run list --where \"tags.`mlflow.parentRunId` = '4f0c1e2d'\"")]
     List {
-        /// Only of these experiments
+        /// Only list runs in these experiments
         #[arg(value_name = "EXPERIMENT")]
         experiments: Vec<String>,
-        /// Only runs that meet all of these conditions, joined by AND
+        /// Filter runs by one or more conditions, joined with AND
         #[arg(long = "where", value_name = "CONDITIONS")]
         filter: Option<String>,
-        /// Sort by this column, such as `metrics.auc DESC`; may be given several times
+        /// Sort by this column, such as `metrics.auc DESC`. May be repeated
         #[arg(long, value_name = "COLUMN")]
         order: Vec<String>,
-        /// How many
+        /// Maximum number of runs to list
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=50_000))]
         limit: u32,
-        /// Only deleted ones, which can be restored for 30 days
+        /// Only list deleted runs, which can be restored for 30 days
         #[arg(long)]
         deleted: bool,
     },
     /// Show a run
     #[command(after_help = "Examples:\n  covey run show 4f0c1e2d8a7b4c5e9f1a2b3c4d5e6f70")]
     Show(One),
-    /// Show in what runs differ
+    /// Show the differences between runs
     #[command(after_help = "Examples:\n  \
         covey run compare 4f0c1e2d8a7b4c5e9f1a2b3c4d5e6f70 0a1b2c3d4e5f60718293a4b5c6d7e8f9\n  \
         covey run compare --all 4f0c1e2d8a7b4c5e9f1a2b3c4d5e6f70 0a1b2c3d4e5f60718293a4b5c6d7e8f9")]
     Compare {
-        /// The ids of the runs
+        /// IDs of the runs to compare
         #[arg(value_name = "RUN", num_args = 2.., required = true)]
         runs: Vec<String>,
-        /// The experiment of the runs, for users with rights to that one only
+        /// Experiment containing the runs. Required if your permissions are limited to that experiment
         #[arg(long)]
         experiment: Option<String>,
-        /// Also what is the same for all of them
+        /// Include values that are identical across all runs
         #[arg(long)]
         all: bool,
     },
-    /// List the files of a run
+    /// List a run's artifacts
     #[command(after_help = "Examples:\n  \
         covey run files 4f0c1e2d8a7b4c5e9f1a2b3c4d5e6f70\n  \
         covey run files 4f0c1e2d8a7b4c5e9f1a2b3c4d5e6f70 plots")]
     Files(files::Files),
-    /// Add a file to a run
+    /// Upload an artifact to a run
     #[command(
         after_help = "Examples:\n  covey run upload 4f0c1e2d8a7b4c5e9f1a2b3c4d5e6f70 roc.png --to plots/roc.png"
     )]
     Upload(files::Upload),
-    /// Download a file of a run
+    /// Download an artifact from a run
     #[command(after_help = "Examples:\n  covey run download 4f0c1e2d8a7b4c5e9f1a2b3c4d5e6f70 plots/roc.png")]
     Download(files::Download),
 }
@@ -73,9 +73,9 @@ pub enum Run {
 /// One run.
 #[derive(Debug, clap::Args)]
 pub struct One {
-    /// The id of the run
+    /// Run ID
     run: String,
-    /// Its experiment, for users with rights to that one only
+    /// Experiment containing the run. Required if your permissions are limited to that experiment
     #[arg(long)]
     experiment: Option<String>,
 }

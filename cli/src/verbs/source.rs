@@ -11,13 +11,13 @@ use crate::output::{Listing, moment, remark};
 /// Verbs of `covey source`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Source {
-    /// List the sources, how many rows they have brought, and what holds them up
+    /// List sources with their ingested row counts and any blocking errors
     #[command(after_help = "Examples:\n  covey source list\n  covey source list --output json")]
     List,
-    /// Stop reading a source and forget how far it was; its rows stay
+    /// Remove a source and its read position, keeping the ingested rows
     #[command(after_help = "Examples:\n  covey source remove payments")]
     Remove {
-        /// The source
+        /// Name of the source
         source: String,
     },
 }

@@ -20,22 +20,24 @@ use database::Database;
     covey sql 'select origin, temp from weather order by temp'\n  \
     covey sql 'select date(event_time), avg(temp) from history.weather group by 1' --from 2013-06-01\n  \
     covey sql 'select reason, count(*) from dead_letters.weather group by 1'\n\n\
-    Tables: VIEW has the newest row of each entity, history.VIEW all rows, dead_letters.VIEW the newest 10,000 refused ones,\n\
-    datasets.NAME a training set; datasets.\"NAME@3\" names a version. The dialect is SQLite's, and moments are texts in UTC.\n\
-    Fetching and answering together end after --timeout.")]
+    The table VIEW contains the latest row for each entity, history.VIEW contains all rows, and\n\
+    dead_letters.VIEW contains the latest 10,000 rejected rows. Use datasets.NAME for a training set,\n\
+    or datasets.\"NAME@3\" for a specific version.\n\n\
+    Queries use the SQLite dialect, and timestamps are UTC strings. --timeout limits the total time to\n\
+    fetch the data and run the query.")]
 pub struct Sql {
-    /// One `select`
+    /// A single `SELECT` statement
     query: String,
-    /// Read only rows of views with an event time from this one on
+    /// Only read view rows with an event time at or after this time
     #[arg(long, value_name = "TIME", value_parser = cell::moment_option)]
     from: Option<Timestamp>,
-    /// Read only rows of views with an event time before this one
+    /// Only read view rows with an event time before this time
     #[arg(long, value_name = "TIME", value_parser = cell::moment_option)]
     until: Option<Timestamp>,
-    /// Refuse a query whose tables have more rows together
+    /// Reject the query if its tables contain more than this many rows in total
     #[arg(long, default_value_t = 1_000_000, value_name = "ROWS")]
     max_rows: u64,
-    /// Print at most so many rows
+    /// Maximum number of rows to print
     #[arg(long, default_value_t = 1_000, value_name = "ROWS")]
     limit: usize,
 }

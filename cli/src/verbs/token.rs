@@ -11,33 +11,33 @@ use crate::output::{Card, Listing, moment, remark};
 /// Verbs of `covey token`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Token {
-    /// Make a token and show it, this once
+    /// Create an API token. The secret is shown only once
     #[command(after_help = "Examples:\n  \
         covey token create ci --role engineer --expires 90d\n  \
         covey token create checkout --role service --expires 365d --output json\n  \
-        covey token create node-4 --role node --expires 1h --once      for the node that joins with it\n\n\
-        The cluster keeps a digest of it only, so nobody can look it up later.\n\
-        Whoever has it sends `authorization: Bearer TOKEN`, or it as the password of HTTP Basic.")]
+        covey token create node-4 --role node --expires 1h --once      single-use join token\n\n\
+        The cluster stores only a hash of the token, so it cannot be retrieved later. Clients send it as\n\
+        `authorization: Bearer TOKEN`, or as the password in HTTP Basic authentication.")]
     Create {
-        /// Its name, under which its requests are known
+        /// Name of the token, used to identify its requests
         name: String,
-        /// The role of whoever shows it: see `covey auth roles`
+        /// Role to grant to the token. See `covey auth roles`
         #[arg(long, value_name = "ROLE")]
         role: String,
-        /// When it ends, from now on
+        /// Time until the token expires
         #[arg(long, default_value = "90d", value_name = "LENGTH")]
         expires: Length,
-        /// Good for one request, such as the joining of a node
+        /// Make the token valid for a single request, such as a node join
         #[arg(long)]
         once: bool,
     },
-    /// List the tokens, without their secrets
+    /// List tokens, omitting their secrets
     #[command(after_help = "Examples:\n  covey token list\n  covey token list --output json")]
     List,
-    /// Make a token worthless
+    /// Revoke a token
     #[command(after_help = "Examples:\n  covey token revoke ci")]
     Revoke {
-        /// Its name
+        /// Name of the token
         name: String,
     },
 }

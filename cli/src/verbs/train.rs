@@ -15,33 +15,33 @@ use crate::output::remark;
 #[derive(Debug, clap::Args)]
 #[command(after_help = help())]
 pub struct Train {
-    /// The training set, NAME or NAME@VERSION; without a version the newest
+    /// Training set, as NAME or NAME@VERSION. Uses the latest version if none is given
     #[arg(long)]
     dataset: Named,
-    /// The algorithm
+    /// Training algorithm
     #[arg(long)]
     algorithm: String,
-    /// The model that the result becomes a version of; registered if it is new
+    /// Model to add the trained version to. Created if it does not exist
     #[arg(long)]
     model: String,
-    /// A hyper-parameter; may be given several times
+    /// Set a hyperparameter. May be repeated
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = cell::setting)]
     parameters: Vec<(String, Setting)>,
     #[command(flatten)]
     search: SearchOptions,
-    /// Features to leave out
+    /// Features to exclude from training
     #[arg(long, value_name = "FEATURE")]
     exclude: Vec<String>,
-    /// Seeds everything random
+    /// Random seed
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// An alias for the result
+    /// Alias to assign to the new model version
     #[arg(long)]
     alias: Option<String>,
-    /// The job's id; the same job again changes nothing, another one is refused [default: one is made]
+    /// Job ID. Resubmitting the same job is idempotent; reusing the ID for a different job is an error [default: generated]
     #[arg(long)]
     id: Option<String>,
-    /// Wait until the job has ended
+    /// Wait for the job to finish
     #[arg(long)]
     wait: bool,
 }
@@ -49,22 +49,25 @@ pub struct Train {
 /// How good hyper-parameters are looked for.
 #[derive(Debug, clap::Args)]
 struct SearchOptions {
-    /// Try settings out first, and train with the best: each with all rows, or ever fewer with ever more rows
+    /// Tune hyperparameters before training. `random` evaluates every candidate on all rows; `halving` (successive halving)
+    /// evaluates progressively fewer candidates on more rows
     #[arg(long, value_name = "METHOD")]
     search: Option<SearchMethod>,
-    /// The number of settings to try
+    /// Number of hyperparameter candidates to evaluate
     #[arg(long, default_value_t = search::TRIALS, requires = "search")]
     trials: u32,
-    /// Parts of the rows that judge in turn
+    /// Number of cross-validation folds
     #[arg(long, default_value_t = search::FOLDS, requires = "search")]
     folds: u32,
-    /// The metric that decides [default: the loss of the algorithm]
+    /// Metric to optimize in the hyperparameter search [default: the algorithm's loss]
     #[arg(long, requires = "search")]
     metric: Option<String>,
-    /// Values to try, LOW..HIGH or with commas; may be given several times [default: those usual for the algorithm]
+    /// Search space for a hyperparameter, as LOW..HIGH or a comma-separated list. May be repeated
+    /// [default: the algorithm's standard search space]
     #[arg(long = "try", value_name = "NAME=VALUES", value_parser = cell::pair, requires = "search")]
     ranges: Vec<(String, String)>,
-    /// Keep rows with one value of this column together [default: later rows judge earlier ones]
+    /// Keep rows with the same value in this column in the same cross-validation fold
+    /// [default: split by time, validating on later rows]
     #[arg(long, value_name = "COLUMN", requires = "search")]
     group_column: Option<String>,
 }
@@ -92,7 +95,7 @@ fn help() -> String {
         covey train --dataset prices --algorithm gradient_boosting --model prices --set objective=quantile --set alpha=0.9\n  \
         covey train --dataset flight_delay --algorithm gradient_boosting --model flight_delay --search halving --trials 30 \
         --try num_leaves=15..127 --wait\n\n\
-        Algorithms, with their hyper-parameters and what these are by default:\n"
+        Algorithms and their default hyperparameters:\n"
         .to_owned();
     for known in ALGORITHMS {
         text += &format!("  {:<21}", known.name);

@@ -12,10 +12,10 @@ pub enum Upgrade {
     /// Show the cluster version, and what the release of each node understands
     #[command(after_help = "Examples:\n  covey upgrade status\n  covey upgrade status --output json")]
     Status,
-    /// Raise the cluster version: what is new is there from now on, and older releases cannot take part any more
+    /// Raise the cluster version to enable new features. Older releases can no longer run in the cluster
     #[command(
-        after_help = "Examples:\n  covey upgrade finalize\n\nNodes are upgraded one by one: stop one, start the new release on its directory, go on when `covey \
-            status` shows it live.\nUntil the upgrade is finalized, each of them may go back to the release before."
+        after_help = "Examples:\n  covey upgrade finalize\n\nUpgrade one node at a time: stop it, then start the new release on its data directory.\n\
+            Continue when `covey status` shows it as live.\nYou can roll back any node to the previous release until the upgrade is finalized."
     )]
     Finalize,
 }

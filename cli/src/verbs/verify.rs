@@ -17,19 +17,19 @@ use covey_state::Length;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     covey verify                       compare the replicas of every group\n  \
-    covey verify --group g3            of one group\n  \
-    covey verify --group g3 --repair   and rebuild those that differ from the majority\n\n\
+    covey verify --group g3            check one group\n  \
+    covey verify --group g3 --repair   rebuild replicas that differ from the majority\n\n\
     All replicas of a group are compared as they are at one place in its log, by checksums, while it is written to.\n\
     A replica whose store is damaged is rebuilt without being told. Exit codes: 0 all are the same, 1 some are not,\n\
     3 some could not be compared.")]
 pub struct Verify {
-    /// Only this group, for instance g3; g0 is the control group
+    /// Only verify this Raft group, such as g3. The control group is g0
     #[arg(long, value_parser = group_number, value_name = "GROUP")]
     group: Option<u64>,
-    /// Have replicas that differ from the majority rebuilt from it
+    /// Rebuild replicas that differ from the majority
     #[arg(long)]
     repair: bool,
-    /// How long to wait for a replica to be rebuilt, before it is compared again
+    /// How long to wait for a replica to be rebuilt before verifying it again
     #[arg(long, default_value = "10m", value_name = "LENGTH")]
     wait: Length,
 }

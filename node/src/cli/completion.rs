@@ -13,7 +13,7 @@ use covey_cli::error::CliError;
     covey completion zsh > ~/.zfunc/_covey\n  \
     covey completion fish > ~/.config/fish/completions/covey.fish")]
 pub(super) struct Completion {
-    /// The shell
+    /// Shell to generate completions for
     shell: Shell,
 }
 

@@ -12,7 +12,7 @@ use covey_cli::output::{Card, Output, remark};
     covey init --data-dir n1\n  \
     covey init --data-dir /var/lib/covey --name fraud --groups 32 --replication-factor 3")]
 pub(super) struct Init {
-    /// Directory of everything durable
+    /// Directory for the node's persistent data
     #[arg(
         long,
         env = "COVEY_DATA_DIR",
@@ -20,13 +20,13 @@ pub(super) struct Init {
         value_name = "DIR"
     )]
     data_dir: PathBuf,
-    /// The cluster's name, for people
+    /// Name of the cluster
     #[arg(long, default_value = "covey")]
     name: String,
-    /// Data groups that the store is split into, a power of two; fixed for ever
+    /// Number of Raft groups to partition the data across. Must be a power of two, and cannot be changed later
     #[arg(long, default_value_t = NewCluster::GROUPS, value_name = "NUMBER")]
     groups: u64,
-    /// Replicas of each group once there are as many nodes, odd
+    /// Number of replicas per Raft group once enough nodes have joined. Must be odd
     #[arg(long, default_value_t = NewCluster::REPLICATION_FACTOR, value_name = "NUMBER")]
     replication_factor: u32,
 }

@@ -15,36 +15,36 @@ use crate::run::mirror::{Mirror, Standing};
 /// Verbs of `covey mirror`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum MirrorVerb {
-    /// Keep a copy of everything that a cluster holds in a data directory, a second or two behind, until told to stop
+    /// Continuously replicate a cluster to a data directory, typically with a lag of one to two seconds
     #[command(after_help = "Examples:\n  covey mirror follow --data-dir mirror --context production")]
     Follow {
         #[command(flatten)]
         options: Options,
     },
-    /// Show as of when a mirror has everything, and its lag in seconds
+    /// Show a mirror's recovery point and replication lag in seconds
     #[command(after_help = "Examples:\n  covey mirror status --data-dir mirror --output json")]
     Status {
         #[command(flatten)]
         options: Options,
     },
-    /// Fence the cluster, take its last writes, and make the mirror the first node of a new cluster
+    /// Fail over: fence the source cluster, copy its final writes, and make the mirror the first node of a new cluster
     #[command(after_help = "Examples:\n  \
         covey mirror promote --data-dir mirror --context production\n  \
-        covey mirror promote --data-dir mirror --accept-loss           the cluster is lost\n\n\
+        covey mirror promote --data-dir mirror --accept-loss           if the source cluster is lost\n\n\
         Stop `covey mirror follow` first.")]
     Promote {
-        /// Go on if the cluster cannot be fenced, without what it has acknowledged since the mirror last heard of it
+        /// Promote even if the source cluster cannot be fenced, losing any acknowledged writes that have not been mirrored
         #[arg(long)]
         accept_loss: bool,
         #[command(flatten)]
         options: Options,
     },
-    /// Have a cluster refuse all writes, because its mirror has taken over; reads and predictions go on
+    /// Make a cluster reject all writes after a failover. Reads and predictions continue
     #[command(
         after_help = "Examples:\n  covey mirror fence --context production\n  covey mirror fence --lift"
     )]
     Fence {
-        /// Have it take writes again
+        /// Remove the fence so that the cluster accepts writes again
         #[arg(long)]
         lift: bool,
     },

@@ -11,13 +11,15 @@ use crate::run::{self, Survey};
 /// Options of `covey recover`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    covey recover --data-dir /var/lib/covey                  see what this node has; nothing changes\n  \
-    covey recover --data-dir /var/lib/covey --accept-loss    make a cluster of it\n\n\
-    For when a majority of the nodes is lost for good. Stop all nodes that are left, look at each, and recover the one whose groups go\n\
-    on longest. What only lost nodes had is missing then. Copy its data directory first. The node then has everything alone, in a\n\
-    cluster with a new id; the others join it anew with empty directories.")]
+    covey recover --data-dir /var/lib/covey                  inspect the node without changing it\n  \
+    covey recover --data-dir /var/lib/covey --accept-loss    create a cluster from the node\n\n\
+    Use this command when a majority of nodes is permanently lost. Stop and inspect all surviving\n\
+    nodes, and choose the one whose Raft logs are most up to date. Copy its data directory before\n\
+    recovering it. Data stored only on the lost nodes cannot be recovered.\n\n\
+    The result is a single-node cluster with a new ID. Other nodes must rejoin with empty data\n\
+    directories.")]
 pub(super) struct Recover {
-    /// Go on without what only the lost nodes had
+    /// Perform the recovery, accepting the loss of data stored only on the lost nodes
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]

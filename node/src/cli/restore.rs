@@ -15,15 +15,16 @@ use crate::run;
 /// Options of `covey restore`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
-    covey restore /backups/fraud --data-dir new                                the newest backup in the folder\n  \
+    covey restore /backups/fraud --data-dir new                                restore the latest backup\n  \
     covey restore /backups/fraud/2026-12-20T21-40-16Z --data-dir new\n  \
-    covey restore /backups/fraud --as-of 2026-12-20T14:05:00Z --data-dir new   just before a mistake\n\n\
-    The node of this directory then has everything alone; others join it as they join any cluster. It has a new id, so nodes of the\n\
-    former cluster cannot take part. Stop that cluster first if clients could still write to it.")]
+    covey restore /backups/fraud --as-of 2026-12-20T14:05:00Z --data-dir new   point-in-time recovery\n\n\
+    The result is a single-node cluster, which new nodes can join as usual. It has a new cluster ID,\n\
+    so members of the original cluster cannot participate. Stop the original cluster first if clients\n\
+    could still write to it.")]
 pub(super) struct Restore {
-    /// A backup, or a folder with backups; also s3://BUCKET/PREFIX
+    /// Path or s3://BUCKET/PREFIX of a backup, or of a directory of backups
     backup: PathBuf,
-    /// Restore the cluster as it was at this time, between two backups of the folder
+    /// Restore the cluster to this point in time, which must fall between two backups in the directory
     #[arg(long, value_name = "TIME", value_parser = moment_of_text)]
     as_of: Option<Timestamp>,
     #[command(flatten)]

@@ -7,16 +7,16 @@ use covey_cli::output::remark;
 /// Options of `covey run-external`.
 #[derive(Debug, clap::Args)]
 pub(super) struct RunExternal {
-    /// Bytes that the program may reserve
+    /// Memory limit for the process, in bytes
     #[arg(long)]
     memory: u64,
-    /// Processors that the program of a job may use
+    /// Number of CPUs that the job may use
     #[arg(long)]
     processors: Option<usize>,
-    /// The name of the container that the program runs
+    /// Name of the container that the command starts
     #[arg(long)]
     container: Option<String>,
-    /// The program with its arguments
+    /// Command to run, with its arguments
     #[arg(last = true, required = true)]
     command: Vec<String>,
 }

@@ -10,17 +10,18 @@ use covey_tls::Invitation;
 #[command(after_help = "Examples:\n  \
     covey start --data-dir n1\n  \
     covey start --data-dir n2 --api-listen 127.0.0.1:7410 --peer-listen 127.0.0.1:7411 --join 127.0.0.1:7400\n  \
-    COVEY_TOKEN=covey_... covey start --data-dir n4 --join 127.0.0.1:7400      as `covey node add` prints it\n  \
-    covey start --data-dir n1 --init fraud            the first node, for containers and units that cannot run two commands\n\n\
-    Stop it with Ctrl-C or SIGTERM: leadership moves away first, nothing acknowledged is lost.")]
+    COVEY_TOKEN=covey_... covey start --data-dir n4 --join 127.0.0.1:7400      from `covey node add`\n  \
+    covey start --data-dir n1 --init fraud            initialize and start, e.g. in a container\n\n\
+    Press Ctrl-C or send SIGTERM to shut down gracefully. The node transfers leadership first, and no\n\
+    acknowledged writes are lost.")]
 pub(super) struct Start {
     #[command(flatten)]
     options: Options,
-    /// API addresses of nodes of the cluster to join, separated by commas; a node that belongs to it already asks there for the
-    /// others when they are not where they were
+    /// Comma-separated API addresses of nodes in the cluster to join. An existing member uses them to rediscover peers whose
+    /// addresses have changed
     #[arg(long, env = "COVEY_JOIN", value_name = "HOST:PORT,...")]
     join: Option<String>,
-    /// Name of the cluster to make if the data directory is empty; without effect once the node belongs to one
+    /// Create a cluster with this name if the data directory is empty. Ignored if the node already belongs to a cluster
     #[arg(long, env = "COVEY_INIT", value_name = "NAME", conflicts_with = "join")]
     init: Option<String>,
 }

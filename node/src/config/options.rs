@@ -16,133 +16,134 @@ use covey_state::Length;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Options {
-    /// Directory of everything durable [default: covey-data]
+    /// Directory for the node's persistent data [default: covey-data]
     #[arg(long, env = "COVEY_DATA_DIR", value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Address to serve clients on [default: 127.0.0.1:7400]
+    /// Listen address for client requests [default: 127.0.0.1:7400]
     #[arg(long, env = "COVEY_API_LISTEN", value_name = "IP:PORT")]
     pub api_listen: Option<SocketAddr>,
-    /// Address to serve peers on [default: 127.0.0.1:7401]
+    /// Listen address for traffic between nodes [default: 127.0.0.1:7401]
     #[arg(long, env = "COVEY_PEER_LISTEN", value_name = "IP:PORT")]
     pub peer_listen: Option<SocketAddr>,
-    /// Address at which clients reach this node [default: the one it listens on]
+    /// Address to advertise to clients [default: the --api-listen address]
     #[arg(long, env = "COVEY_API_ADVERTISE", value_name = "HOST:PORT")]
     pub api_advertise: Option<String>,
-    /// Address at which peers reach this node [default: the one it listens on]
+    /// Address to advertise to other nodes [default: the --peer-listen address]
     #[arg(long, env = "COVEY_PEER_ADVERTISE", value_name = "HOST:PORT")]
     pub peer_advertise: Option<String>,
-    /// Region label [default: local]
+    /// Region of this node [default: local]
     #[arg(long, env = "COVEY_REGION")]
     pub region: Option<String>,
-    /// Zone label; voters of a group are spread over zones [default: a]
+    /// Availability zone of this node. Each Raft group's voters are spread across zones [default: a]
     #[arg(long, env = "COVEY_ZONE")]
     pub zone: Option<String>,
-    /// Join as a node that only serves models: it holds no data, reads features from the others, and is removed when it has been silent
-    /// for --dead-after
+    /// Join as a serving-only node, which stores no data and reads features from other nodes. It is removed after being
+    /// unreachable for --dead-after
     #[arg(long, env = "COVEY_SERVE_ONLY", value_parser = BoolishValueParser::new())]
     pub serve_only: bool,
-    /// Memory that the node may use, divided among caches, queues and requests [default: three quarters of its control group's
-    /// limit, or half of the machine's]
+    /// Memory budget for caches, queues and requests [default: 75% of the cgroup limit, or 50% of system memory]
     #[arg(long, env = "COVEY_MEMORY", value_name = "BYTES")]
     pub memory: Option<ByteCount>,
-    /// Entries after which the log of a group is shortened however small it is, and a node that misses more gets a snapshot
-    /// [default: logs are kept by their bytes]
+    /// Compact each Raft log after this many entries, regardless of its size. Replicas that fall further behind receive a
+    /// snapshot [default: compact by size]
     #[arg(long, env = "COVEY_SNAPSHOT_EVERY", value_name = "ENTRIES")]
     pub snapshot_every: Option<u64>,
-    /// How long a node may be unheard of before its replicas are rebuilt elsewhere; the same on every node [default: 5m]
+    /// How long a node can be unreachable before its replicas are rebuilt elsewhere. Use the same value on every node
+    /// [default: 5m]
     #[arg(long, env = "COVEY_DEAD_AFTER", value_name = "LENGTH")]
     pub dead_after: Option<Length>,
-    /// How far this node's clock may differ from most others' before it takes no writes; the same on every node [default: 10s]
+    /// Maximum clock skew, relative to most other nodes, before this node rejects writes. Use the same value on every node
+    /// [default: 10s]
     #[arg(long, env = "COVEY_MAX_CLOCK_SKEW", value_name = "LENGTH")]
     pub max_clock_skew: Option<Length>,
-    /// Used share of the data directory's volume from which on this node takes no more data, so that it can go on answering
-    /// [default: 95]
+    /// Disk usage of the data volume at which this node rejects new data so that it can keep serving [default: 95]
     #[arg(long, env = "COVEY_DISK_FULL_AT", value_name = "PERCENT")]
     pub disk_full_at: Option<u8>,
-    /// How often the leader of a group compares its replicas, at a low rate; 0s for never [default: 1h]
+    /// Interval between throttled background consistency checks of each Raft group's replicas. Use 0s to disable [default: 1h]
     #[arg(long, env = "COVEY_VERIFY_EVERY", value_name = "LENGTH")]
     pub verify_every: Option<Length>,
-    /// Let this node answer linearizable reads of groups that it leads from its lease, without asking the others: sound only
-    /// where the clocks of all nodes run at nearly the same speed
+    /// Serve linearizable reads under a leader lease, without contacting a quorum. Safe only if all nodes' clocks run at nearly
+    /// the same rate
     #[arg(long, env = "COVEY_LEASE_READS", value_parser = BoolishValueParser::new())]
     pub lease_reads: bool,
-    /// Raise the cluster version by itself once every node runs the new release, instead of at `covey upgrade finalize`
+    /// Finalize upgrades automatically once every node runs the new release, instead of waiting for `covey upgrade finalize`
     #[arg(long, env = "COVEY_FINALIZE_UPGRADES", value_parser = BoolishValueParser::new())]
     pub finalize_upgrades: bool,
-    /// Run the commands and container images of external models: whoever reaches this node's API can then run programs as the
-    /// node's user
+    /// Allow external models to run commands and container images. Anyone who can register and deploy such a model can then
+    /// execute code as the node's OS user
     #[arg(long, env = "COVEY_ALLOW_EXTERNAL_MODELS", value_parser = BoolishValueParser::new())]
     pub allow_external_models: bool,
-    /// Run the commands of jobs as the node's user: whoever has the right to `run` jobs can then read the node's data and keys
+    /// Allow jobs to run commands as the node's OS user. Anyone with the `run` permission on jobs can then read the node's data
+    /// and keys
     #[arg(long, env = "COVEY_ALLOW_JOB_COMMANDS", value_parser = BoolishValueParser::new())]
     pub allow_job_commands: bool,
-    /// Run the container images of jobs with Docker or Podman, for whoever has the right to `run` jobs
+    /// Allow users with the `run` permission on jobs to run container images with Docker or Podman
     #[arg(long, env = "COVEY_ALLOW_JOB_IMAGES", value_parser = BoolishValueParser::new())]
     pub allow_job_images: bool,
-    /// A place in which this node reads sources, with the keys in its environment: a folder, s3://BUCKET/PATH or kafka://HOST:PORT; the
-    /// same on every node, and as often as needed
+    /// Location that ingestion sources may read, using the credentials in the node's environment: a directory, s3://BUCKET/PATH
+    /// or kafka://HOST:PORT. May be repeated. Use the same values on every node
     #[arg(long, env = "COVEY_ALLOW_SOURCE", value_name = "PLACE", value_delimiter = ' ')]
     pub allow_source: Vec<String>,
-    /// Certificate of the cluster's authority, as `covey cert create-ca` makes it; with the two below, both ports speak TLS only
-    /// [default: the files that the node has got from the cluster, if it has joined with such a token]
+    /// Cluster CA certificate, as created by `covey cert create-ca`. Together with --tls-cert and --tls-key, enforces TLS on the
+    /// API and peer ports [default: the files issued by the cluster when the node joined, if any]
     #[arg(long, env = "COVEY_TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
-    /// Certificate of this node
+    /// TLS certificate of this node
     #[arg(long, env = "COVEY_TLS_CERT", value_name = "FILE")]
     pub tls_cert: Option<PathBuf>,
-    /// Key of this node's certificate
+    /// Private key for the certificate given in --tls-cert
     #[arg(long, env = "COVEY_TLS_KEY", value_name = "FILE")]
     pub tls_key: Option<PathBuf>,
-    /// Take clients by TLS 1.2, too, for programs that know no later version
+    /// Accept TLS 1.2 from clients that do not support TLS 1.3
     #[arg(long, env = "COVEY_ALLOW_TLS12", value_parser = BoolishValueParser::new())]
     pub allow_tls12: bool,
-    /// File with the key by which everything that this node stores is encrypted: 32 random bytes, as `openssl rand -hex 32` makes them.
-    /// A new key goes in front of the former one, and is used within a minute
+    /// File containing the key for encryption at rest: 32 random bytes, as generated by `openssl rand -hex 32`. To rotate keys,
+    /// add the new key before the old one; it takes effect within a minute
     #[arg(long, env = "COVEY_KEY_FILE", value_name = "FILE")]
     pub key_file: Option<PathBuf>,
-    /// Command of the shell that writes such a key, to get it from a key manager; or the environment variable COVEY_DISK_KEY holds it
+    /// Shell command that prints the key for encryption at rest, for example from a key manager. Alternatively, put the key in
+    /// the COVEY_DISK_KEY environment variable
     #[arg(long, env = "COVEY_KEY_COMMAND", value_name = "COMMAND")]
     pub key_command: Option<String>,
-    /// File with the receivers of alerts: this node sends alerts to these addresses only; the same on every node
+    /// File that defines the alert receivers. Alerts are sent only to addresses in this file. Use the same file on every node
     #[arg(long, env = "COVEY_ALERT_RECEIVERS", value_name = "FILE")]
     pub alert_receivers: Option<PathBuf>,
-    /// Issuer of the JSON Web Tokens that this node believes, as their claim `iss` names it; with the two below, users of an OpenID
-    /// Connect provider are known by its tokens
+    /// Trusted JSON Web Token (JWT) issuer, matched against the `iss` claim. Together with --jwt-audience and --jwt-keys, enables
+    /// OpenID Connect (OIDC) authentication
     #[arg(long, env = "COVEY_JWT_ISSUER", value_name = "URL")]
     pub jwt_issuer: Option<String>,
-    /// Audience that their claim `aud` has to name
+    /// Audience required in the `aud` claim of a JWT
     #[arg(long, env = "COVEY_JWT_AUDIENCE", value_name = "NAME")]
     pub jwt_audience: Option<String>,
-    /// File with the keys of the issuer, a JSON Web Key Set, which is read again when it changes; or the https address where the issuer
-    /// publishes them
+    /// File or HTTPS URL of the JSON Web Key Set (JWKS) used to verify JWT signatures. A file is reloaded when it changes
     #[arg(long, env = "COVEY_JWT_KEYS", value_name = "FILE|URL")]
     pub jwt_keys: Option<PathBuf>,
-    /// Certificates of the authorities that the server at that address is believed by [default: those of the operating system]
+    /// CA bundle used to verify the JWKS endpoint given in --jwt-keys [default: system trust store]
     #[arg(long, env = "COVEY_JWT_KEYS_CA", value_name = "FILE")]
     pub jwt_keys_ca: Option<PathBuf>,
-    /// Claim with the name of the user, such as `email` [default: sub]
+    /// JWT claim that contains the user name, such as `email` [default: sub]
     #[arg(long, env = "COVEY_JWT_USER_CLAIM", value_name = "CLAIM")]
     pub jwt_user_claim: Option<String>,
-    /// Allow listening beyond this machine without TLS
+    /// Allow listening on non-loopback addresses without TLS
     #[arg(long, env = "COVEY_INSECURE", value_parser = BoolishValueParser::new())]
     pub insecure: bool,
-    /// Let everybody do everything at this node although authentication is on, for a cluster whose last admin token has ended; only
-    /// on loopback
+    /// Give all callers full access on this node even if authentication is enabled, to recover after the last admin token
+    /// expires. Allowed only on a loopback address
     #[arg(long, env = "COVEY_WITHOUT_AUTHENTICATION", value_parser = BoolishValueParser::new())]
     pub without_authentication: bool,
-    /// Collector that takes traces by OTLP over gRPC without TLS, such as http://127.0.0.1:4317
+    /// Collector to export traces to, using OTLP over gRPC without TLS, such as http://127.0.0.1:4317
     #[arg(long, env = "COVEY_OTLP_ENDPOINT", value_name = "URL")]
     pub otlp_endpoint: Option<String>,
-    /// Trace one of so many requests that do not say by `traceparent` whether they are traced; 0 for none [default: 100]
+    /// Trace one in this many requests that have no `traceparent` sampling decision. Use 0 to trace none of them [default: 100]
     #[arg(long, env = "COVEY_TRACE_ONE_IN", value_name = "REQUESTS")]
     pub trace_one_in: Option<u32>,
-    /// How log lines look [default: text]
+    /// Log format [default: text]
     #[arg(long, env = "COVEY_LOG_FORMAT", value_enum)]
     pub log_format: Option<LogFormat>,
-    /// Which log lines are written, for instance `info,covey_cluster=debug` [default: info,openraft=error,rskafka=error]
+    /// Log filter, such as `info,covey_cluster=debug` [default: info,openraft=error,rskafka=error]
     #[arg(long, env = "COVEY_LOG", value_name = "FILTER")]
     pub log_filter: Option<String>,
-    /// YAML file with any of the options above, named as here without the dashes in front
+    /// YAML configuration file. Keys are the names of node options without the leading dashes, such as `data-dir`
     #[arg(long, env = "COVEY_CONFIG", value_name = "FILE")]
     #[serde(skip)]
     pub config: Option<PathBuf>,

@@ -18,14 +18,11 @@ impl DiskMetrics {
     pub(super) fn new() -> Result<Self, Failure> {
         let gauge = |name: &str, help: &str| IntGauge::new(name, help).map_err(failed);
         Ok(Self {
-            bytes: gauge("covey_disk_bytes", "size of the data directory's volume")?,
-            free: gauge(
-                "covey_disk_free_bytes",
-                "what is free of the data directory's volume",
-            )?,
+            bytes: gauge("covey_disk_bytes", "Size of the data volume in bytes.")?,
+            free: gauge("covey_disk_free_bytes", "Free space on the data volume in bytes.")?,
             full: gauge(
                 "covey_disk_full",
-                "1 while this node takes no data because its disk is full",
+                "1 if this node is rejecting new data because its disk is full.",
             )?,
         })
     }

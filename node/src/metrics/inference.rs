@@ -110,31 +110,31 @@ impl Part {
         match self {
             Self::Request => (
                 "nv_inference_request_duration_us",
-                "microseconds that successful requests took",
+                "Cumulative duration of successful requests in microseconds.",
             ),
             Self::Queue => (
                 "nv_inference_queue_duration_us",
-                "microseconds that requests waited for a replica",
+                "Microseconds that requests spent queued for a replica.",
             ),
             Self::Input => (
                 "nv_inference_compute_input_duration_us",
-                "microseconds of reading features and preparing inputs",
+                "Microseconds spent reading features and preparing inputs.",
             ),
             Self::Infer => (
                 "nv_inference_compute_infer_duration_us",
-                "microseconds of computing the models",
+                "Microseconds spent executing the model.",
             ),
             Self::Output => (
                 "nv_inference_compute_output_duration_us",
-                "microseconds of putting together the answers",
+                "Microseconds spent building responses.",
             ),
             Self::CacheHit => (
                 "nv_cache_hit_duration_per_model",
-                "microseconds of requests that the cache answered",
+                "Microseconds spent on requests served from the cache.",
             ),
             Self::CacheMiss => (
                 "nv_cache_miss_duration_per_model",
-                "microseconds of looking in vain into the cache",
+                "Microseconds spent on cache lookups that missed.",
             ),
         }
     }
@@ -191,25 +191,22 @@ impl InferenceMetrics {
             let (name, help) = part.described();
             CounterVec::new(Opts::new(name, help), &LABELS).map_err(failed)
         };
-        let failure = Opts::new("nv_inference_request_failure", "failed requests by reason");
+        let failure = Opts::new("nv_inference_request_failure", "Failed requests by reason.");
         let pending = Opts::new(
             "nv_inference_pending_request_count",
-            "requests that wait for a replica",
+            "Requests waiting for a replica.",
         );
         let [request, queue, input, infer, output, hit, miss] = Part::ALL.map(duration);
         Ok(Self {
-            success: counter("nv_inference_request_success", "successful requests").map_err(failed)?,
+            success: counter("nv_inference_request_success", "Successful requests.").map_err(failed)?,
             failure: IntCounterVec::new(failure, &[LABELS[0], LABELS[1], "reason"]).map_err(failed)?,
-            inferences: counter("nv_inference_count", "computed rows").map_err(failed)?,
-            executions: counter("nv_inference_exec_count", "computations of a model").map_err(failed)?,
-            computed: counter("nv_computed_requests", "computed requests").map_err(failed)?,
+            inferences: counter("nv_inference_count", "Rows scored by the model.").map_err(failed)?,
+            executions: counter("nv_inference_exec_count", "Model executions.").map_err(failed)?,
+            computed: counter("nv_computed_requests", "Requests scored by the model.").map_err(failed)?,
             pending: IntGaugeVec::new(pending, &LABELS).map_err(failed)?,
-            cache_hits: counter("nv_cache_num_hits_per_model", "rows from the cache").map_err(failed)?,
-            cache_misses: counter(
-                "nv_cache_num_misses_per_model",
-                "rows that the cache did not have",
-            )
-            .map_err(failed)?,
+            cache_hits: counter("nv_cache_num_hits_per_model", "Cache hits, in rows.").map_err(failed)?,
+            cache_misses: counter("nv_cache_num_misses_per_model", "Cache misses, in rows.")
+                .map_err(failed)?,
             durations: [request?, queue?, input?, infer?, output?, hit?, miss?],
         })
     }

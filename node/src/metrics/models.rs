@@ -29,10 +29,10 @@ pub enum ModelFault {
 
 impl ModelMetrics {
     pub(super) fn new() -> Result<Self, Failure> {
-        let loaded = IntGauge::new("covey_models_loaded", "model versions in the memory of this node");
+        let loaded = IntGauge::new("covey_models_loaded", "Model versions loaded on this node.");
         let faults = Opts::new(
             "covey_model_faults_total",
-            "calls that panicked or were given up, and rows answered with NaN",
+            "Model calls that panicked or timed out, and rows with a NaN prediction.",
         );
         Ok(Self {
             loaded: loaded.map_err(failed)?,

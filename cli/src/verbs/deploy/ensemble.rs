@@ -13,27 +13,27 @@ use crate::output::Card;
 
 /// Options for the other models.
 #[derive(Debug, clap::Args)]
-#[command(next_help_heading = "Several models")]
+#[command(next_help_heading = "Ensembles and fallback")]
 pub(super) struct EnsembleOptions {
-    /// A model that answers first, MODEL@ALIAS or MODEL/VERSION; its answer is this input of the later ones
+    /// Run a model (MODEL@ALIAS or MODEL/VERSION) first, and pass its prediction to later models as INPUT
     #[arg(long, value_name = "INPUT=MODEL")]
     step: Vec<String>,
-    /// The feature whose value decides which model answers a row; --model answers the values without a --case
+    /// Route each row to a model by the value of this feature. Rows that match no --case go to --model
     #[arg(long, value_name = "FEATURE", requires = "case", conflicts_with = "average")]
     switch: Option<String>,
-    /// A value of that feature, and the model that answers rows with it
+    /// Route rows to MODEL when the --switch feature equals VALUE
     #[arg(long, value_name = "VALUE=MODEL", requires = "switch")]
     case: Vec<String>,
-    /// Another model whose answers are averaged with those of --model; its weight is 1 unless given
+    /// Average this model's predictions with those of --model. The weight defaults to 1
     #[arg(long, value_name = "MODEL[:WEIGHT]")]
     average: Vec<String>,
-    /// The weight of --model in the average
+    /// Weight of --model when using --average
     #[arg(long, value_name = "WEIGHT", requires = "average", default_value_t = 1.0)]
     weight: f64,
-    /// The model or the number that answers when the others cannot by the deadline
+    /// Fallback model or constant to use when the primary models cannot respond by the deadline
     #[arg(long, value_name = "MODEL|NUMBER")]
     fallback: Option<String>,
-    /// The feature service that gives the inputs of all models [default: that of --model]
+    /// Feature service that provides the inputs for all models [default: the feature service of --model]
     #[arg(long)]
     service: Option<String>,
 }

@@ -18,13 +18,14 @@ use crate::verbs::backup::Replacement;
 /// Options of `covey feature erase`.
 #[derive(Debug, clap::Args)]
 pub struct Erase {
-    /// An entity by all its join keys
+    /// Entity to erase, identified by all of its join keys
     #[arg(long, value_name = "NAME=VALUE", num_args = 1.., value_parser = cell::pair, required_unless_present = "file")]
     entity: Vec<(String, String)>,
-    /// Entities of a file, up to 1,000: one in each row, with the join keys as columns
+    /// File listing up to 1,000 entities to erase, one per row, with the join keys as columns
     #[arg(long, conflicts_with = "entity", value_name = "FILE")]
     file: Option<PathBuf>,
-    /// A folder with backups: make a new one there afterwards, and delete all earlier ones of this cluster, which hold the entities
+    /// After erasing, create a new backup in this directory and delete this cluster's older backups there, which still contain
+    /// the entities
     #[arg(long, value_name = "FOLDER")]
     replace_backups: Option<PathBuf>,
     #[command(flatten)]

@@ -16,7 +16,7 @@ use covey_files::Batch;
 /// Options of `covey feature get`.
 #[derive(Debug, clap::Args)]
 pub struct Get {
-    /// The feature service
+    /// Name of the feature service
     service: String,
     #[command(flatten)]
     rows: Rows,

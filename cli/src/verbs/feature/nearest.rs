@@ -14,25 +14,25 @@ use crate::output::{Listing, Output, remark};
 /// Options of `covey feature nearest`.
 #[derive(Debug, clap::Args)]
 pub struct Nearest {
-    /// The view
+    /// Name of the feature view
     view: String,
-    /// Its column with the vectors; needed if there are several
+    /// Vector column to search. Required if the view has more than one
     #[arg(long)]
     column: Option<String>,
-    /// The entity whose vector the others are compared with, by all its join keys
+    /// Entity whose vector is the query, identified by all of its join keys
     #[arg(long, value_name = "NAME=VALUE", num_args = 1.., value_parser = cell::pair)]
     entity: Vec<(String, String)>,
-    /// A vector to compare with, such as 0.25,-1,0.5
+    /// Query vector, such as 0.25,-1,0.5
     #[arg(long, value_name = "NUMBERS", value_parser = numbers, allow_hyphen_values = true)]
     #[arg(conflicts_with = "entity", required_unless_present = "entity")]
     vector: Option<Numbers>,
-    /// How nearness is measured
+    /// Similarity or distance metric
     #[arg(long, value_enum, default_value_t = By::Cosine)]
     by: By,
-    /// How many entities are wanted
+    /// Number of neighbors to return
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     count: u32,
-    /// How fresh the vectors must be: linearizable, local, bounded=LENGTH or at-least=GROUP:INDEX,… [default: local]
+    /// Read consistency: linearizable, local, bounded=LENGTH or at-least=GROUP:INDEX,… [default: local]
     #[arg(long, value_name = "HOW", value_parser = consistency)]
     consistency: Option<v1::Consistency>,
 }

@@ -38,35 +38,36 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Options of `covey feature push`.
 #[derive(Debug, clap::Args)]
 pub struct Push {
-    /// The view
+    /// Name of the feature view
     view: String,
-    /// The rows: .parquet, .csv, .tsv, .json or .jsonl, as they are or packed with gzip; a folder, with all such files in it and below; or a
-    /// table of Delta Lake or Iceberg. Each on this machine, or as s3://BUCKET/PATH with the variables of AWS in the environment
+    /// File (.parquet, .csv, .tsv, .json or .jsonl, optionally gzipped), directory to read recursively, or Delta Lake or Iceberg
+    /// table. Accepts a local path or s3://BUCKET/PATH, using the AWS environment variables
     #[arg(long, value_name = "FILE_OR_FOLDER")]
     file: PathBuf,
-    /// Columns of the file that are named otherwise in the view
+    /// Map the file column FROM to the view column TO
     #[arg(long, value_name = "FROM=TO", value_parser = cell::pair)]
     rename: Vec<(String, String)>,
-    /// When all rows were true, for a file without `event_time`
+    /// Event time for all rows, if the file has no `event_time` column
     #[arg(long, value_name = "TIME", value_parser = cell::moment_option)]
     event_time: Option<Timestamp>,
     /// A name under which a file counts once, however often it is pushed; another file is another one
     #[arg(long, value_name = "NAME")]
     producer: Option<String>,
-    /// The number of the first batch, for a producer that numbers its batches itself over all its files; a number that was used
-    /// changes nothing, whatever rows it comes with
+    /// Sequence number of the first batch, for a --producer that numbers batches across files. A batch that reuses a number is
+    /// ignored, even if its rows differ
     #[arg(long, requires = "producer", value_name = "NUMBER")]
     first_sequence: Option<u64>,
-    /// Count rows again that are in already
+    /// Ingest rows even if they were ingested before, counting them again
     #[arg(long)]
     count_again: bool,
-    /// Replace all rows of the view, with their history, at once. Nothing changes if a row is refused or the push breaks off
+    /// Atomically replace all rows in the view, including their history. The view is unchanged if any row is rejected or the push
+    /// is interrupted
     #[arg(long, conflicts_with_all = ["producer", "count_again"])]
     replace: bool,
-    /// Read the whole file first, and push nothing if a value in it cannot be read
+    /// Validate the entire file first, and push nothing if any value cannot be parsed
     #[arg(long)]
     check_first: bool,
-    /// Rows per batch [default: 1000; without --producer up to 10000 for a view of numbers]
+    /// Rows per batch [default: 1000, or up to 10000 for a numeric view without --producer]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "ROWS")]
     batch_size: Option<u32>,
 }

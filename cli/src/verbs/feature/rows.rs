@@ -40,16 +40,16 @@ impl FromStr for AsOf {
 /// Rows given on the command line or in a file.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct Rows {
-    /// One row as NAME=VALUE pairs
+    /// Single input row, as NAME=VALUE pairs
     #[arg(long, visible_alias = "entity", value_name = "NAME=VALUE", num_args = 1.., value_parser = cell::pair)]
     pub(crate) row: Vec<(String, String)>,
-    /// Rows of a file: .parquet, .csv, .tsv, .json or .jsonl, as they are or packed with gzip
+    /// File of input rows: .parquet, .csv, .tsv, .json or .jsonl, optionally gzipped
     #[arg(long, conflicts_with = "row", value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
-    /// Read as of this moment instead of now, or as of the moment of each row in this column
+    /// Read features as of this timestamp, or as of each row's timestamp in this column, instead of now
     #[arg(long, value_name = "TIME_OR_COLUMN")]
     pub(crate) as_of: Option<AsOf>,
-    /// How fresh the features must be: linearizable, local, bounded=LENGTH or at-least=GROUP:INDEX,… [default: local]
+    /// Read consistency: linearizable, local, bounded=LENGTH or at-least=GROUP:INDEX,… [default: local]
     #[arg(long, value_name = "HOW", value_parser = consistency)]
     pub(crate) consistency: Option<v1::Consistency>,
 }

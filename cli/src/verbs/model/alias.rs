@@ -11,73 +11,74 @@ use crate::output::{Listing, Output, moment, remark, version};
 /// Verbs of `covey model alias`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Alias {
-    /// Point an alias to a version, or take it away
+    /// Assign an alias to a version, or remove it
     #[command(after_help = "Examples:\n  \
         covey model alias set flight_delay champion 2 --reason 'better in June'\n  \
         covey model alias set flight_delay champion 3 --expected 2\n  \
         covey model alias set flight_delay canary --remove")]
     Set {
-        /// The model
+        /// Name of the model
         model: String,
-        /// The alias
+        /// Name of the alias
         alias: String,
-        /// The version to point to
+        /// Version to assign the alias to
         #[arg(required_unless_present = "remove", value_parser = clap::value_parser!(u64).range(1..))]
         version: Option<u64>,
-        /// Take the alias away
+        /// Remove the alias
         #[arg(long, conflicts_with = "version")]
         remove: bool,
-        /// Take it away although deployments serve it; their replicas stay with the version that they have
+        /// Remove the alias even if deployments use it. Their replicas keep serving their current version
         #[arg(long, requires = "remove")]
         force: bool,
-        /// Refuse unless it points to this version now; 0: to nothing
+        /// Fail unless the alias currently points to this version. Use 0 to require that it is unset
         #[arg(long, value_name = "VERSION")]
         expected: Option<u64>,
-        /// Why, for the history
+        /// Reason to record in the alias history
         #[arg(long, default_value = "")]
         reason: String,
     },
-    /// Have an alias move only by the word of two people
+    /// Require a second user's approval to change an alias
     #[command(
         after_help = "Examples:\n  covey model alias protect flight_delay champion\n\n\
-        One person then approves a move, and another one makes it. Jobs and pipelines cannot."
+        One user approves each change, and a different user applies it. Jobs and pipelines cannot change a\n\
+        protected alias."
     )]
     Protect {
-        /// The model
+        /// Name of the model
         model: String,
-        /// The alias
+        /// Name of the alias
         alias: String,
-        /// Set it free again
+        /// Remove the protection from the alias
         #[arg(long)]
         lift: bool,
     },
-    /// Approve one move of a protected alias, which somebody else then makes
+    /// Approve one change to a protected alias, for another user to apply
     #[command(after_help = "Examples:\n  covey model alias approve flight_delay champion 3")]
     Approve {
-        /// The model
+        /// Name of the model
         model: String,
-        /// The alias
+        /// Name of the alias
         alias: String,
-        /// The version that it may point to
+        /// Version to approve for the alias
         #[arg(required_unless_present = "remove", value_parser = clap::value_parser!(u64).range(1..))]
         version: Option<u64>,
-        /// It may be taken away
+        /// Approve removing the alias
         #[arg(long, conflicts_with = "version")]
         remove: bool,
     },
-    /// List the protected aliases, with the approvals that wait
+    /// List protected aliases and their pending approvals
     #[command(after_help = "Examples:\n  covey model alias protected")]
     Protected,
-    /// List what an alias pointed to, when, and who moved it
+    /// List the changes to an alias, with the version, time and user
     #[command(after_help = "Examples:\n  \
         covey model alias history flight_delay champion\n  \
         covey model alias history flight_delay champion --at 2013-06-01T12:00:00Z")]
     History {
-        /// The model
+        /// Name of the model
         model: String,
-        /// The alias
+        /// Name of the alias
         alias: String,
-        /// Only what it pointed to at this time
+        /// Only show the version that the alias pointed to at this time
         #[arg(long, value_name = "TIME", value_parser = cell::moment_option)]
         at: Option<Timestamp>,
     },

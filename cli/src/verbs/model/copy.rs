@@ -24,15 +24,15 @@ const OF_CLUSTER: char = '/';
 #[command(after_help = "Examples:\n  \
     covey model copy flight_delay@2 --to prod\n  \
     covey model copy flight_delay@champion --context staging --to prod --set-alias candidate\n\n\
-    The version gets the next number there, unless one with the same files and inputs is there already. Its feature service has\n\
-    to be declared there first.")]
+    The copy gets the next version number in the destination cluster, unless a version with the same\n\
+    artifacts and inputs already exists. Create its feature service in the destination first.")]
 pub struct Transfer {
-    /// MODEL@VERSION or MODEL@ALIAS; MODEL alone is its newest version
+    /// Version to copy: MODEL@VERSION, MODEL@ALIAS, or MODEL for the latest version
     model: String,
-    /// The cluster to copy to, as `covey login` has named it
+    /// Context of the destination cluster, as saved by `covey login`
     #[arg(long, value_name = "CONTEXT")]
     to: String,
-    /// Point this alias to the copy
+    /// Alias to assign to the copied version
     #[arg(long, value_name = "ALIAS")]
     set_alias: Option<String>,
 }

@@ -24,10 +24,10 @@ enum Library {
 pub struct Export {
     #[command(flatten)]
     which: VersionChoice,
-    /// The library that is to read the file
+    /// Export format
     #[arg(long, value_enum, default_value = "lightgbm")]
     format: Library,
-    /// The file to write
+    /// Output file
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
 }

@@ -27,14 +27,15 @@ const OPTIONS: [&str; 6] = [
 /// Options of a model that runs in a process of its own.
 #[derive(Debug, Clone, Default, PartialEq, clap::Args)]
 pub(crate) struct External {
-    /// A program that speaks the Open Inference Protocol, with its arguments, of which one has {port} or {socket} where it must listen;
-    /// the last option, because it takes the rest of the line
+    /// Command that starts an Open Inference Protocol server. One argument must contain {port} or {socket} as a placeholder for
+    /// the listen address. Must be the last option, because it consumes all remaining arguments
     #[arg(long, num_args = 1.., allow_hyphen_values = true, value_name = "PROGRAM", conflicts_with = "file")]
     pub(crate) command: Vec<String>,
-    /// A container image that speaks the Open Inference Protocol; --command has its arguments, of which one has {port} or {socket}
+    /// Container image of an Open Inference Protocol server. Pass its arguments with --command; one must contain {port} or
+    /// {socket}
     #[arg(long, conflicts_with = "file")]
     pub(crate) image: Option<String>,
-    /// A file that the process finds in its folder; may be repeated
+    /// File to place in the external model's working directory. May be repeated
     #[arg(long = "with", value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
 }

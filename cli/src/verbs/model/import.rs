@@ -17,25 +17,24 @@ use crate::verbs::{artifact, table_upload};
 /// Options of `covey model import`.
 #[derive(Debug, Clone, PartialEq, clap::Args)]
 pub struct Import {
-    /// The model to which the new version belongs
+    /// Model to add the new version to
     pub(crate) model: String,
-    /// The file as XGBoost (JSON, UBJSON), LightGBM (text), CatBoost (JSON) or an ONNX converter has written it, or the description of
-    /// an external model
+    /// Model file in XGBoost (JSON, UBJSON), LightGBM (text), CatBoost (JSON) or ONNX format, or an external model description
     #[arg(long, required_unless_present_any = ["command", "image"])]
     pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) external: External,
-    /// The feature service that yields the inputs; without one, callers give them with `covey predict --raw`
+    /// Feature service that provides the inputs. If omitted, callers supply the inputs with `covey predict --raw`
     #[arg(long)]
     pub(crate) service: Option<String>,
-    /// The names of the inputs in the order of the model, with commas; by default those in the file. With --command or --image, a text
-    /// is written NAME:text
+    /// Comma-separated input names, in model order. With --command or --image, declare a string input as NAME:text
+    /// [default: the names in the model file]
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(crate) inputs: Vec<String>,
-    /// A file of rows with the inputs, such as the training set, against which drift is measured
+    /// File of model inputs to use as the drift baseline, such as the training set
     #[arg(long, value_name = "FILE")]
     pub(crate) reference: Option<PathBuf>,
-    /// An alias to point to the new version
+    /// Alias to assign to the new model version
     #[arg(long)]
     pub(crate) alias: Option<String>,
 }

@@ -12,11 +12,11 @@ use crate::verbs::artifact;
 /// Options of `covey run files`.
 #[derive(Debug, clap::Args)]
 pub struct Files {
-    /// The id of the run
+    /// Run ID
     run: String,
-    /// Only what is in this folder
+    /// Only list artifacts in this directory
     folder: Option<String>,
-    /// Its experiment, for users with rights to that one only
+    /// Experiment containing the run. Required if your permissions are limited to that experiment
     #[arg(long)]
     experiment: Option<String>,
 }
@@ -50,14 +50,14 @@ impl Files {
 /// Options of `covey run upload`.
 #[derive(Debug, clap::Args)]
 pub struct Upload {
-    /// The id of the run
+    /// Run ID
     run: String,
-    /// The file on this machine
+    /// Local file to upload
     file: PathBuf,
-    /// Its path among the files of the run [default: its name]
+    /// Artifact path within the run [default: the file name]
     #[arg(long, value_name = "PATH")]
     to: Option<String>,
-    /// Its experiment, for users with rights to that one only
+    /// Experiment containing the run. Required if your permissions are limited to that experiment
     #[arg(long)]
     experiment: Option<String>,
 }
@@ -80,14 +80,14 @@ impl Upload {
 /// Options of `covey run download`.
 #[derive(Debug, clap::Args)]
 pub struct Download {
-    /// The id of the run
+    /// Run ID
     run: String,
-    /// The file, as `covey run files` shows it
+    /// Artifact path, as listed by `covey run files`
     path: String,
-    /// Where to write it [default: its name, in this folder]
+    /// Output file [default: the artifact's file name, in the current directory]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
-    /// Its experiment, for users with rights to that one only
+    /// Experiment containing the run. Required if your permissions are limited to that experiment
     #[arg(long)]
     experiment: Option<String>,
 }
