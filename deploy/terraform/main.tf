@@ -1,5 +1,5 @@
 # An example: Covey on a Kubernetes cluster that is there, by the chart beside this folder. The namespace and the Secret with the
-# certificates are made by hand, as docs/operations.md shows, so that no key is in Terraform's state.
+# certificates are made by hand, as docs/operations/kubernetes.md shows, so that no key is in Terraform's state.
 #     terraform apply -var image=registry.example.org/covey -var init=fraud     once
 #     terraform apply -var image=registry.example.org/covey                     when the cluster stands, and from then on
 

@@ -19,7 +19,7 @@ CHART = f"helm template covey {ROOT / 'deploy' / 'helm'}"
 
 def documented(part: str) -> str:
     """The first command of the manual with this part."""
-    return next(command for command in commands("docs/operations.md") if part in command)
+    return next(command for command in commands("docs/operations/kubernetes.md") if part in command)
 
 
 @pytest.mark.skipif(not shutil.which("dpkg-shlibdeps"), reason="this is no Debian")

@@ -10,11 +10,21 @@ import lightgbm
 import numpy as np
 import pandas as pd
 from manual import ROOT, Reader, block, commands
+from test_guides import TESTED_PAGES
 
-TOUR, OPERATIONS, ROLLOUTS = "docs/tour.md", "docs/operations.md", "docs/rollouts.md"
-DEFINITIONS, PAGE = "docs/definitions.md", "docs/page.md"
-# Pages whose commands `test_docs.py`, `test_feast.py` and `test_rows.py` type.
-TYPED_ELSEWHERE = {"docs/api.md", "docs/feast.md", "docs/rows.md"}
+TOUR, WEB_UI = "docs/getting-started/three-node-cluster.md", "docs/operations/web-ui.md"
+ROLLOUTS, VECTORS = "docs/guides/rollouts.md", "docs/guides/vector-search.md"
+EXTERNAL_MODELS = "docs/guides/external-models.md"
+OPERATIONS = [
+    "docs/operations/backup-restore.md",
+    "docs/operations/bootstrap.md",
+    "docs/operations/disaster-recovery.md",
+    "docs/operations/high-availability.md",
+    "docs/operations/monitoring.md",
+    "docs/operations/replica-verification.md",
+    "docs/operations/scaling.md",
+    "docs/operations/upgrades.md",
+]
 NOT_TYPED = {
     r"^(systemctl|sysctl) ": "it changes the machine",
     r"^docker |--image ": "it needs containers: `make containers` and `node/tests/clients`",
@@ -58,10 +68,10 @@ def typed(page: str) -> list[str]:
 
 
 class Page:
-    """The commands of a page that are not typed yet."""
+    """The commands of one or more pages that have not run yet."""
 
-    def __init__(self, reader: Reader, page: str) -> None:
-        self.reader, self.left = reader, typed(page)
+    def __init__(self, reader: Reader, *pages: str) -> None:
+        self.reader, self.left = reader, [command for page in pages for command in typed(page)]
 
     def take(self, beginning: str) -> str:
         """The next command that begins with this."""
@@ -97,9 +107,9 @@ def write_flights(reader: Reader) -> None:
 
 
 def test_every_page_with_commands_has_its_test() -> None:
-    pages = {str(page.relative_to(ROOT)) for page in (ROOT / "docs").glob("*.md")}
-    with_commands = {page for page in pages - TYPED_ELSEWHERE if typed(page)}
-    assert with_commands == {TOUR, OPERATIONS, ROLLOUTS, DEFINITIONS, PAGE}
+    pages = {str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md")}
+    with_commands = {page for page in pages - TESTED_PAGES if typed(page)}
+    assert with_commands == {TOUR, *OPERATIONS, ROLLOUTS, VECTORS, EXTERNAL_MODELS, WEB_UI}
 
 
 def test_the_tour_and_a_client_of_triton_after_it(reader: Reader) -> None:
@@ -108,7 +118,7 @@ def test_the_tour_and_a_client_of_triton_after_it(reader: Reader) -> None:
     assert "`eu`" in printed["covey namespace set default --home eu --survive zone"]
     assert "dep_delay_mean_3h" in printed["covey predict boosted --row origin=JFK --explain"]
     assert pd.read_parquet(reader.folder / "scores.parquet")["prediction"].between(0, 1).all()
-    asking = block("docs/inference-protocol.md", "python", "triton")
+    asking = block("docs/integrations/triton-kserve.md", "python", "triton")
     reader.write("ask.py", reader.here(asking) + "print(answer.as_numpy('prediction').shape)")
     assert reader.type(f"{environments.kept('triton', [TRITON])} ask.py") == "(2,)\n"
 
@@ -130,8 +140,8 @@ def test_rollouts_by_hand_vectors_programs_as_models_and_a_token_for_the_page(re
     for command in typed(ROLLOUTS):
         reader.type(command)
 
-    page = Page(reader, DEFINITIONS)
-    reader.write("items.yaml", block(DEFINITIONS, "yaml", "vector(384)") + ETA)
+    page = Page(reader, VECTORS, EXTERNAL_MODELS)
+    reader.write("items.yaml", block(VECTORS, "yaml", "vector(384)") + ETA)
     reader.type("covey apply -f items.yaml")
     vectors = list(np.random.default_rng(1).random((50, 384), np.float32))
     items = {"item_id": range(50), "embedding": vectors, "categories": [["a"]] * 50}
@@ -143,12 +153,12 @@ def test_rollouts_by_hand_vectors_programs_as_models_and_a_token_for_the_page(re
     reader.type("covey deploy eta --model eta --alias champion")
     assert reader.json("covey predict eta --row distance=5 city=Bern")[0]["prediction"] == 15
     assert not page.left
-    for command in typed(PAGE):
+    for command in typed(WEB_UI):
         assert "covey_" in reader.type(command)
 
 
 def test_operations_from_three_nodes_to_three_regions_and_back_to_one_node(reader: Reader) -> None:
-    page = Page(reader, OPERATIONS)
+    page = Page(reader, *OPERATIONS)
     page.type("init")
     shutil.rmtree(reader.folder / "var")
     reader.type("covey init --data-dir n1 --name fraud --groups 4")

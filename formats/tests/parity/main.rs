@@ -1,7 +1,7 @@
 //! Every model answers here as its own library answers.
 //!
 //! The scripts of this folder train models and write them with rows and the library's answers. A small set is in the repository, so
-//! that the test needs no Python; `make parity` writes a large one and prints the table that `docs/performance.md` shows.
+//! that the test needs no Python; `make parity` writes a large one and prints the table that `docs/benchmarks/model-import.md` shows.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

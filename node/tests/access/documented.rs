@@ -1,4 +1,4 @@
-//! The way from nothing to a guarded cluster of several machines, by the commands that docs/operations.md shows, as they stand there.
+//! Sets up a secured cluster on several machines by running the commands in docs/security/setup.md verbatim.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -12,10 +12,10 @@ use serde_json::Value as Json;
 use crate::machines::Machines;
 use crate::nodes::until;
 
-const MANUAL: &str = include_str!("../../../docs/operations.md");
+const MANUAL: &str = include_str!("../../../docs/security/setup.md");
 /// What stands before and behind the commands.
-const FROM: &str = "<a id=\"guarded-cluster\"></a>";
-const TO: &str = "**Who may do what.**";
+const FROM: &str = "## Create certificates";
+const TO: &str = "## Next steps";
 
 /// The operator's machine, those of the nodes, and one that does not belong to them.
 const OPERATOR: &str = "operator";

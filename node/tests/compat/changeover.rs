@@ -1,4 +1,4 @@
-//! Upgrades three nodes from a release to the built binary, one after the other as `docs/operations.md` describes, while clients
+//! Upgrades three nodes from a release to the built binary, one after the other as `docs/operations/upgrades.md` describes, while clients
 //! write and request predictions. Then it finalizes the upgrade, after which the old release must be refused.
 
 use std::path::Path;

@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, until};
 use crate::world::{self, keys, trips};
 use crate::{learnt, request};
 
-const MANUAL: &str = include_str!("../../../docs/operations.md");
+const MANUAL: &str = include_str!("../../../docs/operations/cost.md");
 
 async fn covey_cost(cluster: &Cluster, more: &[&str]) -> Output {
     let endpoint = format!("http://{}", cluster.address(0));
