@@ -1,12 +1,12 @@
-"""Covey from Python: a feature store, model registry, trainer, model server and drift monitor.
+"""Python client for Covey: a feature store, model registry, trainer, model server and drift monitor.
 
     import covey
 
-    client = covey.start()                      # a node of your own, in the folder `covey-data`
-    client = covey.connect("10.0.0.1:7400")     # or a cluster
+    client = covey.start()                      # a local node, with its data in `covey-data`
+    client = covey.connect("10.0.0.1:7400")     # or an existing cluster
 
-`Client` has what they do, `AsyncClient` the same for asyncio, and the dataclasses below are what `covey
-apply` reads as YAML. Everything that can go wrong is an `Error` with its `reason` and the `next_step`.
+`Client` is the blocking API and `AsyncClient` its asyncio equivalent. The dataclasses mirror the YAML that
+`covey apply` reads. Every failure raises an `Error` with a `reason` and a `next_step`.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ from .errors import (
 
 __version__ = importlib.metadata.version("covey")
 
-# Kept until the end of this process: a node ends with its client, also if nobody has a name for that.
+# A node stops with its client, so keep clients alive until exit even if the caller holds no reference.
 _started: list[Client] = []
 _process_id = os.getpid()
 _PathLike = str | os.PathLike[str]
@@ -85,23 +85,23 @@ def start(
     options: Sequence[str] = (),
     timeout: float | str | None = None,
 ) -> Client:
-    """Runs a node in a folder and connects to it.
+    """Starts a local node in a directory and connects to it.
 
-    The node listens on this machine only. It ends when the client is closed or this process ends. Started
-    again in the same folder, it has what it had; if it still runs, you get another client of it.
+    The node listens on loopback only, and stops when the client is closed or this process exits. Its data
+    persists across restarts. If the directory's node is already running, this returns another client for it.
 
     Args:
-        folder: The data; a new folder becomes a cluster of one node.
-        port: The port for clients; by default 7400 or, if that is taken, any other.
-        stays: Whether the node goes on when this process ends. `kill` it by its id, which `pgrep covey`
-            names.
-        options: Further options of `covey start`, such as `["--memory", "4GiB"]`.
-        timeout: How long requests may take, in seconds or as a text such as `90s`; by default 30 seconds.
+        folder: The data directory. A new directory is initialized as a single-node cluster.
+        port: The client port. Defaults to 7400, or any free port if that is in use.
+        stays: Whether the node keeps running after this process exits. To stop it, find its PID with
+            `pgrep covey` and `kill` it.
+        options: Additional `covey start` options, such as `["--memory", "4GiB"]`.
+        timeout: The request timeout, in seconds or as a string such as `90s`. Defaults to 30 seconds.
     """
     running = _node.run(Path(folder), port=port, stays=stays, options=options)
     try:
         client = Client(_own_access(running.endpoint, timeout), running)
-        client._connection.run(_greet(client._connection.access))  # noqa: SLF001 (it belongs to this package)
+        client._connection.run(_greet(client._connection.access))  # noqa: SLF001 (package-internal)
         running.remember()
     except BaseException:
         if running.is_bound:
@@ -124,25 +124,24 @@ def connect(
 ) -> Client:
     """Connects to a cluster.
 
-    What is not given comes from the variables of the command line (`COVEY_ENDPOINT`, `COVEY_TOKEN`,
-    `COVEY_CA`, ...), then from the context that `covey login` has noted, and at last is
-    http://127.0.0.1:7400.
+    Omitted settings come from the CLI's environment variables (`COVEY_ENDPOINT`, `COVEY_TOKEN`, `COVEY_CA`,
+    ...), then from the context saved by `covey login`. The default endpoint is http://127.0.0.1:7400.
 
     Args:
-        endpoint: A node as `host:port`, or several, of which others are asked when one is gone.
-        context: The name of a cluster that `covey login` knows.
-        token: The API token that proves who asks.
-        ca: The certificate of the cluster's authority; with it, connections use TLS.
-        cert: The certificate that proves who asks, with its `key`.
-        key: The key of that certificate.
-        user: Who asks, while the cluster wants no proof; by default the name of the account.
-        timeout: How long requests may take, in seconds or as a text such as `90s`; by default 30 seconds.
+        endpoint: A node as `host:port`, or several for failover.
+        context: The name of a context saved by `covey login`.
+        token: The API token to authenticate with.
+        ca: The cluster's CA certificate. Enables TLS.
+        cert: The client certificate for mTLS, used with `key`.
+        key: The client certificate's private key.
+        user: The user name to send if authentication is disabled. Defaults to the OS account name.
+        timeout: The request timeout, in seconds or as a string such as `90s`. Defaults to 30 seconds.
     """
     access = _access(
         endpoint, context=context, token=token, ca=ca, cert=cert, key=key, user=user, timeout=timeout
     )
     client = Client(access)
-    client._connection.run(_greet(access))  # noqa: SLF001 (it belongs to this package)
+    client._connection.run(_greet(access))  # noqa: SLF001 (package-internal)
     return client
 
 
@@ -162,14 +161,14 @@ async def connect_async(
         endpoint, context=context, token=token, ca=ca, cert=cert, key=key, user=user, timeout=timeout
     )
     client = AsyncClient(access)
-    await client._connection.run(_greet(access))  # noqa: SLF001 (it belongs to this package)
+    await client._connection.run(_greet(access))  # noqa: SLF001 (package-internal)
     return client
 
 
 @atexit.register
 def _end_nodes() -> None:
-    """Ends the nodes that were started here, and waits until their data is safe."""
-    # A process that was forked from this one has no nodes.
+    """Stops the nodes that this process started, and waits until their data is durable."""
+    # A forked child does not own its parent's nodes.
     for client in _started if os.getpid() == _process_id else ():
         client.close()
 

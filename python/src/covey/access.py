@@ -1,7 +1,7 @@
-"""How to reach a cluster: what the caller says, then the environment, then the contexts of `covey login`.
+"""Resolves connection settings from arguments, then the environment, then `covey login` contexts.
 
-Invariants: a token goes to the endpoint of its own context only, and contexts that other users can read are
-not used.
+Invariants: a context's token is sent only to that context's endpoint, and contexts that other users can read
+are not used.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _SCHEME = re.compile(r"^[a-z]+://")
 
 @dataclass(frozen=True)
 class Access:
-    """A cluster, and who asks it."""
+    """A cluster's connection settings and the caller's credentials."""
 
     endpoints: tuple[str, ...]
     token: str | None = field(default=None, repr=False)
@@ -47,7 +47,7 @@ def access(
     user: str | None = None,
     timeout: float | str | None = None,
 ) -> Access:
-    """Completes what the caller says, by the rules of the command line."""
+    """Fills in omitted settings with the same precedence as the CLI."""
     given = endpoint or _variable("COVEY_ENDPOINT")
     context = context or _variable("COVEY_CONTEXT")
     named = [given] if isinstance(given, str) else list(given or [])
@@ -78,7 +78,7 @@ def access(
 
 
 def own_access(endpoint: str, timeout: float | str | None) -> Access:
-    """How to reach a node of one's own, whatever the environment says about other clusters."""
+    """Returns the settings for a local node, ignoring environment settings for other clusters."""
     token = _context([endpoint], None).get("token")
     seconds = 30.0 if timeout is None else seconds_of("timeout", timeout)
     return Access((normal(endpoint, is_secure=False),), token=token, user=_account(), timeout=seconds)
@@ -115,7 +115,7 @@ def _account() -> str:
         name = getpass.getuser()
     except (KeyError, OSError):
         return "python"
-    # A header takes printable ASCII only.
+    # Header values must be printable ASCII.
     return name if name.isascii() and name.isprintable() else "python"
 
 
@@ -129,11 +129,11 @@ def _pair(cert: Any, key: Any) -> tuple[Path, Path] | None:
 
 
 def _context(endpoints: list[str], name: str | None) -> dict[str, Any]:
-    """The context of that name, that of the endpoint, or the current one; empty if there is none."""
+    """Returns the named context, the endpoint's context or the current one; empty if there is none."""
     try:
         known = _contexts()
     except Error:
-        # A broken file does not matter to somebody who names the endpoint.
+        # Ignore an invalid contexts file if the endpoint is explicit.
         if endpoints and name is None:
             return {}
         raise
@@ -151,7 +151,7 @@ def _context(endpoints: list[str], name: str | None) -> dict[str, Any]:
 
 
 def _contexts() -> dict[str, Any]:
-    """The contexts that `covey login` has noted."""
+    """Loads the contexts saved by `covey login`."""
     settings = _variable("XDG_CONFIG_HOME") or Path.home() / ".config"
     path = Path(_variable("COVEY_CONTEXTS") or Path(settings) / "covey" / "contexts.json")
     try:

@@ -1,4 +1,4 @@
-"""The calls of the API that the client makes, and what each answers with."""
+"""The RPCs that the client calls, and their response types."""
 
 from __future__ import annotations
 

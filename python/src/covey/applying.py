@@ -1,4 +1,4 @@
-"""Declares definitions, in an order in which each follows those that it may refer to."""
+"""Applies definitions in dependency order."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ _PAUSE = 0.05
 
 @dataclass(frozen=True)
 class Applied:
-    """An object that is declared; version 0 where its kind has none."""
+    """An applied object. The version is 0 for unversioned kinds."""
 
     kind: str
     name: str
@@ -66,15 +66,14 @@ class Applied:
 
 
 def apply(*definitions: Definition, progress: bool | Told = True) -> Plan[list[Applied]]:
-    """Declares definitions, as `covey apply` does; the same again changes nothing.
+    """Applies definitions idempotently, like `covey apply`.
 
-    It waits until every group knows a view, until a training set is built, and until a training has ended.
-    The first refusal ends it, and what came before stays.
+    Waits until views have reached every group, training sets are built and training jobs have finished. Stops
+    at the first rejected definition; earlier ones remain applied.
 
     Args:
         definitions: Objects such as `covey.Entity` and `covey.FeatureView`, in any order.
-        progress: Whether a terminal or notebook shows how far long work is, or a function that is told
-            instead.
+        progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
     for each in definitions:
         if type(each) not in _ORDER:
@@ -98,7 +97,7 @@ def apply(*definitions: Definition, progress: bool | Told = True) -> Plan[list[A
 
 
 def _one(each: Definition, tell: Told) -> Plan[int]:
-    """Declares an object that is not in the catalog; answers with its version."""
+    """Applies a non-catalog object and returns its version."""
     match each:
         case Source():
             yield from effects.ask(api.APPLY_SOURCE, sources.ApplySourceRequest(source=each.wire()))
@@ -125,7 +124,7 @@ def _one(each: Definition, tell: Told) -> Plan[int]:
 
 
 def _namespaces(wanted: list[Namespace]) -> Plan[list[Applied]]:
-    """Declares namespaces, which entities may name, and waits until their groups are made."""
+    """Applies namespaces, which entities may reference, and waits until their groups are created."""
     for namespace in wanted:
         yield from effects.ask(api.PUT_NAMESPACE, namespace.wire())
     names = {namespace.name for namespace in wanted}
@@ -140,7 +139,7 @@ def _namespaces(wanted: list[Namespace]) -> Plan[list[Applied]]:
 
 
 def _catalog(ordered: list[Definition]) -> Plan[list[Applied]]:
-    """Declares entities, views and services, and waits until the views are known everywhere."""
+    """Applies entities, views and services, and waits until the views are active in every group."""
     done = []
     for kind, field in ((Entity, "entities"), (FeatureView, "views"), (FeatureService, "services")):
         wanted: list[Any] = [each for each in ordered if isinstance(each, kind)]
@@ -164,7 +163,7 @@ def _catalog(ordered: list[Definition]) -> Plan[list[Applied]]:
 
 
 def _until(is_reached: Callable[[], Plan[bool]], what: str) -> Plan[None]:
-    """Asks again until it is so, at most for the client's timeout."""
+    """Polls until the condition holds or the client's timeout expires."""
     until = time.monotonic() + (yield from effects.timeout())
     while not (yield from is_reached()):
         if time.monotonic() > until:
@@ -173,7 +172,7 @@ def _until(is_reached: Callable[[], Plan[bool]], what: str) -> Plan[None]:
 
 
 def _model(model: Model) -> Plan[int]:
-    """Registers the file of a model; if a version has the same already, only the alias moves."""
+    """Registers a model file. If an identical version exists, only the alias moves."""
     file = yield from _uploaded(Path(model.file))
     known = yield from effects.ask(api.LIST_MODELS, registry.ListModelsRequest())
     there = next((each for each in known.models if each.name == model.name), None)

@@ -1,4 +1,4 @@
-"""Files on their way to and from the cluster, in parts."""
+"""Chunked artifact uploads and downloads."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .errors import InvalidError, UnavailableError
 from .v1 import registry_pb2 as registry
 
 _PART = 256 << 10
-# The largest file that the cluster takes.
+# The maximum artifact size.
 _BYTES_MAX = 1 << 30
 
 
@@ -33,7 +33,7 @@ def upload(name: str, data: bytes) -> Plan[registry.Artifact]:
 
 
 def upload_parts(name: str, data: bytes) -> Plan[list[registry.Artifact]]:
-    """Stores a file of any size, in parts of the largest that the cluster takes."""
+    """Uploads a file of any size, split into parts of the maximum artifact size."""
     parts = []
     for start in range(0, max(len(data), 1), _BYTES_MAX):
         parts.append((yield from upload(name, data[start : start + _BYTES_MAX])))  # noqa: PERF401 (it yields)
@@ -41,7 +41,7 @@ def upload_parts(name: str, data: bytes) -> Plan[list[registry.Artifact]]:
 
 
 def download(artifact: registry.Artifact) -> Plan[bytes]:
-    """Fetches a file and compares it with its hash."""
+    """Downloads a file and verifies its hash."""
     data = bytearray()
     request = registry.DownloadArtifactRequest(artifact=artifact)
     yield from effects.watch(api.DOWNLOAD_ARTIFACT, request, lambda part: data.extend(part.data))

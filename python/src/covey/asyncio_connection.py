@@ -1,4 +1,4 @@
-"""Carries out plans with asyncio."""
+"""Executes plans with asyncio."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class AsyncConnection:
-    """Channels to the nodes of a cluster, for the event loop in which it is made."""
+    """Channels to a cluster's nodes, bound to the event loop that created them."""
 
     def __init__(self, access: Access) -> None:
         self.access = access
@@ -40,7 +40,7 @@ class AsyncConnection:
             await channel.close()
 
     async def run(self, plan: Plan[T]) -> T:
-        """Carries out a plan and returns its answer."""
+        """Executes a plan and returns its result."""
         if self._is_closed:
             raise errors.StateError("the client is closed", "make another one with covey.connect")
         result: Any = None
@@ -98,7 +98,7 @@ class AsyncConnection:
                 if len(waiting) == each.in_flight:
                     each.take(await waiting.popleft())
                 waiting.append(asyncio.create_task(self._ask(ask)))
-                # Lets the request go out before the next one is made.
+                # Yield so that this request is sent before the next one is built.
                 await asyncio.sleep(0)
             while waiting:
                 each.take(await waiting.popleft())

@@ -1,4 +1,4 @@
-"""Predictions for many rows as a job of the whole cluster, while online requests go first."""
+"""Batch prediction as a cluster-wide job. Online requests take priority."""
 
 from __future__ import annotations
 
@@ -28,21 +28,21 @@ def predict_all(
     job: str = "",
     progress: bool | Told = True,
 ) -> Plan[Frame]:
-    """Predicts for every row of a frame or training set of any size, by a job on all nodes.
+    """Scores a data frame or training set of any size with a batch job on all nodes.
 
-    The answer has the columns of the rows and, in the same order, `prediction`, `model_version`, and the
-    `reason` of a row that has no prediction. The predictions are those that `predict` gives.
+    The result keeps the input columns and row order, and adds `prediction`, `model_version`, and a `reason`
+    for rows without a prediction. Predictions match those of `predict`.
 
     Args:
-        deployment: The deployment.
-        rows: A frame of any kind that `predict` takes.
-        dataset: Instead of rows, a training set as NAME or NAME@VERSION.
-        as_of: The moment as of which features are read, or the column that has it. By default each row is
-            read as of its `event_time`, if there is such a column, otherwise as of now.
-        raw: Whether the rows hold the inputs of the model themselves; by default they do if it has no feature
-            service.
-        job: An id; the same job submitted again under it is only waited for.
-        progress: Whether a terminal or notebook shows how far the job is, or a function that is told instead.
+        deployment: The deployment name.
+        rows: Input rows in any form that `predict` accepts.
+        dataset: A training set to score instead of rows, as NAME or NAME@VERSION.
+        as_of: The timestamp at which to read features, or a timestamp column's name. Defaults to the
+            `event_time` column if present, otherwise to now.
+        raw: Whether the rows contain the model's inputs directly. Defaults to true for a model without a
+            feature service.
+        job: A job ID. Resubmitting the same job with this ID waits for the existing job.
+        progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
     if (rows is None) == (dataset is None):
         raise InvalidError("there are `rows` or a `dataset` to predict for", "give one of them")

@@ -1,7 +1,7 @@
-"""The clients: one that blocks, and one for asyncio, with the same verbs.
+"""The blocking and asyncio clients, which have the same methods.
 
-A verb is written once, as a plan (`effects`); here each client gets it as a method with the plan's parameters
-and description.
+Each operation is written once, as a plan (see `effects`). Both clients expose it as a method with the plan's
+parameters and docstring.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ T = TypeVar("T")
 def _blocking(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[Client, P], T]:
     @functools.wraps(plan)
     def verb(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return client._connection.run(plan(*args, **kwargs))  # noqa: SLF001 (it is its method)
+        return client._connection.run(plan(*args, **kwargs))  # noqa: SLF001 (becomes a method)
 
     _describe(verb, plan)
     return verb
@@ -42,14 +42,14 @@ def _blocking(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[Client, P], T]
 def _awaited(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[AsyncClient, P], Awaitable[T]]:
     @functools.wraps(plan)
     async def verb(client: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return await client._connection.run(plan(*args, **kwargs))  # noqa: SLF001 (it is its method)
+        return await client._connection.run(plan(*args, **kwargs))  # noqa: SLF001 (becomes a method)
 
     _describe(verb, plan)
     return verb
 
 
 def _describe(verb: Any, plan: Callable[..., object]) -> None:
-    """Gives a verb the signature that people see: a method that returns what the plan answers."""
+    """Sets a method's public signature, with the plan's result as its return type."""
     signature = inspect.signature(plan)
     own = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
     answer = str(signature.return_annotation).removeprefix("Plan[").removesuffix("]")
@@ -59,7 +59,7 @@ def _describe(verb: Any, plan: Callable[..., object]) -> None:
 
 
 class Client:
-    """A client of a cluster. Threads may share it, and `with` closes it."""
+    """A thread-safe cluster client. Use it in a `with` statement to close it automatically."""
 
     def __init__(self, access: Access, node: Node | None = None) -> None:
         self._connection = Connection(access)
@@ -80,7 +80,7 @@ class Client:
     drift = _blocking(monitoring.drift)
 
     def close(self) -> None:
-        """Closes the connections, and ends the node that came with the client unless it is to stay."""
+        """Closes the connections and stops the client's local node, unless it was started with `stays`."""
         self._connection.close()
         if self.node and self.node.is_bound:
             self.node.stop()
@@ -98,7 +98,7 @@ class Client:
 
 
 class AsyncClient:
-    """A client for asyncio: the verbs of `Client`, to be awaited. `async with` closes it."""
+    """An asyncio client with awaitable versions of the `Client` methods. `async with` closes it."""
 
     def __init__(self, access: Access) -> None:
         self._connection = AsyncConnection(access)
@@ -133,11 +133,11 @@ class AsyncClient:
 
 
 def greet(access_: Access) -> Plan[None]:
-    """Finds out whether somebody answers and knows who asks."""
+    """Checks that a node is reachable and accepts the caller's credentials."""
     try:
         yield from effects.ask(api.WHO_AM_I, access.WhoAmIRequest(), is_first=True)
     except UnsupportedError:
-        # An older release answers, and does not ask for proof.
+        # The node runs an older release that has no authentication.
         return
     except DeadlineError:
         raise

@@ -1,4 +1,4 @@
-"""Arrow tables as the API's `Table`, and back: no value is touched by Python."""
+"""Converts between Arrow tables and the API's `Table` without per-value work in Python."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Carries out plans over blocking calls."""
+"""Executes plans with blocking calls."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 class Connection:
-    """Channels to the nodes of a cluster. Threads may share it."""
+    """Thread-safe channels to a cluster's nodes."""
 
     def __init__(self, access: Access) -> None:
         self.access = access
@@ -41,7 +41,7 @@ class Connection:
             channel.close()
 
     def run(self, plan: Plan[T]) -> T:
-        """Carries out a plan and returns its answer."""
+        """Executes a plan and returns its result."""
         if self._is_closed:
             raise errors.StateError("the client is closed", "make another one with covey.connect")
         result: Any = None

@@ -26,7 +26,7 @@ class TrainingSet(Frame):
         self.version = manifest.version
         self.service = manifest.spec.service
         self.label = manifest.spec.label or None
-        # SHA-256 of the Parquet file; the same version built again has the same.
+        # SHA-256 of the Parquet file. Rebuilding a version yields the same hash.
         self.sha256 = manifest.content_sha256
         self.created_at = _EPOCH + timedelta(microseconds=manifest.created_at_micros)
 
@@ -35,7 +35,7 @@ class TrainingSet(Frame):
 
 
 def named_version(dataset: str) -> tuple[str, int]:
-    """The parts of NAME@VERSION; version 0, if it is left out, is the newest."""
+    """Parses NAME@VERSION. An omitted version is 0, which means the newest."""
     name, _, version = dataset.partition("@")
     if not name or (version and not version.isdigit()):
         raise InvalidError(f"`{dataset}` is no training set", "write NAME or NAME@VERSION")
@@ -43,11 +43,11 @@ def named_version(dataset: str) -> tuple[str, int]:
 
 
 def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
-    """Fetches a training set, by default its newest version.
+    """Downloads a training set, by default its newest version.
 
     Args:
-        name: The training set; `Client.apply` builds it.
-        version: Which one, from 1.
+        name: The name of a training set built by `Client.apply`.
+        version: The version number, starting at 1.
     """
     manifests = yield from versions(name)
     wanted = [each for each in manifests if version in (None, each.version)]
@@ -64,13 +64,13 @@ def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
 
 
 def versions(name: str) -> Plan[list[features.DatasetManifest]]:
-    """What is known about the versions of a training set."""
+    """Returns the manifests of a training set's versions."""
     reply = yield from effects.ask(api.LIST_DATASETS, features.ListDatasetsRequest(name=name))
     return [manifest for manifest in reply.datasets if manifest.spec.name == name]
 
 
 def build(spec: features.DatasetSpec, tell: Told) -> Plan[int]:
-    """Builds the next version, unless an older one was built from the same; answers with its number."""
+    """Builds a new version unless one with the same spec exists, and returns the version number."""
     known = yield from versions(spec.name)
     same = [manifest.version for manifest in known if manifest.spec == spec]
     if same:

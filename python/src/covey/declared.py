@@ -1,7 +1,7 @@
-"""What the cluster has declared about the columns of a request, so that rows can be given as they are.
+"""Looks up the declared columns of a request, so that callers can pass rows without converting them.
 
-It is asked for once and kept by the client. Who may not see definitions gives the columns as they are
-declared; the node checks them in any case.
+The client fetches each schema once and caches it. Callers without permission to read definitions must pass
+the columns as declared. The node always validates them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from .v1 import serving_pb2 as serving
 
 EVENT_TIME, CREATED_TIME, DELETED = "event_time", "created_time", "deleted"
 
-# By the number of `DataType`, as values are given: the node makes short numbers of long ones.
+# Arrow input types by `DataType` number. The node narrows wide numeric types.
 _ARROW = {
     1: pa.bool_(),
     2: pa.int64(),
@@ -38,23 +38,23 @@ _VECTOR, _LIST = 10, 11
 
 @dataclass
 class Inputs:
-    """The columns that a request takes, by name. Without any, nothing is known and all columns are sent."""
+    """The columns that a request accepts. If empty, the schema is unknown and all columns are sent."""
 
     types: dict[str, pa.DataType] = field(default_factory=dict)
-    # Whether the columns are the inputs of the model itself, as it has no feature service.
+    # Whether the columns are raw model inputs, because the model has no feature service.
     raw: bool = False
 
     def of(self, table: pa.Table) -> pa.Table:
-        """The columns of the table that are asked for; all, if none is."""
+        """Selects the expected columns of the table, or all columns if none match."""
         wanted = [name for name in table.column_names if name in self.types]
         return table.select(wanted) if wanted else table
 
 
 def view_columns(name: str, given: Iterable[str]) -> Plan[dict[str, pa.DataType]]:
-    """The columns that rows of a view may have; none if it is not to be known."""
+    """Returns the columns that a view accepts; empty if its schema is unavailable."""
     kept = yield from effects.recall()
     known = kept.get(f"view {name}")
-    # A column that is not known may be new.
+    # An unknown column may have been added since the schema was cached.
     if isinstance(known, Inputs) and known.types.keys() >= set(given):
         return known.types
     try:
@@ -75,7 +75,7 @@ def view_columns(name: str, given: Iterable[str]) -> Plan[dict[str, pa.DataType]
 
 
 def service_inputs(name: str) -> Plan[Inputs]:
-    """What callers of a feature service give: the join keys of its views, and its request features."""
+    """Returns a feature service's inputs: its views' join keys and its request features."""
     kept = yield from effects.recall()
     known = kept.get(f"service {name}")
     if isinstance(known, Inputs):
@@ -100,13 +100,13 @@ def _service_types(catalog: features.Catalog, name: str) -> dict[str, pa.DataTyp
     types: dict[str, pa.DataType] = {}
     for selection in service.views:
         keys = _key_types(catalog, {entities[selection.view]} if selection.view in entities else set())
-        # A request may have other names for the keys than the view.
+        # A service may rename a view's join keys in requests.
         types |= {selection.keys.get(name, name): kind for name, kind in keys.items()}
     return types | {feature.name: _ARROW[feature.data_type] for feature in service.request}
 
 
 def _arrow(column: features.Column) -> pa.DataType:
-    """How the values of a column are given."""
+    """Returns the Arrow input type of a column."""
     if column.data_type == _VECTOR:
         return pa.list_(pa.float32(), column.dimension)
     return pa.list_(_ARROW[column.element]) if column.data_type == _LIST else _ARROW[column.data_type]
@@ -119,7 +119,7 @@ def _key_types(catalog: features.Catalog, entities: set[str]) -> dict[str, pa.Da
 
 
 def deployment_inputs(name: str) -> Plan[Inputs]:
-    """What callers of a deployment give."""
+    """Returns a deployment's input columns."""
     kept = yield from effects.recall()
     known = kept.get(f"deployment {name}")
     if isinstance(known, Inputs):
@@ -127,7 +127,7 @@ def deployment_inputs(name: str) -> Plan[Inputs]:
     try:
         inputs = yield from _deployment_inputs(name)
     except (PermissionDeniedError, NotFoundError):
-        # The prediction itself says what is missing.
+        # Let the prediction request report the error.
         return Inputs()
     kept[f"deployment {name}"] = inputs
     return inputs
@@ -157,7 +157,7 @@ def _signature_types(signature: Iterable[registry.SignatureField]) -> dict[str, 
 
 
 def forget() -> Plan[None]:
-    """Has everything asked for anew, after definitions may have changed."""
+    """Invalidates cached schemas after definitions may have changed."""
     kept = yield from effects.recall()
     for name in [name for name, known in kept.items() if isinstance(known, Inputs)]:
         del kept[name]

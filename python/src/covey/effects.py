@@ -1,8 +1,8 @@
-"""What a verb wants done, step by step.
+"""The I/O effects that client operations request.
 
-A verb is a *plan*: a generator that yields the effects below, is sent their results, and returns its answer.
-It does no input or output itself, so the same plan serves the blocking client and the asyncio client. A
-refusal is thrown into the plan where it waits.
+An operation is a *plan*: a generator that yields the effects below, receives their results and returns a
+value. It performs no I/O itself, so the blocking and asyncio clients share it. Errors are thrown into the
+generator where it yielded.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ T = TypeVar("T")
 R = TypeVar("R")
 M = TypeVar("M", bound=Message)
 
-# Requests of one verb that wait for their answers at a time, unless it says otherwise.
+# The default limit on in-flight requests per operation.
 IN_FLIGHT = 4
 
 Plan: TypeAlias = Generator[Any, Any, T]
@@ -25,42 +25,42 @@ Plan: TypeAlias = Generator[Any, Any, T]
 
 @dataclass(frozen=True)
 class Method(Generic[R]):
-    """A call of the API, and how its answer is read."""
+    """An RPC and its response decoder."""
 
     path: str
     read: Callable[[bytes], R]
 
 
 def method(name: str, reply: type[M]) -> Method[M]:
-    """A call that answers with this message."""
+    """Defines an RPC with the given response type."""
     return Method(f"/covey.v1.{name}", reply.FromString)
 
 
 @dataclass(frozen=True)
 class Ask(Generic[R]):
-    """Sends a request and waits for the answer; other nodes are asked if need be, under the same id."""
+    """Sends a request and waits for the response, failing over to other nodes with the same request ID."""
 
     method: Method[R]
     request: bytes
     # Whether it may take hours.
     is_long: bool = False
-    # Whether it is the first one of a client: then nodes that cannot be reached are tried only once.
+    # Whether this is the client's first request, for which unreachable nodes are tried only once.
     is_first: bool = False
 
 
 @dataclass(frozen=True)
 class AskEach(Generic[R]):
-    """Sends many requests, a few at a time, and gives `take` the answers in their order."""
+    """Sends requests with bounded concurrency and passes the responses to `take` in order."""
 
     asks: Iterable[Ask[R]]
     take: Callable[[R], None]
-    # Requests that may wait for their answers at a time.
+    # The maximum number of in-flight requests.
     in_flight: int
 
 
 @dataclass(frozen=True)
 class Watch(Generic[R]):
-    """Sends a request and gives `heard` every message of the answer."""
+    """Sends a request and passes each message of the response stream to `heard`."""
 
     method: Method[R]
     request: bytes
@@ -69,7 +69,7 @@ class Watch(Generic[R]):
 
 @dataclass(frozen=True)
 class Send(Generic[R]):
-    """Sends a stream of messages and waits for the answer; not repeated."""
+    """Sends a stream of messages and waits for the response. Never retried."""
 
     method: Method[R]
     messages: Iterator[bytes]
@@ -84,16 +84,16 @@ class Pause:
 
 @dataclass(frozen=True)
 class Recall:
-    """Gives what the client keeps between verbs."""
+    """Returns the state that the client keeps between operations."""
 
 
 @dataclass(frozen=True)
 class Timeout:
-    """Gives the client's timeout in seconds."""
+    """Returns the client's timeout in seconds."""
 
 
 def ask(method: Method[R], request: Message, *, is_long: bool = False, is_first: bool = False) -> Plan[R]:
-    """The answer to one request."""
+    """Sends one request and returns the response."""
     answer: R = yield Ask(method, encoded(request), is_long, is_first)
     return answer
 
@@ -105,17 +105,17 @@ def ask_each(
     *,
     in_flight: int = IN_FLIGHT,
 ) -> Plan[None]:
-    """Gives `take` the answers to many requests, in their order."""
+    """Sends many requests and passes the responses to `take` in order."""
     yield AskEach((Ask(method, encoded(request)) for request in requests), take, in_flight)
 
 
 def watch(method: Method[R], request: Message, heard: Callable[[R], None]) -> Plan[None]:
-    """Gives `heard` every message of a stream of answers."""
+    """Sends a request and passes each message of the response stream to `heard`."""
     yield Watch(method, encoded(request), heard)
 
 
 def send(method: Method[R], messages: Iterator[Message]) -> Plan[R]:
-    """The answer to a stream of messages."""
+    """Sends a stream of messages and returns the response."""
     answer: R = yield Send(method, (encoded(message) for message in messages))
     return answer
 
@@ -126,17 +126,17 @@ def pause(seconds: float) -> Plan[None]:
 
 
 def recall() -> Plan[dict[str, Any]]:
-    """What the client keeps between verbs."""
+    """Returns the state that the client keeps between operations."""
     kept: dict[str, Any] = yield Recall()
     return kept
 
 
 def timeout() -> Plan[float]:
-    """The client's timeout in seconds."""
+    """Returns the client's timeout in seconds."""
     seconds: float = yield Timeout()
     return seconds
 
 
 def encoded(message: Message) -> bytes:
-    """The bytes of a message."""
+    """Serializes a message."""
     return message.SerializeToString()

@@ -1,6 +1,6 @@
-"""What can go wrong, as exceptions with the reason and what to do next.
+"""Exceptions, each with a reason and a suggested next step.
 
-Every refusal of a node becomes one of these; `code` is the stable name that the node gave it.
+Every error from a node maps to one of these. `code` is the node's stable error code.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import grpc
 
 
 class Error(Exception):
-    """Something went wrong. `reason` says what, `next_step` what to do about it."""
+    """The base class of Covey errors. `reason` describes the problem and `next_step` how to fix it."""
 
     def __init__(self, reason: str, next_step: str, code: str = "") -> None:
         super().__init__(reason, next_step, code)
@@ -25,43 +25,43 @@ class Error(Exception):
 
 
 class InvalidError(Error):
-    """A value is wrong; nothing has changed."""
+    """A value is invalid. Nothing was changed."""
 
 
 class NotFoundError(Error):
-    """What is named does not exist."""
+    """The named object does not exist."""
 
 
 class AlreadyExistsError(Error):
-    """Something else has the name."""
+    """The name is already in use."""
 
 
 class ConflictError(Error):
-    """Somebody else was faster."""
+    """The request conflicts with a concurrent change."""
 
 
 class StateError(Error):
-    """It cannot be done as things stand; nothing has changed."""
+    """The current state does not allow the operation. Nothing was changed."""
 
 
 class UnauthenticatedError(Error):
-    """The cluster wants to know who asks."""
+    """The cluster requires valid credentials."""
 
 
 class PermissionDeniedError(Error):
-    """Who asks has no right to it."""
+    """The caller lacks the required permission."""
 
 
 class UnavailableError(Error):
-    """Nobody can answer now; the same may work in a moment."""
+    """No node can serve the request now. A retry may succeed."""
 
 
 class DeadlineError(UnavailableError):
-    """Time has run out. The request may have been carried out."""
+    """The deadline was exceeded. The request may still have taken effect."""
 
 
 class UnsupportedError(Error):
-    """The node is of another release, which does not know the call."""
+    """The node runs a release that does not support the call."""
 
 
 _LOOK = "see what there is, for instance with `covey status` or the verb's `list`"
@@ -94,7 +94,7 @@ _KINDS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
 
 
 def remark(text: str) -> None:
-    """Warns whoever called this package."""
+    """Emits a warning attributed to the caller of this package."""
     level, frame = 1, inspect.currentframe()
     while frame and frame.f_globals.get("__name__", "").startswith("covey."):
         level, frame = level + 1, frame.f_back

@@ -1,4 +1,4 @@
-"""Columns that a cluster has answered with."""
+"""Tabular results returned by the cluster."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _SHOWN = 10
 
 
 class Frame:
-    """An Arrow table that turns into a data frame of pandas or polars."""
+    """An Arrow table that converts to a pandas or Polars DataFrame."""
 
     def __init__(self, arrow: pa.Table) -> None:
         self.arrow = arrow
@@ -27,16 +27,16 @@ class Frame:
         return list(self.arrow.column_names)
 
     def to_pandas(self) -> pandas.DataFrame:
-        """The columns as a data frame of pandas."""
+        """Converts the table to a pandas DataFrame."""
         frame: pandas.DataFrame = self.arrow.to_pandas()
         return frame
 
     def to_polars(self) -> polars.DataFrame:
-        """The columns as a data frame of polars."""
+        """Converts the table to a Polars DataFrame."""
         import polars
 
         frame = polars.from_arrow(self.arrow)
-        assert isinstance(frame, polars.DataFrame)  # noqa: S101 (a table becomes no series)
+        assert isinstance(frame, polars.DataFrame)  # noqa: S101 (a table never yields a Series)
         return frame
 
     def to_pylist(self) -> list[dict[str, Any]]:
@@ -45,7 +45,7 @@ class Frame:
         return rows
 
     def __getitem__(self, name: str) -> pa.ChunkedArray:
-        """A column, which data frames take as one of theirs."""
+        """Returns a column, which can be assigned to a DataFrame."""
         if name not in self.arrow.column_names:
             raise KeyError(f"no column `{name}`; there are {', '.join(self.columns)}")
         return self.arrow.column(name)
@@ -85,7 +85,7 @@ def _text(value: object) -> str:
 
 
 def joined(parts: list[pa.Table]) -> pa.Table:
-    """The rows of several answers. A column without values in one of them gets its type from the others."""
+    """Concatenates response tables. A column without values in one takes its type from the others."""
     if len(parts) < 2:
         return parts[0] if parts else pa.table({})
     return pa.concat_tables(parts, promote_options="permissive")

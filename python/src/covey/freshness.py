@@ -1,4 +1,4 @@
-"""How fresh a read must be. By default a client sees what it has written itself."""
+"""Read consistency levels. The default is read-your-writes."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from .errors import InvalidError
 from .lengths import micros_of
 from .v1 import common_pb2 as common
 
-# `"local"`: as the answering node has it; `"linearizable"`: with every write that was acknowledged before; a
-# length such as `"500ms"`: that old at most; positions by group: at least with these. Nothing: at least with
-# what this client has written.
+# `"local"` reads the responding node's state. `"linearizable"` sees every previously acknowledged write. A
+# duration such as `"500ms"` bounds staleness. A mapping gives the minimum log position for each group. `None`
+# sees at least this client's own writes.
 Consistency: TypeAlias = Literal["local", "linearizable"] | str | timedelta | Mapping[int, int] | None
 
 _POSITIONS = "positions"
@@ -22,7 +22,7 @@ _UNKNOWN = 2**64 - 1
 
 
 def consistency(wanted: Consistency) -> Plan[common.Consistency]:
-    """The message for it."""
+    """Converts a consistency level to its protobuf message."""
     if wanted is None:
         kept = yield from effects.recall()
         wanted = kept.get(_POSITIONS) or "local"
@@ -39,7 +39,7 @@ def consistency(wanted: Consistency) -> Plan[common.Consistency]:
 
 
 def has_written(positions: Mapping[int, int]) -> Plan[None]:
-    """Notes how far the logs are that this client has written to."""
+    """Records the log positions of this client's writes."""
     kept: dict[str, Any] = yield from effects.recall()
     known = kept.setdefault(_POSITIONS, {})
     for group, index in positions.items():
@@ -55,6 +55,6 @@ def by_group(positions: Iterable[common.LogPosition]) -> dict[int, int]:
 
 
 def staleness(points: Iterable[common.ReadPoint]) -> float:
-    """How old the oldest of these reads may be, in seconds; infinite if the node knows of no leader yet."""
+    """Returns the maximum staleness of these reads in seconds; infinite if the node knows no leader yet."""
     micros = max((point.staleness_micros for point in points), default=0)
     return float("inf") if micros == _UNKNOWN else micros / 1e6

@@ -1,9 +1,9 @@
-"""Copies what a server of MLflow has: experiments, runs with their files, registered models and aliases.
+"""Copies experiments, runs with their files, registered models and aliases from an MLflow server.
 
     python -m covey.from_mlflow http://old:5000 http://node:7400
 
-It uses MLflow's own client, which has to be installed. Run again, it goes on where it was interrupted, and
-copies what is new. Runs and versions get new ids and numbers; the tag `covey.copy_of` has the old one.
+Requires the MLflow client. Running it again resumes an interrupted copy and picks up new objects. Runs get
+new IDs and versions get new numbers; the tag `covey.copy_of` holds the original.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ import mlflow
 from mlflow.entities import Param, RunTag
 from mlflow.exceptions import MlflowException
 
-# The tag with the old id of a run or number of a version, and the one that a run has when it is complete.
+# The tag for the original run ID or version number, and the tag that marks a run as fully copied.
 COPY_OF = "covey.copy_of"
 COMPLETE = "covey.copy_is_complete"
 _PARENT = "mlflow.parentRunId"
-# What one request takes.
+# Batch size limits per request.
 _POINTS, _TEXTS = 1_000, 100
 
 
@@ -48,7 +48,7 @@ class Copying:
 
     def __init__(self, source: mlflow.MlflowClient, target: mlflow.MlflowClient) -> None:
         self._source, self._target = source, target
-        # What has been copied this time.
+        # The numbers of objects copied by this invocation.
         self.runs = self.versions = 0
         # The copies of all runs, by their old ids.
         self._copies: dict[str, Any] = {}
@@ -61,14 +61,14 @@ class Copying:
                 made = self._target.create_experiment(experiment.name, tags=experiment.tags)
                 there = self._target.get_experiment(made)
             self._take_stock(there.experiment_id)
-            # Parents begin before their parts.
+            # Parent runs start before their children.
             found = _runs(self._source, experiment.experiment_id, order_by=["attributes.start_time ASC"])
             for run in found:
                 if run.info.run_id not in self._copies:
                     self._run(run, there.experiment_id)
 
     def _take_stock(self, experiment: str) -> None:
-        """Notes what was copied before, and deletes what was left incomplete."""
+        """Records previously copied runs and deletes incomplete copies."""
         for run in list(_runs(self._target, experiment, filter_string=f"tags.`{COPY_OF}` LIKE '%'")):
             if COMPLETE in run.data.tags:
                 self._copies[run.data.tags[COPY_OF]] = run.info
@@ -134,7 +134,7 @@ class Copying:
         return str(made.version)
 
     def _files(self, version: Any, run: Any) -> Any:
-        """Copies the files of a version that are in no run, to this one or to a new one."""
+        """Copies a version's files that belong to no run into the given run or a new one."""
         if run is None:
             name = f"{version.name} {version.version}"
             run = self._target.create_run("0", run_name=name).info
@@ -149,7 +149,7 @@ class Copying:
 
 
 def _all(search: Callable[..., Any], **given: Any) -> Iterator[Any]:
-    """The answers of a search, page by page."""
+    """Yields the results of a paginated search."""
     token = None
     while True:
         page = search(**given, page_token=token)

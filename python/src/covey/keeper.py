@@ -1,9 +1,9 @@
-"""Runs a node for as long as the process lives that started it.
+"""Runs a node for the lifetime of the parent process.
 
     python keeper.py PROGRAM ARGUMENT...
 
-Standard input is a pipe whose other end only that process has. However the process ends, the pipe closes, and
-the node is told to stop. This file stands alone, so that it needs no package and little memory.
+Standard input is a pipe whose other end only the parent holds. When the parent exits for any reason, the pipe
+closes and the node is signaled to stop. This script is standalone, so it needs no packages and little memory.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ STOP_SECONDS = 15
 
 
 def main() -> int:
-    """Runs the program and gives its exit code."""
-    node = subprocess.Popen(sys.argv[1:], stdin=subprocess.DEVNULL)  # noqa: S603 (it is ours)
+    """Runs the command and returns its exit code."""
+    node = subprocess.Popen(sys.argv[1:], stdin=subprocess.DEVNULL)  # noqa: S603 (own binary)
 
     def wait_for_the_end() -> None:
         while os.read(0, 1024):

@@ -1,4 +1,4 @@
-"""Lengths of time and moments, as definitions and the command line write them, in the units of the API."""
+"""Converts durations and timestamps from definition and CLI syntax to API units."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _MICROSECOND = timedelta(microseconds=1)
 
 
 def micros_of(field: str, length: Length) -> int:
-    """A length in microseconds."""
+    """Converts a duration to microseconds."""
     if isinstance(length, timedelta):
         return length // _MICROSECOND
     found = _LENGTH.match(length) if isinstance(length, str) else None
@@ -31,7 +31,7 @@ def micros_of(field: str, length: Length) -> int:
 
 
 def seconds_of(field: str, length: float | Length) -> float:
-    """A length in seconds; a number is seconds already."""
+    """Converts a duration to seconds. A number is interpreted as seconds."""
     seconds = float(length) if isinstance(length, (int, float)) else micros_of(field, length) / 1e6
     if not 0 < seconds < float("inf"):
         raise InvalidError(f"{field}: `{length}` is not above 0", "give seconds, or a text such as 30s")
@@ -39,10 +39,10 @@ def seconds_of(field: str, length: float | Length) -> float:
 
 
 def moment_micros(field: str, moment: Moment) -> int:
-    """A moment in microseconds since 1970 in UTC."""
+    """Converts a timestamp to microseconds since 1970 in UTC."""
     at = moment
     if isinstance(at, str):
-        # Python 3.10 does not know the `Z`.
+        # Python 3.10 cannot parse the `Z` suffix.
         text = at.strip()
         text = f"{text[:-1]}+00:00" if text[-1:] in ("Z", "z") else text
         try:

@@ -1,4 +1,4 @@
-"""Models of other libraries, registered as they are in memory."""
+"""Registers in-memory models from other libraries."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Logged:
 
 @dataclass(frozen=True)
 class _Saved:
-    """A model as its own library writes it."""
+    """A model serialized by its own library."""
 
     file: str
     data: bytes
@@ -45,17 +45,16 @@ def log_model(
     inputs: Sequence[str] = (),
     example: Rows | None = None,
 ) -> Plan[Logged]:
-    """Registers a model of XGBoost, LightGBM, CatBoost or scikit-learn; it answers bit for bit as there.
+    """Registers an XGBoost, LightGBM, CatBoost or scikit-learn model, with bit-identical predictions.
 
     Args:
-        model: The trained model, or a pipeline of scikit-learn (which needs the package `skl2onnx`).
-        name: The model in the registry; it is made if it is new.
+        model: The trained model, or a scikit-learn pipeline (which requires the `skl2onnx` package).
+        name: The registered model's name. It is created if it does not exist.
         alias: An alias to point to the new version, such as the one that a deployment serves.
-        service: The feature service that yields the inputs. Without one, callers of `predict` give the inputs
-            themselves.
-        inputs: The names of the inputs in the order of the model; by default those that it was trained with.
-        example: Rows with the inputs, such as the training set: drift is measured against them, and
-            scikit-learn's inputs get their types from them.
+        service: The feature service that provides the inputs. Without one, callers pass them to `predict`.
+        inputs: Input names in model order. Defaults to the names used in training.
+        example: Example inputs, such as the training set. Used as the drift reference and to infer
+            scikit-learn input types.
     """
     rows = None if example is None else table_of(example)
     saved = _saved(model, rows, list(inputs))
@@ -86,7 +85,7 @@ def register(
 
 
 def _saved(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Saved:
-    """The model in the format of the library that it comes from, found by the classes that it is made of."""
+    """Serializes a model in its library's format, detecting the library from the model's classes."""
     libraries = {kind.__module__.partition(".")[0] for kind in type(model).__mro__}
     for library, save in _SAVERS.items():
         if library in libraries:
@@ -95,8 +94,7 @@ def _saved(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Saved:
             except Error:
                 raise
             except Exception as error:
-                # Each library has its own for a model that is not trained, or has parts that cannot be
-                # written.
+                # Each library raises its own exceptions for untrained or unserializable models.
                 reason = f"the {type(model).__name__} cannot be written: {error}"
                 raise InvalidError(reason, "train it first, or leave out what it names") from error
     next_step = (
@@ -138,7 +136,7 @@ def _of_sklearn(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Saved:
 
 
 def _tensors(model: Any, rows: pa.Table | None, names: list[str]) -> list[tuple[str, Any]]:
-    """The inputs of a model as ONNX has them: one tensor, or one for each column if the model names them."""
+    """Returns the ONNX inputs: one tensor, or one per column if the model selects columns by name."""
     from skl2onnx.common import data_types as onnx
 
     if not _picks_columns(model):
@@ -157,7 +155,7 @@ def _tensors(model: Any, rows: pa.Table | None, names: list[str]) -> list[tuple[
 
 
 def _picks_columns(model: Any) -> bool:
-    """Whether a pipeline names the columns that its parts read."""
+    """Whether a pipeline's steps select columns by name."""
     parts = [step for _, step in getattr(model, "steps", ())]
     return hasattr(model, "transformers") or any(_picks_columns(part) for part in parts)
 

@@ -1,4 +1,4 @@
-"""As of when features are read."""
+"""Timestamps for point-in-time feature reads."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ from .errors import InvalidError
 from .lengths import moment_micros
 from .tables import array, typed
 
-# One moment for all rows, the name of the column that has that of each row, or a moment for each row.
+# One timestamp for all rows, a timestamp column's name, or one timestamp per row.
 AsOf: TypeAlias = str | date | Iterable[Any] | None
 
 
 @dataclass(frozen=True)
 class Moments:
-    """The moments of a request's rows: one for each, one for all, or none for now."""
+    """A request's timestamps: one per row, one for all rows, or none for the current time."""
 
     of_rows: pa.ChunkedArray | None = None
     of_all: int | None = None
 
     def page(self, start: int, rows: int) -> list[int]:
-        """What the request with these rows says."""
+        """Returns the timestamps for a page of rows."""
         if self.of_rows is None:
             return [] if self.of_all is None else [self.of_all]
         micros: list[int] = np.asarray(self.of_rows.slice(start, rows).cast(pa.int64())).tolist()
@@ -35,7 +35,7 @@ class Moments:
 
 
 def moments(as_of: AsOf, table: pa.Table) -> Moments:
-    """The moments that a caller means."""
+    """Resolves the `as_of` argument to timestamps."""
     if as_of is None:
         return Moments()
     if isinstance(as_of, str) and as_of in table.column_names:

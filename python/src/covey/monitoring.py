@@ -1,4 +1,4 @@
-"""How far what is served has moved from the training set, and the labels that come later."""
+"""Drift between served and training data, and delayed labels."""
 
 from __future__ import annotations
 
@@ -39,22 +39,22 @@ _COLUMNS = pa.schema(
 
 @dataclass(frozen=True)
 class Labelled:
-    """What became of labels."""
+    """The result of recording labels."""
 
     joined: int
-    # Labels without a prediction, and how many of them are kept in case it still comes.
+    # Labels without a prediction, and how many of them are kept in case it arrives later.
     unmatched: int
     waiting: int
-    # Labels for predictions that had one already; the first one counts.
+    # Labels for predictions that were already labeled. The first label wins.
     repeated: int
 
 
 def drift(deployment: str, *, flush: bool = False) -> Plan[Frame]:
-    """The verdicts on what a deployment was asked and answered, for each window and feature, oldest first.
+    """Returns a deployment's input and prediction drift per window and feature, oldest first.
 
     Args:
-        deployment: The deployment.
-        flush: Whether what was counted until now is scored first, also in windows that are not over.
+        deployment: The deployment name.
+        flush: Whether to score all pending counts first, including those of open windows.
     """
     if flush:
         yield from effects.ask(api.FLUSH_DRIFT, monitoring.FlushDriftRequest(deployment=deployment))
@@ -81,7 +81,7 @@ def drift(deployment: str, *, flush: bool = False) -> Plan[Frame]:
 
 
 def _classes(deployment: str) -> Plan[list[str]]:
-    """The names of the classes that the model of a deployment tells apart, in the order of their numbers."""
+    """Returns the class names of a deployment's model, in index order."""
     reply = yield from effects.ask(api.LIST_DEPLOYMENTS, serving.ListDeploymentsRequest(name=deployment))
     replicas = [replica for found in reply.deployments for replica in found.replicas if replica.version]
     if not replicas:
@@ -89,12 +89,12 @@ def _classes(deployment: str) -> Plan[list[str]]:
     request = registry.GetVersionRequest(model=replicas[0].model, number=replicas[0].version)
     version = yield from effects.ask(api.GET_VERSION, request)
     classes = list(version.spec.classes)
-    # Classes that are called by numbers are these numbers.
+    # Numeric class names are used as numbers, not mapped to indexes.
     return [] if all(_is_number(name) for name in classes) else classes
 
 
 def _number(label: Any, classes: list[str]) -> float:
-    """A label as the API has it."""
+    """Converts a label to the API's numeric form."""
     if not isinstance(label, str) or (label not in classes and _is_number(label)):
         return float(label)
     if label in classes:
@@ -112,12 +112,12 @@ def _is_number(text: str) -> bool:
 
 
 def label(deployment: str, ids: Iterable[object], labels: Iterable[Any]) -> Plan[Labelled]:
-    """Tells what became of predictions that were asked for with ids.
+    """Records ground-truth labels for predictions that were requested with IDs.
 
     Args:
-        deployment: The deployment, which has `log_predictions`.
-        ids: The ids of the predictions.
-        labels: The label of each: a number, true or false, or the name of a class.
+        deployment: A deployment with `log_predictions` enabled.
+        ids: The prediction IDs.
+        labels: One label per ID: a number, a boolean or a class name.
     """
     named, told = [str(each) for each in ids], list(labels)
     classes = (yield from _classes(deployment)) if any(isinstance(each, str) for each in told) else []

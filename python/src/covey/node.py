@@ -1,7 +1,7 @@
-"""A node of one's own: the server program, run in a folder.
+"""Runs the server binary as a local node in a data directory.
 
-Invariants: the node listens on this machine only; it ends with the process that started it, unless it is to
-stay; a folder has one node at a time, and whoever starts it again gets a client of the one that runs.
+Invariants: the node listens on loopback only. It stops with the process that started it, unless `stays` is
+set. A directory has one node at a time; starting it again connects to the running node.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _READY_SECONDS = 60.0
 _PAUSE = 0.05
 _LOG_SHOWN = 2_000
 _PORT = 7400
-# What this module adds to the folder of a node.
+# The files that this module adds to the data directory.
 _LOG, _NOTE = "node.log", "node.endpoint"
 
 
@@ -34,16 +34,16 @@ class Node:
     """A node that runs on this machine."""
 
     def __init__(self, folder: Path, endpoint: str, process_id: int, *, is_bound: bool) -> None:
-        # Its data and its log.
+        # The directory that holds its data and log.
         self.folder = folder
         self.endpoint = endpoint
         self.process_id = process_id
-        # Whether it ends with the client that came with it.
+        # Whether it stops when the client that started it closes.
         self.is_bound = is_bound
         self._process: subprocess.Popen[bytes] | None = None
 
     def stop(self) -> None:
-        """Ends the node and waits until it has let go of its folder."""
+        """Stops the node and waits until it has released its data directory."""
         if self._process is not None:
             if self._process.stdin:
                 self._process.stdin.close()
@@ -62,18 +62,18 @@ class Node:
             time.sleep(_PAUSE)
 
     def remember(self) -> None:
-        """Notes where the node is, for those who start it again while it runs."""
+        """Records the node's endpoint, so that later starts can connect to it while it runs."""
         if self._process is not None:
             note = f"{self.endpoint} {self.process_id} {_starts(self.folder)}\n"
             (self.folder / _NOTE).write_text(note)
 
     def _is_there(self) -> bool:
-        """Whether this node still runs, and no other one in its folder."""
+        """Whether this node is still running and has not been replaced in its directory."""
         running = _running(self.folder)
         return running is not None and running.process_id == self.process_id
 
     def _check(self) -> None:
-        """Raises an error if the node has ended by itself."""
+        """Raises an error if the node has exited unexpectedly."""
         if self._process is not None and self._process.poll() is not None:
             log = self.folder / _LOG
             told = log.read_text(errors="replace")[-_LOG_SHOWN:].strip()
@@ -84,7 +84,7 @@ class Node:
 
 
 def run(folder: Path, *, port: int | None, stays: bool, options: Sequence[str]) -> Node:
-    """Starts the node of a folder, which becomes a cluster of its own if it is new."""
+    """Starts a directory's node, initializing a single-node cluster if the directory is new."""
     program = find_program()
     folder = folder.absolute()
     running = _running(folder)
@@ -98,22 +98,22 @@ def run(folder: Path, *, port: int | None, stays: bool, options: Sequence[str]) 
     command = [program, "start", "--data-dir", str(folder), "--api-listen", endpoint]
     command += ["--peer-listen", f"127.0.0.1:{_free_port(None)}", *options]
     with (folder / _LOG).open("ab") as log:
-        process = subprocess.Popen(  # noqa: S603 (the program is ours)
+        process = subprocess.Popen(  # noqa: S603 (own binary)
             command if stays else [sys.executable, "-I", "-S", keeper.__file__, *command],
             stdin=subprocess.DEVNULL if stays else subprocess.PIPE,
             stdout=log,
             stderr=log,
-            # An interrupt of a notebook or terminal is not meant for the node.
+            # Keep notebook and terminal interrupts from reaching the node.
             start_new_session=True,
         )
     node = Node(folder, endpoint, process.pid, is_bound=not stays)
-    node._process = process  # noqa: SLF001 (this function is how a node is made)
+    node._process = process  # noqa: SLF001 (factory function)
     _wait_ready(node)
     return node
 
 
 def find_program() -> str:
-    """The program `covey`: that of `COVEY_BINARY`, of this package's environment, or of the PATH."""
+    """Finds the `covey` binary through `COVEY_BINARY`, this package's environment or PATH."""
     named = os.environ.get("COVEY_BINARY")
     if named:
         if not os.access(named, os.X_OK):
@@ -137,17 +137,17 @@ def _initialise(program: str, folder: Path) -> None:
         reason = f"`{folder}` has other files, such as `{min(others)}`, and no node"
         raise InvalidError(reason, "name a new folder")
     command = [program, "init", "--data-dir", str(folder)]
-    made = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 (it is ours)
+    made = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 (own binary)
     if made.returncode:
         raise Error(f"`{folder}` cannot become a cluster: {made.stderr.strip()}", "name another folder")
 
 
 def _wait_ready(node: Node) -> None:
-    """Waits until the node takes connections."""
+    """Waits until the node accepts connections."""
     host, _, port = node.endpoint.rpartition(":")
     until = time.monotonic() + _READY_SECONDS
     while True:
-        node._check()  # noqa: SLF001 (it is ours)
+        node._check()  # noqa: SLF001 (internal)
         try:
             socket.create_connection((host, int(port)), timeout=1).close()
         except OSError:
@@ -160,7 +160,7 @@ def _wait_ready(node: Node) -> None:
 
 
 def _running(folder: Path) -> Node | None:
-    """The node that runs in this folder already."""
+    """Returns the node already running in this directory, if any."""
     if not _is_locked(folder):
         return None
     try:
@@ -174,12 +174,12 @@ def _running(folder: Path) -> Node | None:
 
 
 def _starts(folder: Path) -> int:
-    """How often the node of a folder has been started."""
+    """Returns how many times this directory's node has started."""
     return int(json.loads((folder / "identity.json").read_text())["incarnation"])
 
 
 def _is_locked(folder: Path) -> bool:
-    """Whether a node runs in this folder: it holds a lock for as long as it lives."""
+    """Whether a node is running in this directory. A node holds a lock for its lifetime."""
     try:
         with (folder / "lock").open("rb") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -192,7 +192,7 @@ def _is_locked(folder: Path) -> bool:
 
 def _is_free(port: int) -> bool:
     with socket.socket() as probe:
-        # As a server would listen: a port whose last connections are still closing is free.
+        # Bind as a server would, so that a port with connections still closing counts as free.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             probe.bind(("127.0.0.1", port))

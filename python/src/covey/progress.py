@@ -1,4 +1,4 @@
-"""One line about long work, where somebody sees it."""
+"""A single-line progress display for terminals and notebooks."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import sys
 from collections.abc import Callable
 from typing import TypeAlias
 
-# Told what is done, how much of it, and how much there is at most; 0: not known.
+# A progress callback. It receives the stage, the completed amount and the maximum (0 if unknown).
 Told: TypeAlias = Callable[[str, int, int], None]
 
 _WIDTH = 79
 
 
 def told(wanted: bool | Told) -> Told:
-    """Who is told: the given function, a terminal or notebook, or nobody."""
+    """Selects the progress callback: the given function, a terminal or notebook display, or a no-op."""
     if callable(wanted):
         return wanted
     return _line if wanted and (sys.stderr.isatty() or _is_notebook()) else _nobody
@@ -35,7 +35,7 @@ def _line(what: str, done: int, total: int) -> None:
 
 
 def over(tell: Told) -> None:
-    """Takes the line away when the work has ended."""
+    """Clears the progress line when the work has finished."""
     if tell is _line:
         sys.stderr.write(f"\r{' ' * _WIDTH}\r")
         sys.stderr.flush()

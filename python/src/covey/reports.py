@@ -1,4 +1,4 @@
-"""What a version of a model was worth when its training ended."""
+"""Model evaluation reports, computed at the end of training."""
 
 from __future__ import annotations
 
@@ -33,28 +33,28 @@ class Report:
     # The training set as NAME@VERSION.
     dataset: str
     metrics: dict[str, float]
-    # The rows that judged it, and whether it had not learnt from them.
+    # The number of evaluation rows, and whether they were held out from training.
     rows: int
     held_out: bool
-    # How well each class is found.
+    # Per-class metrics.
     classes: Frame = field(repr=False)
-    # What was predicted beside what came true, from the lowest predictions to the highest.
+    # Predicted versus observed values, in ascending order of prediction.
     calibration: Frame = field(repr=False)
-    # What each feature adds to a margin on average, the greatest first.
+    # Each feature's mean contribution to a margin, largest first.
     importance: Frame = field(repr=False)
-    # Metrics of the rows with one value of a feature, the worst first.
+    # Metrics sliced by feature value, worst first.
     slices: Frame = field(repr=False)
     losses: list[float] = field(repr=False)
     held_out_losses: list[float] = field(repr=False)
 
 
 def report(model: str, version: int | None = None, *, alias: str | None = None) -> Plan[Report]:
-    """Tells what a version was worth when its training ended, where it is worth least, and what it goes by.
+    """Returns a version's evaluation report from training: metrics, worst slices and feature importance.
 
     Args:
-        model: The model.
-        version: Which version, from 1.
-        alias: Instead of the version, an alias that points to it.
+        model: The model name.
+        version: The version number, starting at 1.
+        alias: An alias to resolve instead of a version number.
     """
     if (version is None) == (alias is None):
         raise InvalidError("there is a `version` or an `alias` to report on", "give one of them")
@@ -92,7 +92,7 @@ def _quality(found: registry.ModelReport.ClassQuality) -> dict[str, Any]:
 
 def _bins(calibration: Iterable[registry.ModelReport.Calibration]) -> Iterable[dict[str, Any]]:
     for each in calibration:
-        # `class` is a word of Python.
+        # `class` is a Python keyword.
         name = getattr(each, "class")
         for part in each.bins:
             yield {"class": name, "rows": part.rows, "predicted": part.predicted, "observed": part.observed}

@@ -1,8 +1,8 @@
-"""When and where a failed request is sent again.
+"""The retry and failover policy.
 
-A node that cannot be reached or has no leader is left for the next one; a busy one is asked again when it
-said. Invariants: all attempts of a request carry one id, so that a write whose answer was lost is not done
-twice, and share one deadline.
+If a node is unreachable or has no leader, the request goes to the next node. An overloaded node is retried
+after the delay that it specifies. Invariants: all attempts share one deadline and one request ID, so a write
+whose response was lost is not applied twice.
 """
 
 from __future__ import annotations
@@ -54,14 +54,14 @@ class Attempts:
             if rounds >= 0 and self._is_first and not code_of(trailers):
                 return None
             wait = 0.0 if rounds < 0 else min(_PAUSE * 2 ** min(rounds, 16), _PAUSE_MAX)
-            wait *= random.uniform(0.5, 1.0)  # noqa: S311 (it spreads clients, and keeps no secret)
+            wait *= random.uniform(0.5, 1.0)  # noqa: S311 (jitter, not cryptography)
         elif status not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED) or wait is None:
             return None
         return wait if wait < self.left() else None
 
 
 def busy_for(trailers: Trailers) -> float | None:
-    """How long a busy node wants to be left alone, in seconds."""
+    """Returns the retry delay requested by an overloaded node, in seconds."""
     for name, value in trailers:
         if name == "retry-after-ms":
             text = value.decode() if isinstance(value, bytes) else value
@@ -70,23 +70,23 @@ def busy_for(trailers: Trailers) -> float | None:
 
 
 def code_of(trailers: Trailers) -> str:
-    """The stable name of a refusal; empty if it does not come from a node."""
+    """Returns the stable error code; empty if the error did not come from a node."""
     return next((str(value) for name, value in trailers if name == "covey-code"), "")
 
 
 def trailers_of(error: grpc.RpcError) -> Trailers:
-    """What a node has sent along with a refusal."""
+    """Returns an error's trailing metadata."""
     return [(name, value) for name, value in cast("Trailers", error.trailing_metadata() or ())]
 
 
 def refusal(error: grpc.RpcError) -> errors.Error:
-    """Our exception for an error of a call."""
+    """Converts an RPC error to a Covey exception."""
     return errors.of_status(error.code(), error.details() or "", code_of(trailers_of(error)))
 
 
 @contextmanager
 def refusals() -> Iterator[None]:
-    """Turns errors of calls into ours."""
+    """Re-raises RPC errors as Covey exceptions."""
     try:
         yield
     except grpc.RpcError as error:
@@ -94,7 +94,7 @@ def refusals() -> Iterator[None]:
 
 
 def metadata(access: Access) -> Metadata:
-    """What goes along with a request: its id, and who asks."""
+    """Builds request metadata: the request ID and the caller's identity."""
     known = (("covey-request-id", uuid.uuid4().hex), ("covey-user", access.user))
     return (*known, ("authorization", f"Bearer {access.token}")) if access.token else known
 
@@ -108,9 +108,9 @@ def options() -> list[tuple[str, int]]:
         ("grpc.keepalive_timeout_ms", 10_000),
         ("grpc.initial_reconnect_backoff_ms", 100),
         ("grpc.max_reconnect_backoff_ms", 1_000),
-        # In spite of its name, this is how long a connection may take to be established.
+        # Despite its name, this is the connection timeout.
         ("grpc.min_reconnect_backoff_ms", 10_000),
-        # A proxy for the web does not know the way to a cluster.
+        # Bypass HTTP proxies, which cannot route to the cluster.
         ("grpc.enable_http_proxy", 0),
         # Two clients with different certificates must not share a connection.
         ("grpc.use_local_subchannel_pool", 1),
@@ -118,7 +118,7 @@ def options() -> list[tuple[str, int]]:
 
 
 def credentials(access: Access) -> grpc.ChannelCredentials | None:
-    """What a channel with TLS needs; `None` without TLS."""
+    """Returns the TLS channel credentials, or `None` without TLS."""
     if access.ca is None:
         return None
     certificate, key = access.certificate or (None, None)
@@ -130,5 +130,5 @@ def credentials(access: Access) -> grpc.ChannelCredentials | None:
 
 
 def target(endpoint: str) -> str:
-    """An endpoint as gRPC names it."""
+    """Converts an endpoint to a gRPC target."""
     return endpoint.partition("://")[2]

@@ -1,4 +1,4 @@
-"""Predictions of deployments."""
+"""Online predictions from deployments."""
 
 from __future__ import annotations
 
@@ -20,20 +20,19 @@ from .tables import Rows, array, pages, table_of, typed
 from .v1 import common_pb2 as common
 from .v1 import serving_pb2 as serving
 
-# Rows of a request, and of one whose rows are explained.
+# Rows per request, without and with explanations.
 _ROWS_MAX, _ROWS_EXPLAINED = 10_000, 100
 _PREDICTION, _REASON, _ANSWERED_BY = "prediction", "reason", "answered_by"
-# The column with the likeliest class, and its name where a class is called like it.
+# The column for the most probable class, and its alternative name if a class has the same name.
 _LABEL, _OTHER_LABEL = "label", "predicted_label"
 
 
 class Predictions(Frame):
-    """Predictions, one for each row, in the column `prediction`.
+    """One prediction per row, in the column `prediction`.
 
-    A model with several answers has a column for each of them, too, and one that tells classes apart the
-    `label` of the likeliest. With `row_by_row` there is the `reason`
-    of each row that could not be scored, and where models differ from row to row, `answered_by` names that of
-    each.
+    A multi-output model adds a column per output, and a classifier adds the most probable class as `label`.
+    With `row_by_row`, `reason` explains each row that could not be scored. If different models scored
+    different rows, `answered_by` names each row's model.
     """
 
     def __init__(
@@ -41,19 +40,18 @@ class Predictions(Frame):
     ) -> None:
         super().__init__(arrow)
         last = replies[-1] if replies else serving.PredictReply()
-        # The model and the version that answered; that of the last page if there were several.
+        # The model and version that served the request, or its last page if there were several.
         self.model, self.version = last.model, last.version
-        # Whether the fallback of the deployment has answered, in the last page.
+        # Whether the deployment's fallback served the last page.
         self.fallback = last.fallback
-        # The node that answered.
+        # The node that served the request.
         self.node = last.node
-        # The log positions from which the features were read, and how old these may have been at most, in
-        # seconds.
+        # The log positions at which the features were read, and their maximum staleness in seconds.
         points = [reply.read_point for reply in replies]
         self.positions = by_group(position for point in points for position in point.positions)
         self.staleness = staleness(points)
-        # With `explain`: what each input added to the margin of a row, and the margin that is `expected` if
-        # no input is known.
+        # With `explain`: each input's contribution to a row's margin, and the base value (`expected`), which
+        # is the margin when no input is known.
         self.explanations = Frame(explanations)
 
     def _summary(self) -> str:
@@ -99,24 +97,20 @@ def predict(
     row_by_row: bool = False,
     consistency: Consistency = None,
 ) -> Plan[Predictions]:
-    """Predicts for rows with the join keys and request features of a model; other columns are left out.
+    """Scores rows that contain a model's join keys and request features. Other columns are ignored.
 
     Args:
-        deployment: The deployment.
-        rows: A data frame of pandas or polars, an Arrow table, a mapping of columns, a list of rows or one
-            row.
-        as_of: The moment as of which features are read, one for all rows or one for each, or the column that
-            has it. By default each row is read as of its `event_time`, if there is such a column, otherwise
-            as of now.
-        ids: An id for each row, or the column that has it, under which its label may come later.
-        raw: Whether the rows hold the inputs of the model themselves; by default they do if it has no feature
-            service.
-        features: Whether to add the features as the model scored them.
-        explain: Whether to say what each input added to the predictions (exact SHAP values).
-        row_by_row: Whether a row that cannot be scored gets a `reason`, instead of causing the whole request
-            to be refused.
-        consistency: How fresh the features must be; by default they have at least what this client has
-            written.
+        deployment: The deployment name.
+        rows: A pandas or Polars DataFrame, an Arrow table, a mapping of columns, a list of rows or one row.
+        as_of: When to read features: one timestamp, one per row, or a timestamp column's name. Defaults to
+            the `event_time` column if present, otherwise to now.
+        ids: One ID per row, or an ID column's name, for recording labels later.
+        raw: Whether the rows contain the model's inputs directly. Defaults to true for a model without a
+            feature service.
+        features: Whether to include the features as the model scored them.
+        explain: Whether to include each input's contribution to the predictions (exact SHAP values).
+        row_by_row: Whether a row that cannot be scored gets a `reason` instead of failing the whole request.
+        consistency: The consistency level of the feature read. Defaults to read-your-writes.
     """
     fresh = yield from freshness.consistency(consistency)
     inputs = yield from deployment_inputs(deployment)
@@ -128,17 +122,17 @@ def predict(
         options = _Options(deployment, _ids(ids, table), is_raw, explain, features, row_by_row, fresh)
         own_time = as_of is None and EVENT_TIME in table.column_names and EVENT_TIME not in inputs.types
         times = moments(EVENT_TIME if own_time and not is_raw else as_of, table)
-        # What is known about the columns of a service does not hold for the inputs of the model.
+        # A service's schema does not apply to raw model inputs.
         known = inputs if is_raw == inputs.raw else Inputs()
         return _predictions(options, typed(known.of(table), known.types), times)
 
     if not table.num_rows:
-        # A node is asked for one row at least.
+        # A request must contain at least one row.
         return Predictions(pa.table({_PREDICTION: pa.array([], pa.float64())}), [], pa.table({}))
     try:
         return (yield from carried_out(inputs))
     except InvalidError:
-        # The deployment may have got another model since its inputs were read.
+        # The deployment's model may have changed since its inputs were cached.
         yield from forget()
         renewed = yield from deployment_inputs(deployment)
         if renewed == inputs:
@@ -183,7 +177,7 @@ def _predictions(options: _Options, given: pa.Table, times: Moments) -> Plan[Pre
 
 
 def _table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
-    """The answers of a page, and the features as they were scored."""
+    """Returns a page's predictions and the features as they were scored."""
     predictions = np.asarray(reply.predictions, dtype=np.float64)
     named = {_PREDICTION: pa.array(predictions, mask=np.isnan(predictions))}
     several = np.asarray(reply.values, dtype=np.float64).reshape(len(predictions), -1)
@@ -203,14 +197,14 @@ def _table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
 
 
 def _likeliest(classes: list[str], probabilities: npt.NDArray[np.float64]) -> pa.Array:
-    """The name of each row's likeliest class; null for a row that has no answer."""
+    """Returns each row's most probable class name; null for a row without a prediction."""
     has_none = np.isnan(probabilities).any(axis=1)
     places = np.where(has_none, 0, np.nan_to_num(probabilities).argmax(axis=1))
     return pa.array(classes, pa.string()).take(pa.array(places, mask=has_none))
 
 
 def _explained(explanations: serving.Explanations) -> pa.Table:
-    """A column for each input and one for what is expected; with several margins, one of these for each."""
+    """Returns one column per input and one for the base value, repeated for each margin."""
     inputs = [*explanations.inputs, "expected"]
     margins = list(explanations.margins)
     if not margins:

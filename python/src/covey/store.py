@@ -24,7 +24,7 @@ from .tables import Rows, pages, table_of, typed
 from .v1 import common_pb2 as common
 from .v1 import features_pb2 as features
 
-# Rows of a request. A node takes 100,000 in a push and 10,000 in a read.
+# Rows per request. A node accepts 100,000 per push and 10,000 per read.
 _ROWS_MAX = 10_000
 _ROW = "__covey_row"
 _STATUSES = ("present", "null", "not found", "outside max age", "masked")
@@ -32,31 +32,31 @@ _STATUSES = ("present", "null", "not found", "outside max age", "masked")
 
 @dataclass(frozen=True)
 class Pushed:
-    """What became of the rows of a push."""
+    """The result of a push."""
 
     accepted: int = 0
-    # Rows that were there already.
+    # The number of rows that were already stored.
     present: int = 0
-    # The reason for each row that was refused, by its number from 0 on.
+    # The reason for each rejected row, by 0-based index.
     refused: dict[int, str] = field(default_factory=dict)
-    # How far the log of each group was then; reads may ask to see at least that.
+    # Each group's log position after the push. Reads can require at least these positions.
     positions: dict[int, int] = field(default_factory=dict, repr=False)
 
 
 class Features(Frame):
-    """Feature vectors, one for each row that was asked for."""
+    """Feature vectors, one per requested row."""
 
     def __init__(self, arrow: pa.Table, codes: pa.Table, positions: dict[int, int], staleness: float) -> None:
         super().__init__(arrow)
         self._codes = codes
         # The log positions from which the features were read.
         self.positions = positions
-        # At most so many seconds old.
+        # The maximum staleness in seconds.
         self.staleness = staleness
 
     @property
     def statuses(self) -> Frame:
-        """For each value whether it is present, null, not found or outside max age."""
+        """The status of each value: present, null, not found or outside max age."""
         texts = pa.array([None, *_STATUSES])
         named = [pc.take(texts, column) for column in self._codes.columns]
         return Frame(pa.table(dict(zip(self.columns, named, strict=True))))
@@ -70,19 +70,18 @@ def push(
     count_again: bool = False,
     replace: bool = False,
 ) -> Plan[Pushed]:
-    """Writes rows into a view: its join keys, its columns and `event_time`, when each row was true.
+    """Writes rows to a view. Each has the join keys, the columns and the `event_time` at which it was true.
 
-    Rows that are there already do not go in again, so a cell of a notebook may run twice; `count_again` has
-    them counted again. Rows that break a rule of the view are refused, and the others go in.
+    Rows that are already stored are skipped unless `count_again` is set, so a notebook cell is safe to rerun.
+    Rows that violate the view's rules are rejected, and the others are stored.
 
     Args:
-        view: The feature view.
-        rows: A data frame of pandas or polars, an Arrow table, a mapping of columns or a list of rows.
-        event_time: The column that is the event time, or one moment for all rows, where there is no
-            `event_time`.
-        count_again: Whether rows that are there already count once more.
-        replace: Whether the rows take the place of all that the view has, with their history, at once.
-            If one is refused, the view stays as it is.
+        view: The feature view name.
+        rows: A pandas or Polars DataFrame, an Arrow table, a mapping of columns or a list of rows.
+        event_time: For rows without `event_time`: the column to use, or one timestamp for all rows.
+        count_again: Whether to count already stored rows again.
+        replace: Whether to atomically replace all of the view's rows, including their history. If any row is
+            rejected, the view is unchanged.
     """
     table = table_of(rows)
     if event_time is not None:
@@ -104,7 +103,7 @@ def push(
     copies = None if count_again else _copies(table)
     tally = _Tally()
     requests = _push_requests(view, table, copies, tally)
-    # A node can tell the second of two equal rows from the first one sent again only if it has the first.
+    # A node can distinguish a second identical row from a retry only after it has stored the first.
     in_flight = effects.IN_FLIGHT if copies is None or copies.is_all_first else 1
     yield from effects.ask_each(api.PUSH, requests, tally.take, in_flight=in_flight)
     yield from has_written(tally.positions)
@@ -112,7 +111,7 @@ def push(
 
 
 def _replace(view: str, table: pa.Table) -> Plan[Pushed]:
-    """Loads the rows, and switches the view over if all are in. A load that breaks off ends by itself."""
+    """Loads the rows and switches the view over if all are accepted. An interrupted load expires."""
     stays = f"view `{view}` keeps the rows that it had"
     if table.num_rows == 0:
         raise InvalidError(f"there are no rows; {stays}", "give at least one")
@@ -128,7 +127,7 @@ def _replace(view: str, table: pa.Table) -> Plan[Pushed]:
 
 
 def _timed(table: pa.Table, event_time: str | Moment) -> pa.Table:
-    """The table with this column or moment as the event time."""
+    """Sets the table's event time from a column or a timestamp."""
     if isinstance(event_time, str) and event_time in table.column_names:
         times = table.column(event_time)
     else:
@@ -140,14 +139,14 @@ def _timed(table: pa.Table, event_time: str | Moment) -> pa.Table:
 
 @dataclass(frozen=True)
 class _Copies:
-    """For each row its number among equal rows, from 1."""
+    """Each row's ordinal among identical rows, starting at 1."""
 
     numbers: pa.Array
     is_all_first: bool
 
 
 def _copies(table: pa.Table) -> _Copies:
-    # Keys and times mostly tell rows apart, and are quicker to compare than all columns.
+    # Keys and timestamps usually distinguish rows, and are faster to compare than all columns.
     telling = [
         field.name
         for field in table.schema
@@ -167,7 +166,7 @@ def _copies(table: pa.Table) -> _Copies:
 
 
 def _comparable(table: pa.Table) -> pa.Table:
-    """The table with vectors and lists as texts, because Arrow cannot group by them."""
+    """Converts vectors and lists to strings, because Arrow cannot group by them."""
     columns = [
         pa.array([repr(value) for value in column.to_pylist()], pa.string())
         if pa.types.is_nested(column.type)
@@ -196,7 +195,7 @@ def _push_requests(
 
 
 class _Tally:
-    """Adds up what the nodes say of each page."""
+    """Accumulates the push responses of all pages."""
 
     def __init__(self) -> None:
         self.starts: list[int] = []
@@ -205,7 +204,7 @@ class _Tally:
         self._refused: dict[int, str] = {}
 
     def take(self, reply: features.PushReply) -> None:
-        """Adds the answer to the next page."""
+        """Adds the next page's response."""
         start = self.starts[self._answered]
         self._answered += 1
         self._accepted += reply.accepted
@@ -214,7 +213,7 @@ class _Tally:
         self.positions = by_group([*reply.positions, *_positions(self.positions)])
 
     def refusal(self) -> str | None:
-        """What was refused, in words."""
+        """Describes the rejected rows."""
         for row, reason in self._refused.items():
             return f"{len(self._refused)} rows were refused, the first is row {row}: {reason}"
         return None
@@ -234,7 +233,7 @@ def _positions(positions: dict[int, int]) -> list[common.LogPosition]:
 
 
 def _codes(reply: features.GetOnlineFeaturesReply, rows: int) -> pa.Table:
-    """The status of each value of an answer. A feature that has a value in every row has none."""
+    """Returns each value's status. The response omits statuses for features with no missing values."""
     present = np.full(rows, features.FEATURE_STATUS_PRESENT, np.uint8)
     codes = [np.array(each.statuses, np.uint8) if each.statuses else present for each in reply.statuses]
     return pa.table({str(place): column for place, column in enumerate(codes)})
@@ -243,14 +242,14 @@ def _codes(reply: features.GetOnlineFeaturesReply, rows: int) -> pa.Table:
 def features_of(
     service: str, entities: Rows, *, as_of: AsOf = None, consistency: Consistency = None
 ) -> Plan[Features]:
-    """Reads the features of a service, one vector for each row.
+    """Reads a feature service, returning one feature vector per row.
 
     Args:
-        service: The feature service.
-        entities: Rows with the join keys and the request features; other columns are left out.
-        as_of: The moment as of which features are read, one for all rows or one for each, or the column that
-            has it; by default now.
-        consistency: How fresh the answer must be; by default it has at least what this client has written.
+        service: The feature service name.
+        entities: Rows with the join keys and request features. Other columns are ignored.
+        as_of: When to read features: one timestamp, one per row, or a timestamp column's name. Defaults to
+            now.
+        consistency: The consistency level. Defaults to read-your-writes.
     """
     table = table_of(entities)
     inputs = yield from service_inputs(service)
@@ -288,7 +287,7 @@ def _features(
     def take(reply: features.GetOnlineFeaturesReply) -> None:
         tables.append(columns.read(reply.features))
         codes.append(_codes(reply, tables[-1].num_rows))
-        # A part of a message keeps all of it in memory.
+        # Copy the submessage, because a reference would keep the whole response in memory.
         points.append(common.ReadPoint.FromString(reply.read_point.SerializeToString()))
 
     yield from effects.ask_each(api.GET_ONLINE_FEATURES, requests(), take)
@@ -309,15 +308,16 @@ def nearest(
     by: Literal["cosine", "dot_product", "euclidean"] = "cosine",
     count: int = 10,
 ) -> Plan[Frame]:
-    """Finds the entities with the nearest vectors: their join keys and `similarity`, the nearest first.
+    """Runs a nearest-neighbor search. Returns join keys and `similarity`, nearest first.
 
     Args:
-        view: The feature view.
-        column: Its column of vectors.
-        vector: What the vectors are compared with, or
-        entity: the join keys of the entity whose vector that is, such as `{"item_id": 42}`.
-        by: How two vectors are compared. By `euclidean`, `similarity` is their distance.
-        count: How many entities are wanted, at most 1,000.
+        view: The feature view name.
+        column: The vector column to search.
+        vector: The query vector.
+        entity: Instead of a vector, the join keys of the entity whose vector is the query, such as
+            `{"item_id": 42}`.
+        by: The similarity metric. With `euclidean`, `similarity` is the distance.
+        count: The number of neighbors, at most 1,000.
     """
     if (vector is None) == (entity is None):
         raise InvalidError("nearest to what?", "give a `vector` or an `entity`")

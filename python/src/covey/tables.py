@@ -1,8 +1,8 @@
-"""Rows of any kind as Arrow tables with the types of the API.
+"""Converts input rows to Arrow tables with the API's types.
 
-Taken are data frames of pandas and polars, Arrow tables, mappings of names to columns, lists of rows, and one
-row alone. A value that is not a number (NaN) counts as missing, a time without a zone is UTC, and no value
-becomes another one: what cannot be converted is left as it is, and the node refuses it with the reason.
+Accepts pandas and Polars DataFrames, Arrow tables, mappings of names to columns, lists of rows and single
+rows. NaN is treated as missing, and naive timestamps as UTC. Conversion never changes a value: one that
+cannot be converted is sent as is, and the node rejects it with a reason.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ Rows: TypeAlias = object
 # The types of columns by name.
 Types: TypeAlias = Mapping[str, pa.DataType]
 
-# Bytes of the values in one request; a node takes 4 MiB.
+# Payload bytes per request. A node accepts 4 MiB.
 PAGE_BYTES = 1 << 20
-# What a value needs beyond its content, once a node has read it.
+# The overhead per value after a node has decoded it.
 _VALUE_BYTES = 5
-# Rows in one piece of a file.
+# Rows per Parquet row group.
 _ROWS_OF_GROUP = 16_384
 
 
@@ -64,9 +64,9 @@ def _of_pandas(frame: Any) -> pa.Table:
     try:
         table = pa.Table.from_pandas(named)
     except (pa.ArrowInvalid, pa.ArrowTypeError, ValueError) as error:
-        # Among them values of several types in a column, and two columns of one name.
+        # Causes include mixed types in a column and duplicate column names.
         raise InvalidError(f"the data frame cannot be sent: {error}", "correct what it names") from None
-    # A row's number is no column; an index with a name is one.
+    # A named index counts as a column; a positional index does not.
     own = [
         name for name in table.column_names if name.startswith("__index_level_") and name not in named.columns
     ]
@@ -118,7 +118,7 @@ def array(name: str, values: Any) -> pa.Array:
 
 
 def typed(table: pa.Table, types: Types | None = None) -> pa.Table:
-    """The table with the types of the API, and with those that are declared where the values allow it."""
+    """Casts a table to the API's types, and to the declared types where the values allow it."""
     wanted = types or {}
     columns = [
         _declared(_plain(name, column), wanted.get(name))
@@ -145,7 +145,7 @@ def _plain(name: str, column: pa.ChunkedArray) -> pa.ChunkedArray:
                 else numbers
             )
         if pa.types.is_timestamp(kind) or pa.types.is_date(kind):
-            # Whoever has nanoseconds gets the microsecond in which they are.
+            # Truncate nanoseconds to microseconds.
             return column.cast(pa.timestamp("us", getattr(kind, "tz", None)), safe=False).cast(TIMESTAMP)
         if pa.types.is_string(kind) or pa.types.is_large_string(kind) or pa.types.is_string_view(kind):
             return column.cast(pa.string())
@@ -163,7 +163,7 @@ def _plain(name: str, column: pa.ChunkedArray) -> pa.ChunkedArray:
 
 
 def _declared(column: pa.ChunkedArray, wanted: pa.DataType | None) -> pa.ChunkedArray:
-    """The column with the declared type, if each value stays what it is."""
+    """Casts a column to its declared type if the cast is lossless."""
     if wanted is None or column.type == wanted or pa.types.is_null(column.type):
         return column
     if pa.types.is_date(wanted):
@@ -175,7 +175,7 @@ def _declared(column: pa.ChunkedArray, wanted: pa.DataType | None) -> pa.Chunked
         if not (pa.types.is_nested(wanted) and pa.types.is_nested(column.type)):
             return column
     elif not _is_number(column.type, wanted):
-        # A number is no key by itself: 007 and 7 would be one card.
+        # Do not convert between numbers and string keys implicitly: 007 and 7 would collide.
         return column
     elif pa.types.is_timestamp(column.type):
         given = column.cast(pa.int64())
@@ -186,7 +186,7 @@ def _declared(column: pa.ChunkedArray, wanted: pa.DataType | None) -> pa.Chunked
 
 
 def _dates(column: pa.ChunkedArray) -> pa.ChunkedArray:
-    """Texts and midnights as dates. The node refuses other times."""
+    """Converts strings and midnight timestamps to dates. The node rejects other times."""
     try:
         days = column.cast(pa.date32())
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
@@ -198,14 +198,14 @@ def _dates(column: pa.ChunkedArray) -> pa.ChunkedArray:
 
 
 def _is_number(given: pa.DataType, wanted: pa.DataType) -> bool:
-    """Whether values of one type are numbers that the other may have, too."""
+    """Whether the given type is numeric and its values may fit the wanted type."""
     if pa.types.is_floating(wanted):
         return not pa.types.is_string(given)
     return bool(pa.types.is_integer(wanted) and pa.types.is_floating(given))
 
 
 def _zoned(texts: pa.ChunkedArray) -> pa.ChunkedArray:
-    """Moments as texts, with the time and the zone that they leave out."""
+    """Completes timestamp strings that omit the time or time zone."""
     midnight = pc.binary_join_element_wise(texts, "T00:00:00", "")
     timed = pc.if_else(pc.equal(pc.utf8_length(texts), len("2026-01-01")), midnight, texts)
     has_zone = pc.match_substring_regex(timed, r"(Z|[+-]\d\d(:?\d\d)?)$")
@@ -213,15 +213,15 @@ def _zoned(texts: pa.ChunkedArray) -> pa.ChunkedArray:
 
 
 def parquet(table: pa.Table) -> bytes:
-    """The table as a Parquet file, which nodes read in small pieces."""
+    """Encodes a table as a Parquet file that nodes can read in small row groups."""
     out = pa.BufferOutputStream()
     pq.write_table(table, out, row_group_size=_ROWS_OF_GROUP)
     return bytes(out.getvalue())
 
 
 def pages(table: pa.Table, rows_max: int) -> Iterator[pa.Table]:
-    """The table in parts of at most so many rows and, unless a single row has more, `PAGE_BYTES`."""
-    # Without rows there is one page, whose answer has the columns.
+    """Splits a table into pages within `rows_max` rows and, unless one row is larger, `PAGE_BYTES`."""
+    # An empty table yields one page, so that the response still has the columns.
     for start in range(0, max(table.num_rows, 1), rows_max):
         yield from _halves(table.slice(start, rows_max))
 

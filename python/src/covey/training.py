@@ -1,4 +1,4 @@
-"""Training jobs: submitted, followed to their end."""
+"""Submits training jobs and waits for them to finish."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .errors import StateError, UnavailableError
 from .progress import Told, over, told
 from .v1 import training_pb2 as training
 
-# How long a job is asked after that no node can say anything about, and the pause between two attempts.
+# How long to keep polling a job while no node can report its state, and the delay between attempts.
 _LOST_SECONDS = 60.0
 _PAUSE = 0.5
 _ENDED = (training.JOB_STATE_SUCCEEDED, training.JOB_STATE_FAILED, training.JOB_STATE_CANCELLED)
@@ -21,7 +21,7 @@ _ENDED = (training.JOB_STATE_SUCCEEDED, training.JOB_STATE_FAILED, training.JOB_
 
 @dataclass(frozen=True)
 class Trained:
-    """A training job that has succeeded, and the version that it has made."""
+    """A successful training job and the model version that it produced."""
 
     job: str
     model: str
@@ -44,21 +44,21 @@ def train(
     job: str = "",
     progress: bool | Told = True,
 ) -> Plan[Trained]:
-    """Trains the next version of a model on all nodes, and waits for it.
+    """Trains a new model version on all nodes and waits for the result.
 
     Args:
-        dataset: The training set.
-        algorithm: For instance `gradient_boosting` or `logistic_regression`; see
+        dataset: The training set name.
+        algorithm: For example `gradient_boosting` or `logistic_regression`. See
             `docs/reference/yaml/training.md` for all algorithms and their parameters.
-        model: The model; it is made if it is new.
+        model: The registered model's name. It is created if it does not exist.
         alias: An alias to point to the new version.
-        parameters: The hyper-parameters, which are numbers and words.
-        search: Which settings to try out first, as a `covey.Search`.
-        dataset_version: Which version of the training set; 0 is the newest.
-        seed: Seeds what trees and clusters draw.
-        exclude: Features to leave out.
-        job: An id; the same job submitted again under it is only waited for.
-        progress: Whether a terminal or notebook shows how far the job is, or a function that is told instead.
+        parameters: Hyperparameters, as numbers or strings.
+        search: A hyperparameter search to run first, as a `covey.Search`.
+        dataset_version: The training set version; 0 means the newest.
+        seed: The random seed for tree and clustering algorithms.
+        exclude: Features to exclude.
+        job: A job ID. Resubmitting the same job with this ID waits for the existing job.
+        progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
     spec = training.JobSpec(
         dataset=dataset,
@@ -76,7 +76,7 @@ def train(
 
 
 def submit(job: str, spec: training.JobSpec, tell: Told) -> Plan[Trained]:
-    """Submits a training and waits for the version that it makes."""
+    """Submits a training job and waits for the resulting model version."""
     done = yield from ended(job, spec, tell)
     return Trained(done.id, done.spec.model, done.version, dict(done.metrics), list(done.losses))
 
@@ -96,7 +96,7 @@ def ended(job: str, spec: training.JobSpec, tell: Told) -> Plan[training.Job]:
 
 
 def _followed(job: training.Job, tell: Told) -> Plan[training.Job]:
-    """The job when it has ended. It goes on while a node that is asked about it is gone."""
+    """Waits for a job to end and returns it. The job continues if the queried node becomes unavailable."""
     last, heard_at = job, time.monotonic()
 
     def heard(job: training.Job) -> None:

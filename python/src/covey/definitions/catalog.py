@@ -33,7 +33,7 @@ Function: TypeAlias = Literal[
 
 @dataclass(frozen=True, kw_only=True)
 class Namespace:
-    """Groups of their own for the rows of some entities, and what these groups are to survive."""
+    """Dedicated groups for the rows of some entities, with a survival goal."""
 
     name: str
     groups: int = 0
@@ -41,7 +41,7 @@ class Namespace:
     survive: Literal["zone", "region"] | None = None
 
     def wire(self) -> cluster.PutNamespaceRequest:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         if (self.home is None) != (self.survive is None):
             raise InvalidError(
                 f"namespace `{self.name}`: `home` and `survive` belong together", "give both, or none"
@@ -54,18 +54,18 @@ class Namespace:
 
 @dataclass(frozen=True, kw_only=True)
 class Entity:
-    """What features are about. `join_keys` maps names to `"string"` or `"int64"`."""
+    """The object that features describe. `join_keys` maps names to `"string"` or `"int64"`."""
 
     name: str
     join_keys: Mapping[str, DataType]
     description: str = ""
     namespace: str = "default"
-    # Who answers for it, and words to find it by; likewise for views and services.
+    # The responsible owner and search tags. Views and services have the same fields.
     owner: str = ""
     tags: Sequence[str] = ()
 
     def wire(self) -> features_pb2.Entity:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         keys = [
             features_pb2.JoinKey(name=name, data_type=data_type(name, kind))
             for name, kind in self.join_keys.items()
@@ -90,11 +90,11 @@ class Column:
     min: float | None = None
     max: float | None = None
     one_of: Sequence[object] | None = None
-    # Whether it holds personal data, which only some may see.
+    # Whether the column contains personal data (PII), which requires permission to read.
     pii: bool = False
 
     def wire(self) -> features_pb2.Column:
-        """The message that describes it."""
+        """Converts this definition to its protobuf message."""
         rules = []
         if self.min is not None:
             rules.append(features_pb2.Rule(min=self.min))
@@ -114,11 +114,11 @@ class Column:
 
 @dataclass(frozen=True)
 class Aggregate:
-    """An aggregate over a window; without a `name` its feature is called `column_function_window`.
+    """A window aggregate. Its feature's `name` defaults to `column_function_window`.
 
-    `where` says which rows count, as in `"channel = 'online' and amount > 10"`, `quantile` which one is
-    meant, as in `0.95`, `count` how many values `top_k` and `last_n` yield, and `step` to what the beginning
-    of the window is rounded.
+    `where` filters rows, as in `"channel = 'online' and amount > 10"`. `quantile` is the quantile level, such
+    as `0.95`. `count` is the number of values that `top_k` and `last_n` return. The window start is rounded
+    to `step`.
     """
 
     column: str
@@ -131,7 +131,7 @@ class Aggregate:
     count: int = 0
 
     def wire(self) -> features_pb2.Aggregate:
-        """The message that describes it."""
+        """Converts this definition to its protobuf message."""
         if self.function not in get_args(Function):
             reason = f"`{self.function}` of column `{self.column}` is no function"
             raise InvalidError(reason, f"use one of {', '.join(get_args(Function))}")
@@ -149,7 +149,7 @@ class Aggregate:
 
 @dataclass(frozen=True, kw_only=True)
 class FeatureView:
-    """Typed columns about one entity, and aggregates of them over windows of event time."""
+    """Typed columns of one entity, and their aggregates over event-time windows."""
 
     name: str
     entity: str
@@ -164,7 +164,7 @@ class FeatureView:
     tags: Sequence[str] = ()
 
     def wire(self) -> features_pb2.FeatureView:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         event_key = [self.event_key] if isinstance(self.event_key, str) else self.event_key
         return features_pb2.FeatureView(
             name=self.name,
@@ -183,10 +183,10 @@ class FeatureView:
 
 @dataclass(frozen=True)
 class Selection:
-    """Features of a view; without `features` all of them.
+    """Selects features of a view, or all of them if `features` is omitted.
 
-    With a `role`, such as `"buyer"`, a service reads one view for several entities: its features are called
-    `buyer__view__feature` then, and `keys` maps its join keys to their names in requests.
+    A `role`, such as `"buyer"`, lets a service read one view for several entities. The features are then
+    named `buyer__view__feature`, and `keys` maps the view's join keys to their names in requests.
     """
 
     view: str
@@ -195,7 +195,7 @@ class Selection:
     keys: Mapping[str, str] = field(default_factory=dict)
 
     def wire(self) -> features_pb2.ViewSelection:
-        """The message that describes it."""
+        """Converts this definition to its protobuf message."""
         return features_pb2.ViewSelection(
             view=self.view, features=self.features, role=self.role, keys=self.keys
         )
@@ -203,9 +203,10 @@ class Selection:
 
 @dataclass(frozen=True, kw_only=True)
 class FeatureService:
-    """The features of a model.
+    """The features that a model uses.
 
-    `request` maps what its callers give to types, and `transformations` further names to expressions of SQL.
+    `request` maps caller-supplied features to their types. `transformations` maps derived features to SQL
+    expressions.
     """
 
     name: str
@@ -217,7 +218,7 @@ class FeatureService:
     tags: Sequence[str] = ()
 
     def wire(self) -> features_pb2.FeatureService:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         request = [
             features_pb2.RequestFeature(name=name, data_type=data_type(name, kind))
             for name, kind in self.request.items()
@@ -238,7 +239,7 @@ class FeatureService:
 
 @dataclass(frozen=True, kw_only=True)
 class Source:
-    """A place from which the cluster fetches the rows of a view. `address` is what YAML calls `from`."""
+    """A location from which the cluster ingests a view's rows. `address` corresponds to `from` in YAML."""
 
     name: str
     view: str
@@ -248,7 +249,7 @@ class Source:
     skip_lost: bool = False
 
     def wire(self) -> sources_pb2.Source:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         source = sources_pb2.Source(
             name=self.name,
             view=self.view,
@@ -261,7 +262,7 @@ class Source:
 
 
 def _column_type(name: str, kind: ColumnType) -> dict[str, Any]:
-    """The fields of a column that say its type."""
+    """Returns the message fields that specify a column's type."""
     outer, _, inner = kind.removesuffix(")").partition("(")
     if outer == "vector" and inner.isdecimal():
         return {"data_type": "DATA_TYPE_VECTOR", "dimension": int(inner)}
@@ -273,7 +274,7 @@ def _column_type(name: str, kind: ColumnType) -> dict[str, Any]:
 
 
 def data_type(name: str, kind: str) -> str:
-    """A type as the API calls it."""
+    """Returns the API name of a type."""
     if kind not in _FIELDS:
         raise InvalidError(f"`{name}` cannot be of type `{kind}`", f"use {', '.join(_FIELDS)}")
     return f"DATA_TYPE_{kind.upper()}"
@@ -296,7 +297,7 @@ def value(what: str, kind: str, given: object) -> common.Value:
         raise InvalidError(f"{what} cannot be given for the type {kind}", f"use {', '.join(_FIELDS)}")
     name, fitting = _FIELDS[kind]
     if kind == "timestamp":
-        given = moment_micros(what, given)  # type: ignore[arg-type] # it refuses what is no moment
+        given = moment_micros(what, given)  # type: ignore[arg-type] # validated at run time
     elif not isinstance(given, fitting) or (isinstance(given, bool) and kind != "bool"):
         raise InvalidError(f"{what}: `{given}` is not of type {kind}", "correct the value")
     message = common.Value()

@@ -15,7 +15,7 @@ from ..v1 import training_pb2 as training
 
 @dataclass(frozen=True, kw_only=True)
 class Spine:
-    """The examples of a training set: the rows of a view, or what a deployment has served."""
+    """The examples of a training set: a view's rows or a deployment's prediction log."""
 
     view: str | None = None
     deployment: str | None = None
@@ -24,7 +24,7 @@ class Spine:
     until: Moment | None = None
 
     def wire(self) -> features.Spine:
-        """The message that describes it."""
+        """Converts this definition to its protobuf message."""
         since = None if self.since is None else moment_micros("since", self.since)
         until = None if self.until is None else moment_micros("until", self.until)
         if (self.view is None) == (self.deployment is None):
@@ -49,7 +49,7 @@ class Spine:
 
 @dataclass(frozen=True, kw_only=True)
 class Dataset:
-    """A training set: for each example the features of a service as they were at its time, and a label."""
+    """A training set: a point-in-time join of examples with a service's features, plus a label."""
 
     name: str
     service: str
@@ -57,27 +57,27 @@ class Dataset:
     label: str | None = None
 
     def wire(self) -> features.DatasetSpec:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         return features.DatasetSpec(
             name=self.name, service=self.service, spine=self.spine.wire(), label=self.label or ""
         )
 
 
 def numbers_of(parameters: Mapping[str, float | str] | None) -> dict[str, float]:
-    """The hyper-parameters that are numbers, which the API has apart from words."""
+    """Returns the numeric hyperparameters, which the API separates from string-valued ones."""
     return {name: value for name, value in (parameters or {}).items() if not isinstance(value, str)}
 
 
 def words_of(parameters: Mapping[str, float | str] | None) -> dict[str, str]:
-    """The hyper-parameters that are words."""
+    """Returns the string-valued hyperparameters."""
     return {name: value for name, value in (parameters or {}).items() if isinstance(value, str)}
 
 
 @dataclass(frozen=True)
 class Search:
-    """Tries settings out before a training, which then uses the best.
+    """A hyperparameter search that selects the best settings before training.
 
-    `ranges` has the values of each hyper-parameter, as `"0.01..0.3"` or `"15,31,63"`.
+    `ranges` gives each hyperparameter's search space, as `"0.01..0.3"` or `"15,31,63"`.
     """
 
     method: Literal["random", "halving"]
@@ -88,7 +88,7 @@ class Search:
     group_column: str = ""
 
     def wire(self) -> training.Search:
-        """The message that describes it."""
+        """Converts this definition to its protobuf message."""
         return training.Search(
             method=self.method,
             trials=self.trials,
@@ -101,7 +101,7 @@ class Search:
 
 @dataclass(frozen=True, kw_only=True)
 class Training:
-    """A training job, which makes the next version of a model."""
+    """A training job that produces a new model version."""
 
     id: str
     dataset: str
@@ -115,7 +115,7 @@ class Training:
     alias: str | None = None
 
     def wire(self) -> training.JobSpec:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         return training.JobSpec(
             dataset=self.dataset,
             dataset_version=self.dataset_version,
@@ -132,7 +132,7 @@ class Training:
 
 @dataclass(frozen=True)
 class Gate:
-    """By which metric, and by how much, a candidate must be better than the champion."""
+    """The metric and margin by which a candidate must beat the champion."""
 
     metric: Literal["auc", "log_loss"]
     margin: float = 0.0
@@ -140,13 +140,13 @@ class Gate:
 
 @dataclass(frozen=True)
 class Schedule:
-    """When a pipeline runs by itself, as in cron(5): `"0 3 * * mon"` is every Monday at three."""
+    """A pipeline schedule in cron(5) syntax: `"0 3 * * mon"` is every Monday at 03:00."""
 
     cron: str
     time_zone: str = "UTC"
 
     def wire(self) -> monitoring.Pipeline.Schedule:
-        """The message that describes it."""
+        """Converts this definition to its protobuf message."""
         return monitoring.Pipeline.Schedule(cron=self.cron, time_zone=self.time_zone)
 
 
@@ -169,7 +169,7 @@ class Pipeline:
     schedule: Schedule | None = None
 
     def wire(self) -> monitoring.Pipeline:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         return monitoring.Pipeline(
             name=self.name,
             model=self.model,

@@ -1,4 +1,4 @@
-"""Rights of your own, and who has them."""
+"""Custom RBAC roles and role bindings."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Grant:
 
 @dataclass(frozen=True, kw_only=True)
 class Limits:
-    """What each sender with a role is held to: on each node, and `stored_rows` in the whole cluster."""
+    """Limits for each caller with a role. They apply per node, except the cluster-wide `stored_rows`."""
 
     requests_per_second: int | None = None
     bytes_per_second: int | None = None
@@ -34,7 +34,7 @@ class Limits:
 
 @dataclass(frozen=True, kw_only=True)
 class Role:
-    """Named rights."""
+    """A named set of permissions."""
 
     name: str
     grants: Sequence[Grant]
@@ -42,7 +42,7 @@ class Role:
     limits: Limits | None = None
 
     def wire(self) -> access.Role:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         grants = [access.Grant(actions=it.actions, kinds=it.kinds, names=it.names) for it in self.grants]
         limits = access.Limits(**asdict(self.limits)) if self.limits else None
         return access.Role(name=self.name, description=self.description, grants=grants, limits=limits)
@@ -50,12 +50,12 @@ class Role:
 
 @dataclass(frozen=True, kw_only=True)
 class RoleBinding:
-    """Who has a role: `user:NAME` or `group:NAME`."""
+    """Grants a role to subjects, written as `user:NAME` or `group:NAME`."""
 
     name: str
     role: str
     subjects: Sequence[str]
 
     def wire(self) -> access.RoleBinding:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         return access.RoleBinding(name=self.name, role=self.role, subjects=self.subjects)

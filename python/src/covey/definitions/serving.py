@@ -1,4 +1,4 @@
-"""Models of other libraries, deployments and monitors."""
+"""Imported models, deployments and monitors."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ..v1 import serving_pb2 as serving
 
 @dataclass(frozen=True, kw_only=True)
 class Model:
-    """A model that another library has written to a file. `Client.log_model` takes the model itself."""
+    """A model file saved by another library. For an in-memory model, use `Client.log_model`."""
 
     name: str
     file: str | os.PathLike[str]
@@ -27,14 +27,14 @@ class Model:
 
 @dataclass(frozen=True)
 class Member:
-    """Another model that takes part in the answers of a deployment."""
+    """An additional model in a deployment's ensemble."""
 
     model: str
     alias: str | None = None
     version: int | None = None
 
     def wire(self) -> serving.Ensemble.Member:
-        """The message that describes it."""
+        """Converts this definition to its protobuf message."""
         _one_of_both(f"model `{self.model}`", self.alias, self.version)
         if self.alias is not None:
             return serving.Ensemble.Member(model=self.model, alias=self.alias)
@@ -43,7 +43,7 @@ class Member:
 
 @dataclass(frozen=True)
 class Step:
-    """A model that answers first; its answer is the input of that name of those after it."""
+    """A model that runs first. Its output becomes the named input of later models."""
 
     input: str
     member: Member
@@ -57,7 +57,7 @@ class Case:
     member: Member
 
     def wire(self) -> serving.Ensemble.Case:
-        """The message that describes it."""
+        """Converts this definition to its protobuf message."""
         if isinstance(self.value, bool):
             value = common.Value(bool_value=self.value)
         elif isinstance(self.value, int):
@@ -71,7 +71,7 @@ class Case:
 
 @dataclass(frozen=True)
 class Switch:
-    """The value of a feature decides which model answers a row."""
+    """Routes each row to a model by a feature's value."""
 
     feature: str
     cases: Sequence[Case]
@@ -79,7 +79,7 @@ class Switch:
 
 @dataclass(frozen=True)
 class Average:
-    """The weighted mean of the answers; `others` has each model with its weight."""
+    """The weighted mean of predictions. `others` gives the additional models and their weights."""
 
     others: Sequence[tuple[Member, float]]
     weight: float = 1.0
@@ -87,7 +87,7 @@ class Average:
 
 @dataclass(frozen=True)
 class Fallback:
-    """What answers when the models are not there or too late: a value or a model."""
+    """The value or model to use when the other models are unavailable or too slow."""
 
     value: float | None = None
     member: Member | None = None
@@ -95,11 +95,11 @@ class Fallback:
 
 @dataclass(frozen=True, kw_only=True)
 class Scaling:
-    """As many replicas as the load needs, from `min` to `max`.
+    """Autoscaling between `min` and `max` replicas.
 
-    The target is one of `queue_ms`, how long requests wait for a replica, `latency_ms`, how long they take,
-    `in_flight`, how many a replica has, and `processor`, the share of one that it keeps busy. Fewer must be
-    enough for the time `calm` before there are fewer.
+    The target is one of `queue_ms` (time waiting for a replica), `latency_ms` (request latency), `in_flight`
+    (requests per replica) or `processor` (fraction of one CPU per replica). The deployment scales down only
+    after fewer replicas have been sufficient for the duration `calm`.
     """
 
     max: int
@@ -111,7 +111,7 @@ class Scaling:
     calm: Length | None = None
 
     def wire(self) -> serving.Scaling:
-        """The message that describes it."""
+        """Converts this definition to its protobuf message."""
         if [self.queue_ms, self.latency_ms, self.in_flight, self.processor].count(None) != 3:
             raise InvalidError(
                 "replicas that follow the load have one target",
@@ -130,11 +130,11 @@ class Scaling:
 
 @dataclass(frozen=True)
 class Rollout:
-    """How a new version takes over: steps, each with the share that it answers and how long the step lasts.
+    """A gradual rollout of a new version, in steps that each have a traffic share and a duration.
 
-    A share of 0 asks and compares it only, and a step without a time ends when somebody promotes the version.
-    It goes back by itself when it exceeds a limit: the share of `errors`, the mean `latency`, the mean
-    `difference` between both answers, or the loss of AUC.
+    A share of 0 is shadow mode: predictions are only compared. A step without a duration lasts until manual
+    promotion. The version is rolled back automatically if it exceeds a limit: the rate of `errors`, the mean
+    `latency`, the mean `difference` between the versions' predictions, or the drop in AUC.
     """
 
     steps: Sequence[tuple[float, Length | None]]
@@ -147,7 +147,7 @@ class Rollout:
     by: Sequence[str] = ()
 
     def wire(self) -> serving.Rollout:
-        """The message that describes it."""
+        """Converts this definition to its protobuf message."""
         kinds = serving.Rollout
         steps = [
             kinds.Step(share=share, hold_micros=None if time is None else micros_of("steps", time))
@@ -184,7 +184,7 @@ class Deployment:
     rollout: Rollout | None = None
 
     def wire(self) -> serving.DeploymentSpec:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         _one_of_both(f"deployment `{self.name}`", self.alias, self.version)
         spec = serving.DeploymentSpec(
             name=self.name,
@@ -247,7 +247,7 @@ class Monitor:
     pipeline: str | None = None
 
     def wire(self) -> monitoring.Monitor:
-        """The message that declares it."""
+        """Converts this definition to its protobuf message."""
         return monitoring.Monitor(
             name=self.name,
             deployment=self.deployment,

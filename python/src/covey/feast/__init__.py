@@ -1,4 +1,4 @@
-"""Covey for users of Feast: an online store for its SDK, and its definitions as Covey's.
+"""Feast integration: an online store for the Feast SDK, and an importer for Feast definitions.
 
     online_store:
       type: covey.feast.CoveyOnlineStore
@@ -6,7 +6,7 @@
 
     python -m covey.feast import REPO
 
-Nothing else in this package needs Feast. What works how is in `docs/integrations/feast.md`.
+The rest of the package does not depend on Feast. See `docs/integrations/feast.md` for supported features.
 """
 
 from __future__ import annotations

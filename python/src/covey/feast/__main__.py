@@ -47,7 +47,7 @@ def main() -> int:
 
 def text_of(translation: Translation) -> str:
     """The definitions as YAML, one document each."""
-    # The innermost lists and mappings stand on one line.
+    # Write the innermost lists and mappings on one line.
     style: dict[str, Any] = {
         "default_flow_style": None,
         "sort_keys": False,

@@ -1,6 +1,6 @@
-"""Asks nodes for features over HTTP, as Feast's feature server answers them.
+"""Reads features from nodes through the HTTP API that is compatible with Feast's feature server.
 
-This call needs no feature service, and tells for every value how old it is.
+This API needs no feature service and reports the age of every value.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from .. import errors
 from ..access import Access
 from ..retry import metadata
 
-# How often a node is asked again that was too busy; it says itself when.
+# The retry limit for an overloaded node. The node specifies the delay.
 _RETRIES = 3
 _STATUSES = {
     400: grpc.StatusCode.INVALID_ARGUMENT,
@@ -30,14 +30,14 @@ _STATUSES = {
 
 
 class Asker:
-    """Connections to the nodes of a cluster. Threads may share it."""
+    """Thread-safe connections to a cluster's nodes."""
 
     def __init__(self, access: Access) -> None:
         self._access = access
-        # The node that answered last is asked first.
+        # Try the node that last responded first.
         self._node = 0
         self._session = requests.Session()
-        # A proxy for the web does not know the way to a cluster.
+        # Bypass HTTP proxies, which cannot route to the cluster.
         self._session.trust_env = False
         if access.ca is not None:
             self._session.verify = str(access.ca)
@@ -56,7 +56,7 @@ class Asker:
             self._session.mount(scheme, HTTPAdapter(max_retries=retries, pool_maxsize=32))
 
     def features(self, entities: dict[str, list[Any]], references: list[str]) -> dict[str, Any]:
-        """The answer for these entities to features named `view:feature`."""
+        """Fetches features, named `view:feature`, for the given entities."""
         request = {"entities": entities, "features": references, "full_feature_names": True}
         endpoints = self._access.endpoints
         problem: Exception | None = None
@@ -86,7 +86,7 @@ class Asker:
 
 
 def _refusal(answer: requests.Response) -> errors.Error:
-    """The exception for a refusal, whose reason is JSON within JSON."""
+    """Converts an error response, whose reason is JSON nested in JSON, to an exception."""
     try:
         detail = answer.json()
         detail = json.loads(detail) if isinstance(detail, str) else detail

@@ -1,4 +1,4 @@
-"""Declares Feast's views in Covey. What Covey has already is added to, and nothing of it is taken away."""
+"""Declares Feast views in Covey. Existing definitions are only extended; nothing is removed."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ from ..v1 import common_pb2 as common
 from ..v1 import features_pb2 as features
 from .values import data_type
 
-# The entity of views that are about nothing in particular, whose names in Feast are no names here.
+# Names for the dummy entity of entityless views, whose Feast names are invalid in Covey.
 _OURS = {DUMMY_ENTITY_NAME: "everything", DUMMY_ENTITY_ID: "everything_id"}
 _ORIGIN = "from the Feast project "
 
 
 def name_of(name: str) -> str:
-    """What an entity or a join key of Feast is called here."""
+    """Returns the Covey name of a Feast entity or join key."""
     return _OURS.get(name, name)
 
 
 def entity_of(table: Any) -> Entity:
-    """The entity of a view; several of Feast's are one with several join keys."""
+    """Returns a view's entity. Several Feast entities become one entity with several join keys."""
     keys = {name_of(field.name): data_type(field.dtype.to_value_type()) for field in table.entity_columns}
     return Entity(name="-and-".join(map(name_of, table.entities)), join_keys=keys)
 
@@ -60,13 +60,13 @@ def declare(project: str, tables: Sequence[Any]) -> Plan[None]:
 
 
 def _columns(table: Any) -> list[Column]:
-    """The columns for a view's features, each of which may be missing in Feast."""
+    """Returns the columns for a view's features, all of which are nullable in Feast."""
     kinds = ((field.name, field.dtype.to_value_type()) for field in table.features)
     return [Column(name, data_type(kind), nullable=True) for name, kind in kinds]
 
 
 def _complete(view: features.FeatureView, project: str, table: Any) -> bool:
-    """Adds what a view lacks; whether there was something."""
+    """Adds the missing parts of a view and returns whether it changed."""
     origin = view.description
     if origin.startswith(_ORIGIN) and origin != f"{_ORIGIN}`{project}`":
         reason = f"view `{view.name}` is {origin}, and this is `{project}`"

@@ -20,7 +20,7 @@ _SETTINGS = "feature_store.yaml"
 
 
 def read(folder: Path) -> Any:
-    """What a repository defines. Types that it leaves out are those of its data, as with `feast apply`."""
+    """Loads a repository's definitions, inferring omitted types from its data like `feast apply`."""
     settings = folder / _SETTINGS
     if not settings.is_file():
         next_step = "name the folder of a Feast repository"
@@ -38,19 +38,19 @@ def read(folder: Path) -> Any:
 
 
 def _complete(view: Any, known: tuple[Any, ...]) -> None:
-    """Finds the types that a view leaves out."""
+    """Infers the types that a view omits."""
     provider, entities, config = known
     try:
         infer(provider, [view], entities, config)
     except Exception as error:
-        # Each source has errors of its own.
+        # Each source raises its own exception types.
         reason = f"the types of view `{view.name}` are not known: {error}"
         raise InvalidError(reason, "give it a `schema`, or run this where its data can be read") from error
 
 
 @contextmanager
 def _working_in(folder: Path) -> Iterator[None]:
-    """Has relative paths and imports begin in the repository, as Feast does."""
+    """Resolves relative paths and imports from the repository root, as Feast does."""
     before = Path.cwd()
     os.chdir(folder)
     sys.path.insert(0, str(Path.cwd()))

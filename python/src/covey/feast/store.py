@@ -19,23 +19,22 @@ from . import declaring, values
 from .asking import Asker
 from .declaring import name_of
 
-# Rows in a request. A node reads this many at a time.
+# Rows per request, which is a node's limit for reads.
 _ROWS_MAX = 10_000
 
-# Entity key, values by feature, event time, and when the row was made.
+# Entity key, values by feature, event time and creation time.
 Row = tuple[Any, dict[str, Any], datetime, datetime | None]
 Found = tuple[datetime | None, dict[str, Any] | None]
 
 
 class CoveyOnlineStoreConfig(FeastConfigBaseModel):  # type: ignore[misc] # Feast has no types here
-    """What `online_store` in `feature_store.yaml` may say.
+    """The `online_store` settings in `feature_store.yaml`.
 
-    What is left out comes from the variables of the command line and from `covey login`, as with
-    `covey.connect`.
+    As with `covey.connect`, omitted settings come from the CLI's environment variables and `covey login`.
     """
 
     type: Literal["covey.feast.CoveyOnlineStore"] = "covey.feast.CoveyOnlineStore"
-    # A node as `host:port`, or several, of which others are asked when one is gone.
+    # A node as `host:port`, or several for failover.
     endpoint: str | list[str] | None = None
     context: str | None = None
     token: str | None = None
@@ -46,14 +45,14 @@ class CoveyOnlineStoreConfig(FeastConfigBaseModel):  # type: ignore[misc] # Feas
 
 
 class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types here
-    """Feast's online store in Covey."""
+    """A Feast online store backed by Covey."""
 
     def __init__(self) -> None:
         self._client: Client | None = None
         self._asker: Asker | None = None
 
     def _connected(self, config: Any) -> tuple[Client, Asker]:
-        """The connections, which are made when they are needed first."""
+        """Returns the connections, opening them on first use."""
         if self._client is None or self._asker is None:
             given = config.online_store.model_dump(exclude={"type"})
             reach = access(given.pop("endpoint"), **given)
@@ -63,7 +62,7 @@ class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types 
     def online_write_batch(
         self, config: Any, table: Any, data: list[Row], progress: Callable[[int], Any] | None
     ) -> None:
-        """Writes rows. What is there already does not go in again, so a batch may be repeated."""
+        """Writes rows. Existing rows are skipped, so a batch is safe to retry."""
         client, _ = self._connected(config)
         if data:
             client.push(table.name, _rows(table, data))
@@ -93,17 +92,17 @@ class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types 
         config: Any,
         tables_to_delete: Sequence[Any],
         tables_to_keep: Sequence[Any],
-        entities_to_delete: Sequence[Any],  # noqa: ARG002 (Feast gives it)
-        entities_to_keep: Sequence[Any],  # noqa: ARG002 (Feast gives it)
-        partial: bool,  # noqa: ARG002 (Feast gives it)
+        entities_to_delete: Sequence[Any],  # noqa: ARG002 (Feast API)
+        entities_to_keep: Sequence[Any],  # noqa: ARG002 (Feast API)
+        partial: bool,  # noqa: ARG002 (Feast API)
     ) -> None:
         """Declares the views in Covey, with their entities."""
         client, _ = self._connected(config)
-        client._connection.run(declaring.declare(config.project, tables_to_keep))  # noqa: SLF001 (it is ours)
+        client._connection.run(declaring.declare(config.project, tables_to_keep))  # noqa: SLF001 (internal)
         _remark_kept(tables_to_delete)
 
     def teardown(self, config: Any, tables: Sequence[Any], entities: Sequence[Any]) -> None:  # noqa: ARG002
-        """Leaves everything where it is, and says so."""
+        """Deletes nothing, and warns that the data is kept."""
         _remark_kept(tables)
 
     async def close(self) -> None:
@@ -122,7 +121,7 @@ def _remark_kept(tables: Sequence[Any]) -> None:
 
 
 def _rows(table: Any, data: list[Row]) -> pa.Table:
-    """The rows as Covey takes them."""
+    """Converts Feast rows to a table for Covey."""
     columns = {}
     for field in table.entity_columns:
         keys = (dict(zip(row[0].join_keys, row[0].entity_values, strict=True)) for row in data)
@@ -140,13 +139,13 @@ def _rows(table: Any, data: list[Row]) -> pa.Table:
 
 
 def _moments(times: list[datetime | None]) -> pa.Array:
-    """Times, which are UTC if they have no zone."""
+    """Converts timestamps, treating naive ones as UTC."""
     zoned = [at.replace(tzinfo=timezone.utc) if at and at.tzinfo is None else at for at in times]
     return pa.array(zoned, TIMESTAMP)
 
 
 def _entities(table: Any, entity_keys: list[Any]) -> dict[str, list[Any]]:
-    """The join keys as columns, whatever the order in which each key has them."""
+    """Returns the join keys as columns, regardless of their order within each entity key."""
     kinds = {field.name: field.dtype.to_value_type() for field in table.entity_columns}
     columns: dict[str, list[Any]] = {name: [] for name in kinds}
     for key in entity_keys:
@@ -156,7 +155,7 @@ def _entities(table: Any, entity_keys: list[Any]) -> dict[str, list[Any]]:
 
 
 def _found(answer: dict[str, Any], wanted: dict[str, tuple[str, Any]]) -> list[Found]:
-    """For each entity its event time and its features; neither if it has no row."""
+    """Returns each entity's event time and features, or neither if it has no row."""
     names = answer["metadata"]["feature_names"]
     vectors = [
         (*wanted[name], vector)

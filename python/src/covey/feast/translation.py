@@ -1,6 +1,6 @@
-"""Feast's definitions as Covey's.
+"""Translates Feast definitions to Covey definitions.
 
-Invariant: whatever has no counterpart here is told of with the reason, so nothing is left out silently.
+Invariant: anything without a Covey equivalent is reported with a reason, never silently omitted.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from feast.feature_view import DUMMY_ENTITY_NAME
 from .declaring import entity_of, name_of
 from .values import data_type, is_plain
 
-# A definition as YAML has it.
+# A definition as a YAML document.
 Document = dict[str, Any]
 
 _NAME = re.compile(r"[a-z][a-z0-9_-]{0,62}")
@@ -32,13 +32,13 @@ _UNITS = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
 
 
 class Translation:
-    """The definitions of a repository, and what could not be translated."""
+    """A repository's translated definitions, and the items that could not be translated."""
 
     def __init__(self) -> None:
         self.documents: list[Document] = []
-        # What was left out, each with the reason.
+        # Omitted items, each with its reason.
         self.remarks: list[str] = []
-        # The features that each translated view has here.
+        # The Covey features of each translated view.
         self._features: dict[str, list[str]] = {}
         self._entities: dict[str, Document] = {}
 
@@ -120,7 +120,7 @@ class Translation:
                 yield document | ({"name": aggregation.name} if aggregation.name else {})
 
     def service(self, service: Any) -> None:
-        """Translates a feature service with those of its features that are here."""
+        """Translates a feature service, keeping the features that were translated."""
         what = f"feature service `{service.name}`"
         if not _is_name(service.name):
             return self._cannot(what, _WRONG_NAME)
@@ -149,7 +149,7 @@ class Translation:
         return None
 
     def on_demand_view(self, view: Any) -> None:
-        """Tells of a view that is computed when it is asked for."""
+        """Reports an on-demand feature view as untranslated."""
         reason = (
             "its features are computed when they are asked for, by Python that runs in Feast only; compute "
             "them where the request is made, and list them under `request` of the feature service"
@@ -157,7 +157,7 @@ class Translation:
         self._cannot(f"on-demand view `{view.name}`", reason)
 
     def entities(self, entities: Iterable[Any]) -> None:
-        """Tells of entities that no view has, and puts the others in front."""
+        """Reports entities that no view uses, and moves the others to the front."""
         used = {part for name in self._entities for part in name.split("-and-")}
         for entity in entities:
             if entity.name != DUMMY_ENTITY_NAME and name_of(entity.name) not in used:
@@ -171,7 +171,7 @@ class Translation:
         self.documents[:0] = self._entities.values()
 
     def others(self, kind: str, objects: Sequence[Any], reason: str) -> None:
-        """Tells of objects of a kind that Covey does not have."""
+        """Reports objects of a kind that Covey does not support."""
         if objects:
             names = ", ".join(f"`{each.name}`" for each in objects)
             self._cannot(f"{kind} {names}", reason)
@@ -188,14 +188,14 @@ def _is_name(name: str) -> bool:
 
 
 def _described(each: Any) -> Document:
-    """What people say of it. Covey tags have no values of their own."""
+    """Returns an object's descriptive metadata. Covey tags have no separate values."""
     tags = [f"{name}:{text}" if text else name for name, text in (each.tags or {}).items()]
     described = {"description": each.description, "owner": each.owner, "tags": tags}
     return {name: text for name, text in described.items() if text}
 
 
 def _selection(projection: Any, features: list[str]) -> Document:
-    """What a service reads of a view, under another name and with other join keys if Feast says so."""
+    """Translates a view projection, including any alias and join key mapping."""
     selection: Document = {"view": projection.name, "features": features}
     if projection.name_alias:
         selection["as"] = projection.name_alias
@@ -205,7 +205,7 @@ def _selection(projection: Any, features: list[str]) -> Document:
 
 
 def length(time: timedelta) -> str:
-    """A length of time in the largest unit that divides it."""
+    """Formats a duration in the largest unit that divides it."""
     seconds = int(time.total_seconds())
     unit, size = next((unit, size) for unit, size in _UNITS if seconds % size == 0)
     return f"{seconds // size}{unit}"

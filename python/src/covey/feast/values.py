@@ -1,8 +1,8 @@
-"""Feast's values as columns of Covey, and back.
+"""Converts between Feast values and Covey columns.
 
-Numbers, texts, times, and true and false are stored as such. What Covey has no type for is a text: a list
-its JSON, and the rest, such as bytes and maps, the encoded value. Feast gets it back as it was, but Covey
-does not train on it.
+Numbers, strings, timestamps and booleans are stored natively. Other types are stored as strings: lists as
+JSON, and the rest, such as bytes and maps, as the encoded value. Feast reads these back unchanged, but Covey
+does not train on them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from feast.value_type import ValueType
 from ..columns import TIMESTAMP
 from ..definitions.catalog import DataType
 
-# The type of a column, and the field of a `Value`, for what Covey stores as such.
+# The column type and `Value` field of each natively stored type.
 _KINDS: dict[Any, tuple[DataType, str]] = {
     ValueType.BOOL: ("bool", "bool_val"),
     ValueType.INT32: ("int64", "int32_val"),
@@ -44,7 +44,7 @@ _LISTS: dict[Any, str] = {
 }
 _FIELDS = {field for _, field in _KINDS.values()}
 _ARROW = {"bool": pa.bool_(), "int64": pa.int64(), "float64": pa.float64(), "string": pa.string()}
-# What NumPy's missing time is as a number, which Feast may send.
+# The integer representation of NumPy's NaT, which Feast may send.
 _NO_TIME = -(1 << 63)
 
 
@@ -80,7 +80,7 @@ def _plain(value: Any) -> Any:
 
 
 def value(kind: Any, plain: Any) -> Any:
-    """Feast's value for what a node answers."""
+    """Converts a value from a node's response to a Feast value."""
     if plain is None:
         return Value()
     if kind in _KINDS:
