@@ -40,6 +40,10 @@ fix: prerequisites ## format, and apply what clippy can mend by itself
 	@$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	@cargo fmt --all
 
+.PHONY: reference
+reference: build ## regenerate the CLI, configuration and metrics references
+	@python3 python/tools/reference.py $(COVEY)
+
 .PHONY: bench
 bench: ## run every benchmark in a release build; prints tables and writes bench-results/*.json
 	@deploy/prerequisites.sh --bench
