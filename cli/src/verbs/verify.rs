@@ -17,20 +17,21 @@ use covey_state::Length;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     covey verify                       compare the replicas of every group\n  \
-    covey verify --group g3            of one group\n  \
-    covey verify --group g3 --repair   and rebuild those that differ from the majority\n\n\
-    All replicas of a group are compared as they are at one place in its log, by checksums, while it is written to.\n\
-    A replica whose store is damaged is rebuilt without being told. Every copy of the group's artifacts is checksummed too,\n\
-    and missing or corrupt copies are repaired. Exit codes: 0 all are the same, 1 some are not or an artifact is lost\n\
-    or cannot be repaired, 3 some could not be compared.")]
+    covey verify --group g3            check one group\n  \
+    covey verify --group g3 --repair   rebuild replicas that differ from the majority\n\n\
+    Compares checksums of each group's replicas at the same log index, while writes continue. Replicas\n\
+    with corrupt storage are rebuilt automatically. Every copy of the group's artifacts is also\n\
+    checksummed, and missing or corrupt copies are repaired.\n\n\
+    Exit codes: 0 all replicas match, 1 some differ or an artifact is lost or cannot be repaired,\n\
+    3 some could not be compared")]
 pub struct Verify {
-    /// Only this group, for instance g3; g0 is the control group
+    /// Only verify this Raft group, such as g3. The control group is g0
     #[arg(long, value_parser = group_number, value_name = "GROUP")]
     group: Option<u64>,
-    /// Have replicas that differ from the majority rebuilt from it
+    /// Rebuild replicas that differ from the majority
     #[arg(long)]
     repair: bool,
-    /// How long to wait for a replica to be rebuilt, before it is compared again
+    /// How long to wait for a replica to be rebuilt before verifying it again
     #[arg(long, default_value = "10m", value_name = "LENGTH")]
     wait: Length,
 }

@@ -25,11 +25,11 @@ impl ArtifactMetrics {
             by_group: Mutex::default(),
             missing_copies: gauge(
                 "covey_artifact_missing_copies",
-                "artifact copies that reachable members lack, in the groups that this node leads",
+                "Artifact copies that reachable members lack, in the groups that this node leads.",
             )?,
             lost_files: gauge(
                 "covey_artifact_lost_files",
-                "artifacts without a reachable copy, in the groups that this node leads",
+                "Artifacts without a reachable copy, in the groups that this node leads.",
             )?,
         })
     }
