@@ -93,11 +93,11 @@ struct Run {
     #[arg(long)]
     output: PathBuf,
     /// Record each run, passed or failed, in this file under the commit given by --commit
-    #[arg(long, requires = "commit")]
+    #[arg(long)]
     results: Option<PathBuf>,
     /// The commit from which the binary under test was built
-    #[arg(long, requires = "results", value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    commit: Option<String>,
+    #[arg(long, default_value = "unknown", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    commit: String,
     /// Keep the nodes' data after a run that has passed
     #[arg(long)]
     keep: bool,
@@ -176,8 +176,8 @@ impl Run {
     async fn run(&self, config: &RunConfig) -> Result<Verdict> {
         println!("seed {}, evidence in {}", config.seed, config.output.display());
         let outcome = run::run(config).await;
-        if let (Some(results), Some(commit)) = (&self.results, &self.commit) {
-            Results::append(results, commit, config.seed, &outcome)?;
+        if let Some(results) = &self.results {
+            Results::append(results, &self.commit, config.seed, &outcome)?;
         }
         let verdict = outcome?;
         println!("{}", verdict.summary());
