@@ -25,7 +25,7 @@ def run_program(packages: Path, directory: Path) -> None:
         assert client.node
         result = subprocess.run(
             [sys.executable, str(PROGRAM), client.node.endpoint],
-            env={**os.environ, "PYTHONPATH": str(packages)},
+            env={**os.environ, "PYTHONPATH": os.pathsep.join([str(packages), *sys.path])},
             capture_output=True,
             text=True,
             timeout=300,
