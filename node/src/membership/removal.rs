@@ -1,8 +1,9 @@
 //! Checks that removing a node loses neither a replica nor an artifact. The state machine only knows where data should be; the
 //! nodes know whether it has moved.
 
-use covey_state::topology::NodeState;
+use covey_state::topology::{NodeState, Placement};
 use covey_state::{GroupId, NodeId, Rejection};
+use futures::stream::{self, StreamExt as _};
 
 use super::operate::{REPORT_LIMIT, fresh_catalog};
 use super::report::Reports;
@@ -11,6 +12,9 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::durability::Survey;
 use crate::error::Failure;
+
+/// Groups surveyed concurrently. Each takes several round trips, and all must fit in one request.
+const SURVEYS_MAX: usize = 16;
 
 /// Fails while `node` is still needed. With `allow_artifact_loss`, an unreachable node may hold the last copy of a file.
 pub(super) async fn check(
@@ -47,11 +51,17 @@ pub(super) async fn check(
     {
         return Ok(());
     }
-    let unreachable = reports.unreachable(&catalog);
-    for (group, placement) in &catalog.placements {
-        let survey = Survey::new(context, *group, placement.voters.clone(), Check::Presence);
-        let findings = survey.skip(&unreachable).repair().await?;
-        findings.check_replicated(*group, &placement.voters)?;
+    let unreachable = &reports.unreachable(&catalog);
+    let survey = |(group, placement): (GroupId, Placement)| async move {
+        let survey = Survey::new(context, group, placement.voters.clone(), Check::Presence);
+        let findings = survey.skip(unreachable).repair().await?;
+        findings.check_replicated(group, &placement.voters)?;
+        Ok::<_, Failure>((group, findings))
+    };
+    let mut surveys = stream::iter(catalog.placements.clone())
+        .map(survey)
+        .buffer_unordered(SURVEYS_MAX);
+    while let Some((group, findings)) = surveys.next().await.transpose()? {
         if findings.health.lost_files > 0 && findings.unreachable.contains(&node) && !allow_artifact_loss {
             let state = format!("unreachable and may hold the only copy of artifacts in group {group}");
             let hint =
