@@ -5,6 +5,7 @@ use std::fmt;
 use std::process::ExitCode;
 
 use covey_client::{code_of, hangs_up};
+use covey_proto::metadata;
 use tonic::{Code, Status};
 
 use covey_files::Fault;
@@ -111,7 +112,11 @@ impl From<Status> for CliError {
             let next = "look whether the node runs, and whether this was carried out; a node that speaks TLS wants --ca, and a --cert of its own cluster";
             return Self::unavailable(what, next);
         }
+        let missing = status.metadata().get(metadata::MISSING_ARTIFACT);
         match status.code() {
+            Code::Unavailable if missing.is_some_and(|value| value == metadata::ARTIFACT_LOST) => {
+                Self::unavailable(what, "upload the same content again, or restore a backup")
+            }
             Code::Unavailable => Self::unavailable(what, "see `covey status`, and repeat the command"),
             Code::DeadlineExceeded | Code::Cancelled => {
                 let next =

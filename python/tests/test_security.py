@@ -128,3 +128,26 @@ def test_a_role_or_a_view_that_ends_with_an_underscore_shows_no_personal_data(tm
             pytest.raises(covey.PermissionDeniedError, match="transformation `n`"),
         ):
             ann.apply(telling)
+
+
+def test_a_training_set_with_pii_is_denied_with_the_names_of_its_columns(tmp_path: Path) -> None:
+    with covey.start(tmp_path / "node") as admin:
+        assert admin.node
+        admin.apply(
+            covey.Entity(name="rider", join_keys={"rider": "int64"}),
+            covey.FeatureView(
+                name="rides", entity="rider", columns=[covey.Column("phone", "string", pii=True)]
+            ),
+            covey.FeatureView(name="trips", entity="rider", columns=[covey.Column("late", "bool")]),
+            covey.FeatureService(name="rides", views=[covey.Selection("rides")]),
+        )
+        admin.push("rides", {"rider": 1, "phone": "555"}, event_time="2026-01-01")
+        admin.push("trips", {"rider": 1, "late": True}, event_time="2026-01-02")
+        spine = covey.Spine(view="trips", since="2026-01-01", until="2026-02-01")
+        admin.apply(covey.Dataset(name="rides", service="rides", spine=spine, label="late"))
+        tokens = guard(admin.node.endpoint, {"ann": "scientist"}, tmp_path)
+        with (
+            covey.connect(admin.node.endpoint, token=tokens["ann"]) as ann,
+            pytest.raises(covey.PermissionDeniedError, match="rides__phone"),
+        ):
+            ann.dataset("rides")

@@ -29,12 +29,27 @@ impl Upgrade {
             Self::Status => cluster.get_upgrade(v1::GetUpgradeRequest {}).await?,
             Self::Finalize => {
                 let request = v1::FinalizeUpgradeRequest {};
-                cluster.finalize_upgrade(request).await?
+                let response = cluster.finalize_upgrade(request).await?;
+                if let Some(problem) = outdated_endpoint(response.get_ref()) {
+                    let next = "upgrade every node, then repeat the command";
+                    return Err(CliError::refused(problem, next));
+                }
+                response
             }
         };
         print(access.output, &upgrade.into_inner());
         Ok(())
     }
+}
+
+/// A node of an earlier release knows no later cluster version, so it reports an unfinished upgrade as complete.
+fn outdated_endpoint(upgrade: &v1::Upgrade) -> Option<String> {
+    let mut nodes = upgrade.nodes.iter();
+    let newer = nodes.find(|node| ClusterVersion::of_binary(&node.binary).get() > upgrade.newest)?;
+    Some(format!(
+        "the upgrade is incomplete: node {} runs release {}, but the responding node runs an earlier one",
+        newer.node, newer.binary
+    ))
 }
 
 fn print(output: Output, upgrade: &v1::Upgrade) {
@@ -67,6 +82,9 @@ fn print(output: Output, upgrade: &v1::Upgrade) {
             .with("nodes", nodes.json())
             .with("changes", changes.json())
             .print(output),
+    }
+    if let Some(problem) = outdated_endpoint(upgrade) {
+        warn(&problem);
     }
     if upgrade.version >= upgrade.newest {
         return;

@@ -118,6 +118,12 @@ impl FileAccess {
         self.door.judge(&self.visitor, self.caller.request_id, &needed)
     }
 
+    /// Audits a rejected request that would have copied the rows of a training set.
+    pub fn audit_denied_dataset(&self, name: &str) {
+        let dataset = Object::named(ObjectKind::Dataset, name);
+        self.door.was_denied(&self.visitor, dataset, self.request_id());
+    }
+
     /// Caches the owner of a file that the caller is about to download.
     pub fn expect_download(&self, owner: &Key, file: &Artifact) {
         if self.visitor.is_proved() {

@@ -92,6 +92,7 @@ impl Training for TrainingApi {
         let spec = JobSpec::try_from(spec.unwrap_or_default()).map_err(Failure::from)?;
         if self.hides(&caller, &spec, &sight).await? {
             let dataset = &spec.dataset;
+            files.audit_denied_dataset(dataset);
             let reason = format!(
                 "training set `{dataset}` has personal data that you may not see; build one yourself"
             );

@@ -34,6 +34,13 @@ async fn nodes_of_a_release_change_over_under_load_and_no_row_and_no_prediction_
             replace(&mut cluster, position, &fleet).await;
             load.goes_on();
             compare_replicas(&cluster, position).await;
+            if position + 1 < NODES {
+                let early = Terminal::at(cluster.node(NODES - 1)).run(&["upgrade", "finalize"]);
+                assert!(
+                    !early.status.success(),
+                    "finalized through an old node: {early:?}"
+                );
+            }
         }
         let raised_to = finalize(&Terminal::at(cluster.node(0)));
         compare_replicas(&cluster, NODES - 1).await;

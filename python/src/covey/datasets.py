@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 
 from . import api, artifacts, effects
 from .effects import Plan
-from .errors import InvalidError, NotFoundError, UnavailableError, remark
+from .errors import InvalidError, NotFoundError, PermissionDeniedError, UnavailableError, remark
 from .frame import Frame
 from .progress import Told, over
 from .wire import features_pb2 as features
@@ -59,6 +59,12 @@ def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
         )
         raise NotFoundError(what, "build it with client.apply(covey.Dataset(...))")
     manifest = max(wanted, key=lambda each: each.version)
+    label = f"dataset `{name}@{manifest.version}`"
+    if manifest.personal:
+        raise PermissionDeniedError(
+            f"{label} has PII columns that you may not read: {', '.join(manifest.personal)}",
+            "build your own version, in which they are null, or ask an admin for permission",
+        )
     data = yield from artifacts.download(manifest.artifact)
     return TrainingSet(pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None), manifest)
 
