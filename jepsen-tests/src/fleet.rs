@@ -130,10 +130,15 @@ impl Fleet {
 
     /// A channel to a node, which connects with its first request.
     pub(crate) fn channel(&self, number: usize) -> Result<Channel> {
+        self.channel_with_timeout(number, ASK_LIMIT)
+    }
+
+    /// The same with another request timeout.
+    pub(crate) fn channel_with_timeout(&self, number: usize, timeout: Duration) -> Result<Channel> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.api(number)))?;
         Ok(endpoint
             .connect_timeout(ASK_LIMIT)
-            .timeout(ASK_LIMIT)
+            .timeout(timeout)
             .connect_lazy())
     }
 

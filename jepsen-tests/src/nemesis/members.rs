@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use covey_proto::v1;
 use covey_proto::v1::admin_client::AdminClient;
 use covey_proto::v1::cluster_client::ClusterClient;
 use rand::Rng;
 use rand::seq::SliceRandom;
 use rand_xoshiro::Xoshiro256PlusPlus;
-use tonic::Status;
+use tonic::{Response, Status};
 
 use super::{Broken, Effect};
 use crate::fleet::Fleet;
-use crate::waiting::{pause, until};
+use crate::waiting::{answered, pause, until};
 
 /// The number of the node that joins and leaves; nodes with lower numbers stay.
 pub(super) const GUEST: usize = crate::fleet::NODES_MAX;
@@ -23,6 +23,8 @@ pub(super) const STAND_IN: usize = GUEST - 1;
 const ORDER_LIMIT: Duration = Duration::from_secs(60);
 /// Time limit for replicas to move, despite other faults.
 const MOVE_LIMIT: Duration = Duration::from_secs(120);
+/// The timeout of one state change. A removal checks the copies of every artifact before it responds.
+const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Drains a node, and activates it again.
 pub(super) async fn drain(fleet: &Fleet, victim: usize, lasts: Duration) -> Result<Effect> {
@@ -166,22 +168,23 @@ pub(super) async fn set_state(fleet: &Fleet, id: &str, state: v1::NodeState) -> 
     } else {
         ORDER_LIMIT
     };
-    until(&what, limit, async || {
+    answered(&what, limit, async || {
+        let mut errors = Vec::new();
         for number in 1..=fleet.size() {
-            let mut client = ClusterClient::new(fleet.channel(number).ok()?);
+            let mut client = ClusterClient::new(fleet.channel_with_timeout(number, STATE_TIMEOUT)?);
             let request = v1::SetNodeStateRequest {
                 node: id.to_owned(),
                 state: state.into(),
                 allow_artifact_loss: false,
             };
             match client.set_node_state(request).await {
-                Ok(_) => return Some(()),
+                Ok(_) => return Ok(Response::new(())),
                 // An earlier attempt succeeded, but its answer was lost.
-                Err(refused) if is_leaving && is_removed(&refused) => return Some(()),
-                Err(_) => {}
+                Err(refused) if is_leaving && is_removed(&refused) => return Ok(Response::new(())),
+                Err(status) => errors.push(format!("node {number}: {}", status.message())),
             }
         }
-        None
+        Err(anyhow!(errors.join("; ")))
     })
     .await
 }

@@ -20,7 +20,7 @@ use crate::waiting::pause;
 /// Models per client. Their names spread them over the groups.
 const MODELS: usize = 3;
 /// The pause before each upload, which bounds the amount of stored data.
-const INTERVAL: Duration = Duration::from_millis(500);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// Padding of a file that fits in one chunk, and of a file that needs two, in bytes.
 const SMALL: Range<usize> = 64..16_384;
 const LARGE: Range<usize> = 1_100_000..1_200_000;
