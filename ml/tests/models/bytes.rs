@@ -14,7 +14,7 @@ const EXPECTED: [(&str, &str); 8] = [
     ("gradient_boosting_regression", "037e587e5a3b9395"),
     ("decision_tree", "e65f9c5aff88e10e"),
     ("random_forest", "18a27d6b74c39e01"),
-    ("naive_bayes", "e84b0acea36f02d1"),
+    ("naive_bayes", "f605e779d97d69d5"),
     ("k_means", "919090b1b64a3e67"),
 ];
 
