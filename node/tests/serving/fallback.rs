@@ -34,19 +34,21 @@ async fn with_constant_fallback(faults: &'static str, replicas: u32) -> Cluster 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_fallback_responds_while_a_normally_fast_model_blocks_on_every_replica() {
     let cluster = with_constant_fallback("serving::call=20*off->pause", 4).await;
-    let predict = async |timeout| {
+    // Each request has a different row, so that none is served from the prediction cache.
+    let rows = trips(0..1, 0.0);
+    let predict = async |row: usize, timeout| {
         let mut request = tonic::Request::new(v1::PredictRequest {
             deployment: "careful".to_owned(),
-            ..request(inputs(&trips(0..1, 0.0)[..1]), true)
+            ..request(inputs(&rows[row..=row]), true)
         });
         request.set_timeout(timeout);
         cluster.serving(0).predict(request).await.unwrap().into_inner()
     };
-    for _ in 0..20 {
-        assert!(!predict(Duration::from_secs(30)).await.fallback);
+    for row in 0..20 {
+        assert!(!predict(row, Duration::from_secs(30)).await.fallback);
     }
-    for _ in 0..4 {
-        let reply = predict(Duration::from_secs(1)).await;
+    for row in 20..24 {
+        let reply = predict(row, Duration::from_secs(1)).await;
         assert_eq!((reply.fallback, reply.predictions), (true, vec![0.25]));
     }
 }
