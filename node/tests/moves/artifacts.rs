@@ -207,9 +207,13 @@ async fn a_version_is_registered_only_when_the_voters_of_its_group_store_its_fil
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn missing_and_corrupt_copies_are_repaired() {
-    let cluster = Nodes::start(2, 1).await;
+    let cluster = Nodes::start(3, 1).await;
+    until("every node is a voter", || async {
+        (crate::settled(cluster.node(0), 1).await.0.len() == 3).then_some(())
+    })
+    .await;
     let user = User::seed(cluster.node(0));
-    for position in 0..2 {
+    for position in 0..3 {
         fs::write(model_chunk(cluster.node(position)), "a corrupt copy").unwrap();
         user.run(cluster.node(0), "verify", 0);
         assert_same(&model_chunk(cluster.node(position)), Path::new(MODEL));
