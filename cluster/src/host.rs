@@ -57,8 +57,6 @@ pub struct Host {
     pub(crate) inner: Arc<Inner>,
 }
 
-crate::declare_thread_safe!(Host, inner);
-
 impl Host {
     /// Opens every group that has anything on disk. A group that cannot be opened is stopped, and the rest go on.
     ///

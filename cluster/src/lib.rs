@@ -55,7 +55,6 @@ mod round_scheduler;
 mod service;
 mod snapshot;
 mod state_store;
-mod thread_safe;
 mod transport;
 
 #[cfg(test)]

@@ -31,8 +31,6 @@ use crate::stored_rows::StoredRows;
 #[derive(Clone)]
 pub struct Context(Arc<Parts>);
 
-covey_cluster::declare_thread_safe!(Context, 0);
-
 impl Context {
     /// The context of a node with these parts.
     pub fn new(parts: Parts) -> Self {
