@@ -99,6 +99,8 @@ pub async fn run(config: &RunConfig) -> Result<Verdict> {
     if let Some(step) = turnover.filter(|_| run.verdict.healed_in_ms.is_some()) {
         // The turnover deletes every replica, and with them any divergence that the other faults have caused.
         run.compare_replicas().await?;
+        // Most workloads pause during the turnover, so its duration must not count against their operation rates.
+        let seconds = run.verdict.seconds;
         let (active, idle) = work
             .0
             .into_iter()
@@ -107,6 +109,7 @@ pub async fn run(config: &RunConfig) -> Result<Verdict> {
             .under_faults(Work(active), &[Step { at_ms: 0, ..step }], TURNOVER_MIN)
             .await?;
         work.0.extend(idle);
+        run.verdict.seconds = seconds;
     }
     let errors = work.finish().await;
     run.verdict

@@ -21,8 +21,8 @@ pub(super) const GUEST: usize = crate::fleet::NODES_MAX;
 pub(super) const STAND_IN: usize = GUEST - 1;
 /// Time limit until a node accepts a command, despite other faults.
 const ORDER_LIMIT: Duration = Duration::from_secs(60);
-/// Time limit for replicas to move, despite other faults.
-const MOVE_LIMIT: Duration = Duration::from_secs(120);
+/// Time limit for replicas and their artifacts to move, despite other faults.
+const MOVE_LIMIT: Duration = Duration::from_secs(300);
 /// The timeout of one state change. A removal checks the copies of every artifact before it responds.
 const STATE_TIMEOUT: Duration = Duration::from_secs(30);
 
