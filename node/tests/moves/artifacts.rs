@@ -275,3 +275,27 @@ async fn a_lost_artifact_is_reported_and_a_backup_saves_everything_else() {
     user.run(node, "verify", 0);
     user.assert_model_intact(node);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_artifact_that_was_erased_between_two_backups_is_not_lost() {
+    let cluster = Nodes::start(1, 1).await;
+    let node = cluster.node(0);
+    let user = User::seed(node);
+    user.run(node, "backup create backups", 0);
+    let first_backup = jiff::Timestamp::now().as_second();
+    fs::write(user.path("other.csv"), "card_id,at\nc2,2026-01-01T00:00:00Z\n").unwrap();
+    user.run(
+        node,
+        "dataset build other --service fraud --spine-file other.csv --timestamp at",
+        0,
+    );
+    user.run(node, "feature erase --entity card_id=c2", 0);
+    user.run(node, "verify", 0);
+    until("the next backup gets a different name", || {
+        ready((jiff::Timestamp::now().as_second() > first_backup).then_some(()))
+    })
+    .await;
+    let (backup, messages) = user.run(node, "backup create backups", 0);
+    assert_eq!(backup["files_missing"], 0);
+    assert!(!messages.contains("not in the backup"), "{messages}");
+}

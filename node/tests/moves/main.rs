@@ -46,19 +46,19 @@ async fn write(node: &Node, name: &str) {
     .await;
 }
 
-async fn models(node: &Node) -> Option<BTreeSet<String>> {
-    let reply = RegistryClient::new(node.channel())
-        .list_models(v1::ListModelsRequest {})
-        .await
-        .ok()?;
-    Some(
-        reply
-            .into_inner()
-            .models
-            .into_iter()
-            .map(|model| model.name)
-            .collect(),
-    )
+fn models(node: &Node) -> impl Future<Output = Option<BTreeSet<String>>> + use<> {
+    let mut registry = RegistryClient::new(node.channel());
+    async move {
+        let reply = registry.list_models(v1::ListModelsRequest {}).await.ok()?;
+        Some(
+            reply
+                .into_inner()
+                .models
+                .into_iter()
+                .map(|model| model.name)
+                .collect(),
+        )
+    }
 }
 
 async fn show(node: &Node, group: u64) -> Option<v1::GroupDetail> {

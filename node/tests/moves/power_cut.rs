@@ -163,7 +163,12 @@ async fn a_power_cut_at_any_step_of_a_move_loses_nothing_and_the_move_goes_on() 
         while !is_cut_off(&mut cluster, step, &cause, &mut cut).await {
             cause = Cause::of(step, cluster.node(0)).await;
         }
-        let found = until("every model is there", || models(cluster.node(0))).await;
+        // Another node can still reach its failure point after the move.
+        let found = until("every model is there", || {
+            cut += cluster.restart_ended();
+            models(cluster.node(0))
+        })
+        .await;
         assert_eq!(found, written, "after {step}");
         println!("{step}: {cut} nodes were cut off");
     }

@@ -134,13 +134,18 @@ async fn a_refusal_names_its_field_and_says_what_clients_of_grpc_hear(cluster: &
         (answer.status, &answer.json()["code"]),
         (404, &json!("not_found"))
     );
-    for (header, named) in [
-        ("Connect-Timeout-Ms: soon", "connect-timeout-ms"),
-        ("Connect-Protocol-Version: 2", "connect-protocol-version"),
-        ("covey-request-id: order-17", "covey-request-id"),
+    for (method, header, named) in [
+        (PREDICT, "Connect-Timeout-Ms: soon", "connect-timeout-ms"),
+        (PREDICT, "Connect-Protocol-Version: 2", "connect-protocol-version"),
+        // Only writes require a UUID.
+        (
+            "covey.v1.Registry/CreateModel",
+            "covey-request-id: order-17",
+            "covey-request-id",
+        ),
     ] {
         let headers = format!("Content-Type: application/json\n{header}");
-        let answer = send(&address, &format!("POST /{PREDICT}"), &headers, b"{}").await;
+        let answer = send(&address, &format!("POST /{method}"), &headers, b"{}").await;
         let message = answer.json()["message"].to_string();
         assert!(answer.status == 400 && message.contains(named), "{answer:?}");
     }
