@@ -1,12 +1,10 @@
 # Covey's everyday commands. `make` alone lists them.
-# Targets share their build artifacts: all go through deploy/cargo.sh, and development builds always use --workspace.
 
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 COVEY := $(TARGET_DIR)/debug/covey
 RELEASE := $(TARGET_DIR)/release/covey
 export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/covey/helm/bin
 
-CARGO := deploy/cargo.sh
 WORKSPACE := --workspace --locked
 
 # The number of simulated worlds of `make sim`, and the first seed.
@@ -29,15 +27,15 @@ test: python-environment ## run every test, and list those that lack a prerequis
 .PHONY: check
 check: prerequisites ## check style, docs, licences and deploy files; writes nothing
 	@cargo fmt --all --check
-	@$(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
-	@RUSTDOCFLAGS="-D warnings" $(CARGO) doc $(WORKSPACE) --no-deps
-	@$(CARGO) test $(WORKSPACE) --test tidy
+	@cargo clippy $(WORKSPACE) --all-targets -- -D warnings
+	@RUSTDOCFLAGS="-D warnings" cargo doc $(WORKSPACE) --no-deps
+	@cargo test $(WORKSPACE) --test tidy
 	@if cargo deny --version >/dev/null 2>&1; then cargo deny check licenses bans sources; fi
 	@for script in .ci/run deploy/*.sh; do bash -n "$$script" || exit 1; done
 
 .PHONY: fix
 fix: prerequisites ## format, and apply what clippy can mend by itself
-	@$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	@cargo fmt --all
 
 .PHONY: reference
@@ -71,7 +69,7 @@ jepsen-long: build ## the same in runs of five minutes, each with a new seed, fo
 .PHONY: jepsen-bugs
 jepsen-bugs: prerequisites ## put each planted bug back into real nodes and tell how soon it is found
 	@deploy/prerequisites.sh --jepsen
-	@$(CARGO) build $(WORKSPACE) --features covey/planted-bugs
+	@cargo build $(WORKSPACE) --features covey/planted-bugs
 	@$(JEPSEN) bugs --seconds 40 --disk $(JEPSEN_DISK) --output $(JEPSEN_OUTPUT)
 
 .PHONY: sim
@@ -80,7 +78,7 @@ sim: build ## run SEEDS simulated worlds from seed FIRST on, with faults, agains
 
 .PHONY: sim-bugs
 sim-bugs: prerequisites ## put each planted bug back and tell how many seeds it takes to find it
-	@$(CARGO) build $(WORKSPACE) --bin covey-sim --features covey-sim/planted-bugs
+	@cargo build $(WORKSPACE) --bin covey-sim --features covey-sim/planted-bugs
 	@$(TARGET_DIR)/debug/covey-sim bugs --seeds $(SEEDS)
 
 # Python and its libraries are kept, in the versions of formats/tests/parity/requirements.txt; models are trained anew.
@@ -95,8 +93,8 @@ parity: prerequisites ## train models with XGBoost, LightGBM, CatBoost and sciki
 		$(PARITY)/environment/bin/python -m pip install --quiet --disable-pip-version-check -r $(PARITY_WANTED) && \
 		cp $(PARITY_WANTED) $(PARITY)/installed.txt; }
 	@PYTHONDONTWRITEBYTECODE=1 $(PARITY)/environment/bin/python formats/tests/parity/all_models.py $(PARITY)/models
-	@COVEY_PARITY_DIR=$(PARITY)/models $(CARGO) test $(WORKSPACE) --test parity every_model -- --nocapture
-	@COVEY_PARITY_PYTHON=$(PARITY)/environment/bin/python $(CARGO) test $(WORKSPACE) --test exported themselves -- --ignored --nocapture
+	@COVEY_PARITY_DIR=$(PARITY)/models cargo test $(WORKSPACE) --test parity every_model -- --nocapture
+	@COVEY_PARITY_PYTHON=$(PARITY)/environment/bin/python cargo test $(WORKSPACE) --test exported themselves -- --ignored --nocapture
 
 # The Python package takes the program along. Its tools are kept beside the build; the tests use the wheel as users install it.
 PYTHON = $(abspath $(TARGET_DIR))/python
@@ -148,7 +146,7 @@ SECONDS ?= 60
 
 .PHONY: fuzz
 fuzz: prerequisites ## change model files at random for SECONDS=60 a format, and read them
-	@COVEY_FUZZ_SECONDS=$(SECONDS) $(CARGO) test $(WORKSPACE) --test hostile fuzz:: -- --nocapture --test-threads=1
+	@COVEY_FUZZ_SECONDS=$(SECONDS) cargo test $(WORKSPACE) --test hostile fuzz:: -- --nocapture --test-threads=1
 
 .PHONY: deb
 deb: release ## build the Debian package in the folder of the build
@@ -169,11 +167,11 @@ containers: ## build the image and try three nodes, where docker or podman is th
 
 .PHONY: build
 build: prerequisites ## build covey, covey-jepsen and covey-sim
-	@$(CARGO) build $(WORKSPACE)
+	@cargo build $(WORKSPACE)
 
 .PHONY: release
 release: prerequisites ## build the optimized covey binary that the demo, benchmarks and packages use
-	@$(CARGO) build --release --locked --package covey
+	@cargo build --release --locked --package covey
 
 .PHONY: prerequisites
 prerequisites: ## install what the build needs (as root), or name it and stop

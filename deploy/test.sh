@@ -39,6 +39,6 @@ while read -r name kind prerequisite; do
 done < <(ignored_tests)
 
 status=0
-deploy/cargo.sh test "$@" -- --include-ignored "${filters[@]}" || status=$?
+cargo test "$@" -- --include-ignored "${filters[@]}" || status=$?
 printf '%s' "$report"
 exit "$status"

@@ -1,5 +1,5 @@
-// Takes the place of RocksDB's util/crc32c.cc in rocksdb.sh. That one uses the processor's instruction for CRC-32C only in a build for
-// processors that have it, and tables otherwise. This one asks the processor, so one binary runs on every x86-64.
+// Replaces RocksDB's util/crc32c.cc on x86-64. The original selects the hardware CRC-32C instruction at compile time. This version
+// detects it at run time, so one binary runs on every x86-64 CPU.
 
 #include <nmmintrin.h>
 

@@ -1,0 +1,156 @@
+//! Compiles RocksDB with one configuration for tests, packages and `cargo install`, and generates its bindings.
+//!
+//! The sources come from the upstream `librocksdb-sys` package. Upstream compiles 340 files separately; compiling them in groups
+//! (a unity build) takes a quarter of the time. The library is always optimized, and all profiles share one copy.
+
+use std::error::Error;
+use std::fs::{self, File};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::{env, path};
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+const FILES_PER_UNIT: usize = 35;
+/// The compiler needs up to 2 GiB for one unit.
+const CONCURRENT_UNITS_MAX: usize = 5;
+
+const FLAGS: &[&str] = &[
+    "-std=c++20",
+    "-w",
+    // With -fPIC, the compiler does not inline functions that a shared library could interpose.
+    "-fPIE",
+    "-includecstdint",
+    // Covey does not read the per-thread counters that RocksDB updates at every iterator step.
+    "-DNPERF_CONTEXT",
+    "-DNIOSTATS_CONTEXT",
+    "-DNDEBUG=1",
+    "-DLZ4=1",
+    "-DHAVE_ALIGNED_NEW",
+    "-DHAVE_UINT128_EXTENSION",
+    "-DROCKSDB_PLATFORM_POSIX",
+    "-DROCKSDB_LIB_IO_POSIX",
+];
+
+const LINUX_FLAGS: &[&str] = &[
+    "-DOS_LINUX",
+    "-DROCKSDB_SCHED_GETCPU_PRESENT",
+    "-DROCKSDB_AUXV_GETAUXVAL_PRESENT",
+    "-DROCKSDB_FALLOCATE_PRESENT",
+    "-DROCKSDB_RANGESYNC_PRESENT",
+];
+
+fn main() -> Result<()> {
+    println!("cargo::rerun-if-changed=upstream/Cargo.lock");
+    let (os_flags, cpp_library) = match env::var("CARGO_CFG_TARGET_OS")?.as_str() {
+        "linux" => (LINUX_FLAGS, "stdc++"),
+        "macos" => (&["-DOS_MACOSX"][..], "c++"),
+        other => return Err(format!("unsupported target OS {other:?}: use Linux or macOS").into()),
+    };
+    let out_dir = PathBuf::from(env::var("OUT_DIR")?);
+    let package = upstream_package()?;
+    let headers = package.join("rocksdb/include");
+    bindgen::Builder::default()
+        .header(headers.join("rocksdb/c.h").to_string_lossy())
+        .allowlist_item("rocksdb_.*")
+        .generate_comments(false)
+        .generate()?
+        .write_to_file(out_dir.join("bindings.rs"))?;
+
+    let flags = [FLAGS, os_flags].concat();
+    let cache = cache_directory(&out_dir, &package, &flags)?;
+    let lock = File::create(cache.join("lock"))?;
+    lock.lock()?;
+    if !cache.join("librocksdb.a").exists() {
+        compile(&package, &flags, &cache)?;
+    }
+    println!("cargo::rustc-link-search=native={}", cache.display());
+    println!("cargo::rustc-link-lib=static=rocksdb");
+    println!("cargo::rustc-link-lib=dylib={cpp_library}");
+    println!("cargo::metadata=include={}", headers.display());
+    Ok(())
+}
+
+/// Has Cargo fetch and verify the upstream package. It cannot be a dependency, because this package replaces it.
+fn upstream_package() -> Result<PathBuf> {
+    let output = Command::new(env::var("CARGO")?)
+        .args(["metadata", "--locked", "--format-version=1"])
+        .arg("--manifest-path=upstream/Cargo.toml")
+        .args(["--filter-platform", &env::var("HOST")?])
+        .stderr(Stdio::inherit())
+        .output()?;
+    if !output.status.success() {
+        return Err("cannot fetch the RocksDB sources; see Cargo's error above".into());
+    }
+    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    let mut packages = metadata["packages"].as_array().into_iter().flatten();
+    let directory = packages
+        .find(|package| package["name"] == "librocksdb-sys")
+        .and_then(|package| Path::new(package["manifest_path"].as_str()?).parent())
+        .ok_or("upstream/Cargo.toml does not depend on librocksdb-sys")?;
+    Ok(directory.to_owned())
+}
+
+/// Creates `target/rocksdb/HASH`, where the hash covers the sources, the compiler and its flags.
+fn cache_directory(out_dir: &Path, package: &Path, flags: &[&str]) -> Result<PathBuf> {
+    let mut hasher = DefaultHasher::new();
+    (package.file_name(), flags, include_str!("src/crc32c.cc")).hash(&mut hasher);
+    for name in ["TARGET", "CXX", "CXXFLAGS"] {
+        println!("cargo::rerun-if-env-changed={name}");
+        env::var_os(name).hash(&mut hasher);
+    }
+    let build = out_dir.ancestors().find(|path| path.ends_with("build"));
+    let target = build.and_then(|path| path.ancestors().nth(2)).unwrap_or(out_dir);
+    let directory = target.join(format!("rocksdb/{:016x}", hasher.finish()));
+    fs::create_dir_all(&directory)?;
+    Ok(directory)
+}
+
+/// Writes `librocksdb.a` to `cache` atomically.
+fn compile(package: &Path, flags: &[&str], cache: &Path) -> Result<()> {
+    let work = cache.join("work");
+    fs::create_dir_all(&work)?;
+    let mut build = cc::Build::new();
+    build
+        .cpp(true)
+        .opt_level(2)
+        .debug(false)
+        .inherit_rustflags(false)
+        .cargo_metadata(false)
+        .out_dir(&work)
+        .flags(flags)
+        .include(package.join("rocksdb"))
+        .include(package.join("rocksdb/include"))
+        .include(package.join("rocksdb/third-party/gtest-1.8.1/fused-src"))
+        .include(env::var("DEP_LZ4_INCLUDE")?);
+    let mut objects = Vec::new();
+    for units in write_units(package, &work)?.chunks(CONCURRENT_UNITS_MAX) {
+        objects.extend(build.clone().files(units).try_compile_intermediates()?);
+    }
+    build.objects(objects).try_compile("rocksdb")?;
+    fs::rename(work.join("librocksdb.a"), cache.join("librocksdb.a"))?;
+    Ok(fs::remove_dir_all(work)?)
+}
+
+/// Writes the translation units, each of which includes a group of source files.
+fn write_units(package: &Path, work: &Path) -> Result<Vec<PathBuf>> {
+    let is_x86_64 = env::var("CARGO_CFG_TARGET_ARCH")? == "x86_64";
+    let crc32c = path::absolute("src/crc32c.cc")?;
+    let includes: Vec<String> = fs::read_to_string(package.join("rocksdb_lib_sources.txt"))?
+        .split_whitespace()
+        .map(|source| match source {
+            "util/build_version.cc" => package.join("build_version.cc"),
+            "util/crc32c.cc" if is_x86_64 => crc32c.clone(),
+            _ => PathBuf::from(source),
+        })
+        .map(|source| format!("#include \"{}\"\n", source.display()))
+        .collect();
+    let mut units = Vec::new();
+    for (index, group) in includes.chunks(FILES_PER_UNIT).enumerate() {
+        let unit = work.join(format!("unit-{index}.cc"));
+        fs::write(&unit, group.concat())?;
+        units.push(unit);
+    }
+    Ok(units)
+}
