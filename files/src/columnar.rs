@@ -5,7 +5,7 @@
 use std::fs::File;
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType as ArrowType, Schema, TimeUnit};
+use arrow_schema::{DataType as ArrowType, Schema, TimeUnit};
 use covey_state::{DataType, Value};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{

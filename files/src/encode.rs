@@ -4,8 +4,8 @@
 
 use std::mem;
 
-use arrow::array::RecordBatch;
-use arrow::datatypes::SchemaRef;
+use arrow_array::RecordBatch;
+use arrow_schema::SchemaRef;
 use bytes::Bytes;
 use covey_state::DataType;
 use parquet::arrow::ArrowWriter;

@@ -5,8 +5,8 @@
 use std::mem;
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
-use arrow::datatypes::{DataType as ArrowType, Field, Schema, SchemaRef};
+use arrow_array::RecordBatch;
+use arrow_schema::{DataType as ArrowType, Field, Schema, SchemaRef};
 use bytes::Bytes;
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
 use parquet::arrow::{ARROW_SCHEMA_META_KEY, ArrowWriter, encode_arrow_schema};
@@ -126,7 +126,7 @@ impl Joined {
 
 #[cfg(test)]
 mod tests {
-    use arrow::array::{Array as _, ArrayRef, DurationMicrosecondArray, Int64Array, StringViewArray};
+    use arrow_array::{Array as _, ArrayRef, DurationMicrosecondArray, Int64Array, StringViewArray};
     use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
     use super::*;
@@ -182,17 +182,17 @@ mod tests {
             [
                 ArrowType::Int64,
                 ArrowType::Utf8,
-                ArrowType::Duration(arrow::datatypes::TimeUnit::Microsecond)
+                ArrowType::Duration(arrow_schema::TimeUnit::Microsecond)
             ]
         );
         let batches: Vec<RecordBatch> = file.build().unwrap().map(Result::unwrap).collect();
-        let whole = arrow::compute::concat_batches(&batches[0].schema(), &batches).unwrap();
+        let whole = arrow_select::concat::concat_batches(&batches[0].schema(), &batches).unwrap();
         let numbers = whole.column(0).as_any().downcast_ref::<Int64Array>().unwrap();
         assert!(numbers.values().iter().copied().eq(0..4_000));
         let texts = whole
             .column(1)
             .as_any()
-            .downcast_ref::<arrow::array::StringArray>()
+            .downcast_ref::<arrow_array::StringArray>()
             .unwrap();
         assert!(texts.is_null(3_999) && texts.value(3_998) == "row 3998");
     }

@@ -45,8 +45,9 @@ fn regroup_beyond(most: i64, from: File, to: File) -> Result<bool, EncodeError> 
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::{ArrayRef, AsArray as _, Int64Array, RecordBatch, StringArray};
-    use arrow::datatypes::Int64Type;
+    use arrow_array::cast::AsArray as _;
+    use arrow_array::types::Int64Type;
+    use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 
     use super::*;
     use crate::encode;

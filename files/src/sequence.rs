@@ -2,11 +2,13 @@
 //!
 //! In texts, bytes are in base64, or in hexadecimal after `\x` as PostgreSQL writes them; lists and vectors are arrays in JSON.
 
-use arrow::array::{Array, AsArray};
-use arrow::buffer::OffsetBuffer;
-use arrow::compute::cast;
-use arrow::datatypes::{DataType as ArrowType, Float32Type};
-use arrow::error::ArrowError;
+use arrow_array::Array;
+use arrow_array::cast::AsArray;
+use arrow_array::types::Float32Type;
+use arrow_buffer::OffsetBuffer;
+use arrow_cast::cast;
+use arrow_schema::ArrowError;
+use arrow_schema::DataType as ArrowType;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use covey_state::value::list::List;

@@ -2,11 +2,13 @@
 
 use std::error::Error;
 
-use arrow::array::{Array, AsArray as _, RecordBatch, StructArray};
-use arrow::datatypes::{DataType, Int32Type, Int64Type};
-use arrow::error::ArrowError;
+use arrow_array::cast::AsArray as _;
+use arrow_array::types::{Int32Type, Int64Type};
+use arrow_array::{Array, RecordBatch, StructArray};
 use arrow_avro::reader::ReaderBuilder;
 use arrow_avro::schema::{AvroSchema, SCHEMA_METADATA_KEY};
+use arrow_schema::ArrowError;
+use arrow_schema::DataType;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use serde::de::DeserializeOwned;

@@ -7,9 +7,12 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
-use arrow::array::{AsArray, RecordBatch, RecordBatchReader};
-use arrow::compute::{cast, concat_batches};
-use arrow::datatypes::{DataType, Float64Type, Int64Type, TimeUnit, TimestampMicrosecondType};
+use arrow_array::cast::AsArray;
+use arrow_array::types::{Float64Type, Int64Type, TimestampMicrosecondType};
+use arrow_array::{RecordBatch, RecordBatchReader};
+use arrow_cast::cast;
+use arrow_schema::{DataType, TimeUnit};
+use arrow_select::concat::concat_batches;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
 /// One minute in microseconds.
@@ -231,7 +234,7 @@ impl Sheet {
         self.batch.num_rows()
     }
 
-    fn column(&self, name: &str, data_type: &DataType) -> Result<arrow::array::ArrayRef> {
+    fn column(&self, name: &str, data_type: &DataType) -> Result<arrow_array::ArrayRef> {
         let column = self
             .batch
             .column_by_name(name)

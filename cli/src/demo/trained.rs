@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
-use arrow::array::{
-    Array, ArrayRef, AsArray, Float64Array, Int64Array, RecordBatch, RecordBatchReader, StringArray,
+use arrow_array::cast::AsArray;
+use arrow_array::types::Float64Type;
+use arrow_array::{
+    Array, ArrayRef, Float64Array, Int64Array, RecordBatch, RecordBatchReader, StringArray,
     TimestampMicrosecondArray,
 };
-use arrow::compute::{cast, concat_batches};
-use arrow::datatypes::{DataType, Float64Type};
+use arrow_cast::cast;
+use arrow_schema::DataType;
+use arrow_select::concat::concat_batches;
 use bytes::Bytes;
 use covey_proto::v1;
 use covey_proto::v1::value::Kind;
@@ -83,7 +86,7 @@ fn differences(served: &[&v1::Value], trained: &ArrayRef) -> Result<u64> {
     let same = |row: usize,
                 value: &v1::Value,
                 texts: Option<&StringArray>,
-                numbers: Option<&arrow::array::Float64Array>| {
+                numbers: Option<&arrow_array::Float64Array>| {
         match &value.kind {
             None => trained.is_null(row),
             Some(Kind::StringValue(text)) => {

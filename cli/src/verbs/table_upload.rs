@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch};
-use arrow::datatypes::{Field, Schema};
+use arrow_array::{ArrayRef, RecordBatch};
+use arrow_schema::{Field, Schema};
 use covey_client::Client;
 use covey_files::encode::DatasetWriter;
 use covey_files::{Batch, TableFile, Types, Wanted, arrow_array, arrow_type};

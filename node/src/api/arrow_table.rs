@@ -10,11 +10,11 @@ mod values;
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, NullArray, RecordBatch, RecordBatchOptions};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType as ArrowType, Field, Schema};
-use arrow::error::ArrowError;
+use arrow_array::{ArrayRef, NullArray, RecordBatch, RecordBatchOptions};
+use arrow_cast::cast;
 use arrow_ipc::writer::StreamWriter;
+use arrow_schema::ArrowError;
+use arrow_schema::{DataType as ArrowType, Field, Schema};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::value::Content;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray};
-use arrow::datatypes::{DataType as ArrowType, Field, Schema, SchemaRef};
+use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray};
+use arrow_schema::{DataType as ArrowType, Field, Schema, SchemaRef};
 use covey_files::pieces::PieceWriter;
 
 use crate::error::Failure;
@@ -133,8 +133,9 @@ impl Answered {
 
 #[cfg(test)]
 mod tests {
-    use arrow::array::{Array as _, AsArray as _};
-    use arrow::datatypes::Float64Type;
+    use arrow_array::Array as _;
+    use arrow_array::cast::AsArray as _;
+    use arrow_array::types::Float64Type;
 
     use super::*;
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use arrow::array::RecordBatch;
+use arrow_array::RecordBatch;
 use covey_cluster::Consistency;
 use covey_files::pieces::PieceWriter;
 use covey_state::GroupId;
@@ -198,7 +198,7 @@ fn split(batch: RecordBatch) -> Vec<RecordBatch> {
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::{ArrayRef, StringArray};
+    use arrow_array::{ArrayRef, StringArray};
 
     use super::*;
 

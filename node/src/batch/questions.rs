@@ -2,9 +2,10 @@
 //!
 //! Invariant: a value that cannot be read costs only its own row, which gets the reason.
 
-use arrow::array::{Array, AsArray, RecordBatch};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType as ArrowType, Schema};
+use arrow_array::cast::AsArray;
+use arrow_array::{Array, RecordBatch};
+use arrow_cast::cast;
+use arrow_schema::{DataType as ArrowType, Schema};
 use covey_files::{Others, Types, Wanted, cells, own_type};
 use covey_state::job::{BatchPrediction, RowTime};
 use covey_state::{DataType, Timestamp, Value};
@@ -207,7 +208,7 @@ pub(super) fn text_bytes(array: &dyn Array) -> u64 {
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::{ArrayRef, BooleanArray, Int64Array, StringArray, TimestampMicrosecondArray};
+    use arrow_array::{ArrayRef, BooleanArray, Int64Array, StringArray, TimestampMicrosecondArray};
 
     use super::*;
 

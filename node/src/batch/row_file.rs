@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use arrow::datatypes::SchemaRef;
+use arrow_schema::SchemaRef;
 use covey_state::registry::Artifact;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 

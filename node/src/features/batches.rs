@@ -1,7 +1,7 @@
 //! Reads the rows of a Parquet file in order, in batches of any requested size.
 
-use arrow::array::RecordBatch;
-use arrow::error::ArrowError;
+use arrow_array::RecordBatch;
+use arrow_schema::ArrowError;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 
 /// The unread part of a file.

@@ -4,9 +4,10 @@
 
 use std::ops::Range;
 
-use arrow::array::{ArrayRef, AsArray, RecordBatchReader};
-use arrow::datatypes::DataType as ArrowType;
-use arrow::error::ArrowError;
+use arrow_array::cast::AsArray;
+use arrow_array::{ArrayRef, RecordBatchReader};
+use arrow_schema::ArrowError;
+use arrow_schema::DataType as ArrowType;
 use covey_files::{inputs, written_type};
 use covey_ml::frame::{Column, Frame};
 use covey_state::DataType;

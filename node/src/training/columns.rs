@@ -1,6 +1,6 @@
 //! Selects the columns of a dataset that a model reads: the features of its service, with texts as categories.
 
-use arrow::datatypes::DataType as ArrowType;
+use arrow_schema::DataType as ArrowType;
 use covey_ml::Output;
 use covey_ml::feature::FeatureSpec;
 use covey_ml::model::Artifact;

@@ -2,8 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use arrow::array::{AsArray, RecordBatch};
-use arrow::datatypes::Float64Type;
+use arrow_array::RecordBatch;
+use arrow_array::cast::AsArray;
+use arrow_array::types::Float64Type;
 use covey_proto::inference::ModelMetadataRequest;
 use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceClient;
 use covey_proto::v1;

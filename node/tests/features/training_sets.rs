@@ -157,14 +157,14 @@ pub(crate) async fn download(mut registry: RegistryClient<Channel>, artifact: v1
 }
 
 fn parquet_floats(file: Vec<u8>, names: &[&str]) -> Vec<(String, Vec<f64>)> {
-    use arrow::array::AsArray;
+    use arrow_array::cast::AsArray;
     let reader =
         parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder::try_new(bytes::Bytes::from(file));
     let batches: Vec<_> = reader.unwrap().build().unwrap().map(Result::unwrap).collect();
     let numbers = |name: &str| {
         let column = batches[0].column_by_name(name).unwrap();
         column
-            .as_primitive::<arrow::datatypes::Float64Type>()
+            .as_primitive::<arrow_array::types::Float64Type>()
             .values()
             .to_vec()
     };

@@ -3,10 +3,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{
+use arrow_array::types::Int32Type;
+use arrow_array::{
     ArrayRef, DictionaryArray, Int32Array, RecordBatch, StringArray, TimestampMicrosecondArray,
 };
-use arrow::datatypes::Int32Type;
 use covey_proto::v1;
 use covey_proto::v1::spine::{FileSpine, Kind, ViewSpine};
 use covey_proto::v1::value::Kind as ValueKind;

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use arrow::array::{
-    Array as _, ArrayRef, AsArray as _, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray,
-};
-use arrow::compute::concat_batches;
-use arrow::datatypes::{Float64Type, Int64Type};
+use arrow_array::cast::AsArray as _;
+use arrow_array::types::{Float64Type, Int64Type};
+use arrow_array::{Array as _, ArrayRef, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
+use arrow_select::concat::concat_batches;
 use bytes::Bytes;
 use covey_files::encode;
 use covey_proto::v1;
@@ -119,7 +118,7 @@ async fn result(cluster: &Cluster, node: usize, job: &v1::Job) -> RecordBatch {
     concat_batches(&schema, &batches).unwrap()
 }
 
-fn numbers(rows: &RecordBatch, name: &str) -> arrow::array::Float64Array {
+fn numbers(rows: &RecordBatch, name: &str) -> arrow_array::Float64Array {
     rows.column_by_name(name)
         .unwrap()
         .as_primitive::<Float64Type>()
@@ -308,7 +307,7 @@ async fn a_training_set_is_predicted_for_as_of_the_times_of_its_examples() {
     let some: Vec<usize> = (0..found.num_rows()).step_by(37).collect();
     let trip = found.column_by_name("trip").unwrap().as_string::<i32>().clone();
     let asked = found.column_by_name("asked").unwrap();
-    let asked = asked.as_primitive::<arrow::datatypes::TimestampMicrosecondType>();
+    let asked = asked.as_primitive::<arrow_array::types::TimestampMicrosecondType>();
     let key = |row: &usize| Kind::StringValue(trip.value(*row).to_owned());
     let online = v1::PredictRequest {
         as_of_micros: some.iter().map(|row| asked.value(*row)).collect(),

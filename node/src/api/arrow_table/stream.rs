@@ -6,12 +6,12 @@ use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
-use arrow::buffer::Buffer;
-use arrow::datatypes::SchemaRef;
+use arrow_array::RecordBatch;
+use arrow_buffer::Buffer;
 use arrow_ipc::convert::fb_to_schema;
 use arrow_ipc::reader::read_record_batch;
 use arrow_ipc::{Message, MetadataVersion, root_as_message_with_opts};
+use arrow_schema::SchemaRef;
 use flatbuffers::VerifierOptions;
 
 /// What every message begins with, before the length of its description.

@@ -1,9 +1,9 @@
 //! Tables as Arrow: the same values as in columns, and nothing believed that a stream says of itself.
 
-use arrow::array::{
+use arrow_array::types::{Int32Type, Int64Type};
+use arrow_array::{
     DictionaryArray, LargeStringArray, ListArray, TimestampNanosecondArray, UInt8Array, UInt64Array,
 };
-use arrow::datatypes::{Int32Type, Int64Type};
 use covey_proto::v1::value::Kind;
 
 use super::*;

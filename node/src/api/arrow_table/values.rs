@@ -2,12 +2,13 @@
 //!
 //! Invariant: no value becomes another one, but that a nanosecond becomes its microsecond.
 
-use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray as _};
-use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{
-    DataType as ArrowType, Date32Type, Field, Float32Type, Float64Type, Int32Type, Int64Type, TimeUnit,
-    TimestampMicrosecondType,
+use arrow_array::cast::AsArray as _;
+use arrow_array::types::{
+    Date32Type, Float32Type, Float64Type, Int32Type, Int64Type, TimestampMicrosecondType,
 };
+use arrow_array::{Array, ArrayRef, ArrowPrimitiveType};
+use arrow_cast::{CastOptions, cast_with_options};
+use arrow_schema::{DataType as ArrowType, Field, TimeUnit};
 use bytes::Bytes;
 use covey_proto::v1;
 use covey_proto::v1::value::Kind;

@@ -1,8 +1,9 @@
 //! Reads the needed columns of a file of examples and converts them to values.
 
-use arrow::array::{Array, AsArray};
-use arrow::compute::cast;
-use arrow::datatypes::{DataType as ArrowType, Schema};
+use arrow_array::Array;
+use arrow_array::cast::AsArray;
+use arrow_cast::cast;
+use arrow_schema::{DataType as ArrowType, Schema};
 use covey_state::{DataType, Value};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
@@ -193,11 +194,11 @@ impl Column {
 mod tests {
     use std::sync::Arc;
 
-    use arrow::array::{
+    use arrow_array::types::Int32Type;
+    use arrow_array::{
         ArrayRef, Date32Array, DictionaryArray, Float32Array, Int32Array, LargeStringArray, RecordBatch,
         StringArray,
     };
-    use arrow::datatypes::Int32Type;
     use bytes::Bytes;
     use covey_state::Timestamp;
 
