@@ -12,9 +12,6 @@ use crate::contexts::{Context, Contexts, unknown};
 use crate::error::{CliError, chain};
 use crate::output::Output;
 
-/// The timeout of a call that scans much data and reports no progress meanwhile.
-const LONG: Duration = Duration::from_secs(6 * 3600);
-
 /// How long a node on this machine is waited for that does not listen yet: it may have been started a moment ago.
 const STARTING: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -203,13 +200,6 @@ impl From<ConnectError> for CliError {
             ),
         }
     }
-}
-
-/// A request with the timeout of a long scan, for calls that may take hours.
-pub fn patiently<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(LONG);
-    request
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@
 //! Invariant: a backup has its name only when all of it is there and durable; before that, `.unfinished` stands behind the name.
 
 mod check;
+mod error;
 mod moment;
 pub(crate) mod pieces;
 pub mod sealed;
@@ -24,7 +25,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::CliError;
+pub use error::{BackupError, chain};
 pub use moment::Moment;
 use sealed::Keys;
 use store::Store;
@@ -156,12 +157,12 @@ pub struct Backup {
 
 impl Backup {
     /// Opens the backup at `path`, or the newest one in the folder `path`.
-    pub fn open(path: &Path) -> Result<Self, CliError> {
+    pub fn open(path: &Path) -> Result<Self, BackupError> {
         let store = Store::of(path)?;
         if !Self::is_in(&store, path)? {
             let newest = Self::all_in(&store, path)?.pop();
             return newest.ok_or_else(|| {
-                CliError::refused(
+                BackupError::rejected(
                     format!("`{}` holds no backup", path.display()),
                     "name the folder that `covey backup create` wrote to, or one backup in it",
                 )
@@ -180,11 +181,11 @@ impl Backup {
     }
 
     /// Every backup in a folder, the newest last.
-    pub fn all(root: &Path) -> Result<Vec<Self>, CliError> {
+    pub fn all(root: &Path) -> Result<Vec<Self>, BackupError> {
         Self::all_in(&Store::of(root)?, root)
     }
 
-    fn all_in(store: &Store, root: &Path) -> Result<Vec<Self>, CliError> {
+    fn all_in(store: &Store, root: &Path) -> Result<Vec<Self>, BackupError> {
         let mut names = store.folders(root)?;
         names.sort_unstable();
         let mut backups = Vec::new();
@@ -197,16 +198,16 @@ impl Backup {
     }
 
     /// Whether a folder is that of a complete backup.
-    pub(crate) fn is_in(store: &Store, folder: &Path) -> Result<bool, CliError> {
+    pub(crate) fn is_in(store: &Store, folder: &Path) -> Result<bool, BackupError> {
         store.has(&folder.join(MANIFEST))
     }
 
-    fn named(store: &Store, root: &Path, name: String) -> Result<Self, CliError> {
+    fn named(store: &Store, root: &Path, name: String) -> Result<Self, BackupError> {
         let path = root.join(&name).join(MANIFEST);
         let text = store.open(&path).and_then(std::io::read_to_string);
         let text = text.map_err(|error| store.failed(&path, &error))?;
         let unusable = |reason: String| {
-            CliError::refused(
+            BackupError::rejected(
                 format!("`{}` cannot be read: {reason}", path.display()),
                 "use another backup, or the release that wrote this one",
             )
@@ -228,9 +229,9 @@ impl Backup {
     }
 
     /// The same backup, read with the right one of these keys if it is encrypted.
-    pub fn with_keys(self, keys: Keys) -> Result<Self, CliError> {
+    pub fn with_keys(self, keys: Keys) -> Result<Self, BackupError> {
         match &self.manifest.key {
-            Some(needed) if !keys.has(needed) => Err(CliError::refused(
+            Some(needed) if !keys.has(needed) => Err(BackupError::rejected(
                 format!(
                     "backup `{}` is encrypted with the key {needed}, which was not given",
                     self.name

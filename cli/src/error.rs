@@ -8,6 +8,8 @@ use covey_client::{code_of, hangs_up};
 use covey_proto::metadata;
 use tonic::{Code, Status};
 
+use crate::backup::BackupError;
+pub use crate::backup::chain;
 use covey_files::Fault;
 use covey_files::encode::EncodeError;
 
@@ -104,6 +106,15 @@ impl fmt::Display for CliError {
     }
 }
 
+impl From<BackupError> for CliError {
+    fn from(error: BackupError) -> Self {
+        match error.is_usage {
+            true => Self::usage(error.message, error.hint),
+            false => Self::refused(error.message, error.hint),
+        }
+    }
+}
+
 impl From<Status> for CliError {
     fn from(status: Status) -> Self {
         let what = status.message().to_owned();
@@ -169,21 +180,6 @@ impl From<Fault> for CliError {
     fn from(fault: Fault) -> Self {
         Self::refused(fault.what, fault.next)
     }
-}
-
-/// The message of an error, followed by those of its sources.
-pub fn chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        if !text.ends_with(&cause_text) {
-            text.push_str(": ");
-            text.push_str(&cause_text);
-        }
-        source = cause.source();
-    }
-    text
 }
 
 #[cfg(test)]

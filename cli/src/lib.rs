@@ -11,6 +11,7 @@ pub mod output;
 
 mod bench;
 mod cell;
+mod clock;
 mod consistency;
 mod contexts;
 mod curve;

@@ -45,7 +45,6 @@ use clap::Subcommand;
 
 use crate::access::Access;
 use crate::error::CliError;
-use crate::{bench, demo};
 
 /// What a client of a cluster can ask for, and what runs nodes of its own to show or measure something.
 #[derive(Debug, Subcommand)]
@@ -262,10 +261,6 @@ pub enum Verb {
             covey audit verify"
     )]
     Audit(audit::Audit),
-    /// Run the flights demo on its own local cluster
-    Demo(demo::verb::Demo),
-    /// Run benchmarks on this machine
-    Bench(bench::verb::Bench),
     /// Print the version
     Version(version::Version),
 }
@@ -312,8 +307,6 @@ impl Verb {
             Self::Token(verb) => verb.run(access).await,
             Self::Auth(verb) => verb.run(access).await,
             Self::Audit(verb) => verb.run(access).await,
-            Self::Demo(verb) => verb.run().await,
-            Self::Bench(verb) => verb.run().await,
             Self::Version(verb) => verb.run(access.output),
         }
     }

@@ -35,6 +35,7 @@ mod builder;
 mod client;
 mod refusal;
 mod table;
+mod timeout;
 mod transport;
 
 pub use builder::{Builder, ConnectError};
@@ -43,4 +44,5 @@ pub use covey_proto::v1;
 pub use covey_tls::{Files, Identity};
 pub use refusal::{code_of, hangs_up};
 pub use table::{TableBuilder, number};
+pub use timeout::with_long_timeout;
 pub use transport::Transport;

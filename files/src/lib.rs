@@ -4,6 +4,7 @@
 //! what the file says; a value that cannot be read costs only its own row, and the error names its line; a column that is not
 //! wanted never causes an error.
 
+pub mod address;
 mod array;
 mod batch;
 mod cell;

@@ -2,6 +2,7 @@
 //! metrics.
 
 mod arrow_table;
+mod body;
 mod connection;
 mod front;
 mod health;

@@ -2,7 +2,9 @@
 
 mod completion;
 mod fit;
+mod help;
 mod init;
+#[cfg(feature = "bench")]
 mod kv_node;
 mod mirror;
 mod recover;
@@ -12,12 +14,10 @@ mod start;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use covey_cli::access::Access;
 use covey_cli::error::CliError;
 use covey_cli::output::remark;
-
-use crate::error::Failure;
 
 /// The smallest number of worker threads; with at least two, one long poll does not block all tasks.
 const WORKERS_MIN: usize = 2;
@@ -61,7 +61,14 @@ enum Verb {
     Start(Box<start::Start>),
     #[command(flatten)]
     Client(Box<covey_cli::Verb>),
+    /// Run the flights demo on its own local cluster
+    #[cfg(feature = "demo")]
+    Demo(covey_demo::verb::Demo),
+    /// Run benchmarks on this machine
+    #[cfg(feature = "bench")]
+    Bench(covey_bench::verb::Bench),
     /// Run a key-value node for `covey bench consensus`
+    #[cfg(feature = "bench")]
     #[command(hide = true)]
     KvNode(kv_node::KvNode),
     /// Train a model with an external library on behalf of the parent node
@@ -75,8 +82,9 @@ enum Verb {
 }
 
 /// Parses the command line, runs the command and returns the exit code.
-pub(crate) fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+pub fn main() -> ExitCode {
+    let matches = help::group_subcommands(Cli::command()).try_get_matches();
+    let cli = match matches.and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches)) {
         Ok(cli) => cli,
         Err(error) => {
             let code = u8::try_from(error.exit_code()).unwrap_or(2);
@@ -118,6 +126,11 @@ async fn dispatch(cli: Cli) -> Result<(), CliError> {
         Verb::Mirror(verb) => verb.run(&access).await,
         Verb::Start(verb) => verb.run(access.token).await,
         Verb::Client(verb) => verb.run(&access).await,
+        #[cfg(feature = "demo")]
+        Verb::Demo(verb) => verb.run().await,
+        #[cfg(feature = "bench")]
+        Verb::Bench(verb) => verb.run().await,
+        #[cfg(feature = "bench")]
         Verb::KvNode(verb) => verb.run().await,
         Verb::Fit(verb) => verb.run(),
         Verb::RunExternal(verb) => verb.run().await,
@@ -125,15 +138,9 @@ async fn dispatch(cli: Cli) -> Result<(), CliError> {
     }
 }
 
-impl From<Failure> for CliError {
-    fn from(failure: Failure) -> Self {
-        Self::from(tonic::Status::from(failure))
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use clap::{Arg, CommandFactory};
+    use clap::Arg;
 
     use super::*;
     use crate::config::KeySource;

@@ -27,8 +27,8 @@ use crate::error::Failure;
 use crate::issuer::Issuer;
 use crate::memory::{MEMORY_MIN, memory_of_this_machine};
 use crate::trace::Collector;
+use covey_files::address::Address;
 use covey_proto::API_PORT;
-use covey_sources::Address;
 use covey_state::Length;
 use covey_tls::{Identity, Oldest};
 

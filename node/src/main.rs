@@ -63,6 +63,7 @@ mod memory;
 mod metrics;
 mod node_peer;
 mod peers;
+mod pipeline_trigger;
 mod pipelines;
 #[cfg(feature = "planted-bugs")]
 mod planted;

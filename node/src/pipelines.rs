@@ -25,10 +25,8 @@ use crate::context::Context;
 use crate::control::ControlState;
 use crate::declared::wait_until_known;
 use crate::error::Failure;
+use crate::pipeline_trigger::{self, deterministic_caller};
 use crate::supervisor;
-
-/// The time limit for one part of a run, after which the part is retried.
-const PART_LIMIT: Duration = Duration::from_secs(120);
 
 /// Starts the pipeline driver of this node.
 pub(crate) async fn spawn(context: &Context) -> Result<(), Failure> {
@@ -85,29 +83,8 @@ pub(crate) async fn start(
     as_of: Timestamp,
     trigger: String,
 ) -> Result<PipelineRun, Failure> {
-    let catalog = context.control.current();
-    let pipeline = catalog
-        .pipelines
-        .get(name)
-        .ok_or_else(|| context.control.missing("pipeline", name))?
-        .clone();
-    let command = Command::StartPipeline {
-        pipeline,
-        trigger,
-        as_of,
-    };
-    let id = caller.request_part(0);
-    let answered = context
-        .groups
-        .ask(caller, context.groups.group_of_name(name), id, command)
-        .await?;
-    match answered.answer {
-        Answer::Number(number) => run(context, caller, name, number).await,
-        other => Err(Failure::internal(
-            "starting a pipeline",
-            format!("unexpected answer {other:?}"),
-        )),
-    }
+    let number = pipeline_trigger::start(context, caller, name, as_of, trigger).await?;
+    run(context, caller, name, number).await
 }
 
 /// Starts the run that a schedule asks for at this time, unless a run as of then or later is there. Returns false if it has to wait for the
@@ -177,13 +154,4 @@ async fn run(context: &Context, caller: &Caller, name: &str, number: u64) -> Res
         Some(Record::PipelineRun(run)) => Ok(*run),
         _ => Err(Failure::not_found("pipeline run", format!("{name}/{number}"))),
     }
-}
-
-/// A caller for a driver, with a request id that is derived from the operation. So a repetition, even by another node, repeats
-/// the same request.
-pub(crate) fn deterministic_caller(what: &str, by: &str) -> Caller {
-    let digest = Digest::of(what.as_bytes());
-    let mut number = [0; 16];
-    number.copy_from_slice(&digest.as_bytes()[..16]);
-    Caller::new(u128::from_be_bytes(number), by, Instant::now() + PART_LIMIT)
 }

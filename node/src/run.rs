@@ -10,31 +10,28 @@ mod node;
 mod rebuild;
 mod recover;
 mod restore;
+mod server;
 mod services;
 mod settings;
 mod telemetry;
 
 use std::path::Path;
-use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use covey_state::{ClusterVersion, NodeId};
 use tokio::signal::unix::{SignalKind, signal};
 use uuid::Uuid;
 
-use crate::api::Ports;
 use crate::config::Config;
 use crate::identity::{DataDir, Founding, Identity};
 use crate::membership;
 pub use invitation::claim_certificate;
-use node::RunningNode;
 pub use recover::{Survey, recover, survey};
 pub use restore::restore;
+pub use server::Server;
 
 /// The id of the first node in a cluster.
 const FIRST_NODE: NodeId = NodeId::new(1);
-/// Time limit for a node to stop; after that it is aborted.
-const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 /// The parameters of a new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,7 +110,6 @@ impl Beginning {
 /// `beginning`.
 pub async fn start(config: Config, beginning: Beginning) -> anyhow::Result<()> {
     telemetry::install(&config)?;
-    let _attended = driver::attend().context("cannot start a thread")?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         "effective configuration:\n{config}"
@@ -128,37 +124,16 @@ pub async fn start(config: Config, beginning: Beginning) -> anyhow::Result<()> {
     };
     tokio::pin!(told);
 
-    let data = DataDir::lock(&config.data_dir)?;
-    let ports = Ports::bind(config.api_listen, config.peer_listen).await?;
-    let places = beginning.places();
-    let encryption = tokio::select! {
-        opened = encryption::unlock(&config, &data) => opened?,
+    let server = tokio::select! {
+        server = Server::start(config, beginning) => server?,
         () = &mut told => return Ok(()),
     };
-    let identity = tokio::select! {
-        identity = identify(&config, &data, beginning) => identity?,
-        () = &mut told => return Ok(()),
-    };
-    if config.serve_only && identity.founding.is_some() {
-        bail!("the first node of a cluster holds its data: start it without --serve-only");
-    }
-    let identity = data.begin(Identity {
-        encrypted: encryption.is_on(),
-        ..identity
-    })?;
-    // The start may have to wait for other nodes, so a signal can interrupt it.
-    let node = tokio::select! {
-        node = RunningNode::start(config, (data, encryption), identity, ports, places) => node?,
-        () = &mut told => return Ok(()),
-    };
-    let ended = tokio::select! {
-        ended = node.failure() => Err(ended),
+    let outcome = tokio::select! {
+        error = server.failure() => Err(error),
         () = &mut told => Ok(()),
     };
-    tracing::info!("stopping");
-    let stopped = tokio::time::timeout(STOP_LIMIT, node.stop()).await;
-    stopped.context("the node did not stop in time and was cut off")?;
-    ended
+    server.stop().await?;
+    outcome
 }
 
 async fn identify(config: &Config, data: &DataDir, beginning: Beginning) -> anyhow::Result<Identity> {

@@ -4,7 +4,6 @@
 //! whatever a table's own files say; a table whose rows cannot be told from its data files alone is refused by name. Backups in a
 //! store are written and read through [`Bucket`].
 
-mod address;
 mod bucket;
 mod delta;
 mod iceberg;
@@ -13,7 +12,7 @@ mod store;
 mod table;
 mod topic;
 
-pub use address::{Address, Folder, TopicName};
 pub use bucket::{Bucket, ObjectReader, ObjectWriter};
+pub use covey_files::address::{Address, Folder, TopicName};
 pub use table::{DataFile, Table};
 pub use topic::{Message, Partition, Topic};

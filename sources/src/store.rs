@@ -14,7 +14,7 @@ use object_store::path::Path as ObjectPath;
 use object_store::{ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
 use tokio::io::AsyncWriteExt as _;
 
-use crate::address::{Folder, is_below};
+use covey_files::address::{Folder, is_below};
 
 /// The most files of a folder, a log or a table.
 pub(crate) const FILES_MAX: usize = 1_000_000;

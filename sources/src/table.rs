@@ -4,9 +4,9 @@ use std::path::Path;
 
 use covey_files::{Fault, TableFile, Wanted, is_table};
 
-use crate::address::{Folder, is_below};
 use crate::store::Store;
 use crate::{delta, iceberg};
+use covey_files::address::{Folder, is_below};
 
 /// A folder of files, a table of Delta Lake or one of Iceberg, which is found out by what lies in it.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use rskafka::client::error::{Error, ProtocolError};
 use rskafka::client::partition::{OffsetAt, PartitionClient, UnknownTopicHandling};
 use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
 
-use crate::address::TopicName;
+use covey_files::address::TopicName;
 
 /// For how long a request is repeated, and how long one may take in all.
 const REPEATED_FOR: Duration = Duration::from_secs(5);

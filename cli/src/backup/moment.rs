@@ -13,7 +13,7 @@ use prost::Message as _;
 
 use super::sealed::Keys;
 use super::{Backup, Piece, describe_missing};
-use crate::error::CliError;
+use crate::backup::BackupError;
 
 /// A moment to which a cluster can be restored.
 #[derive(Debug, Clone)]
@@ -28,14 +28,14 @@ pub struct Moment {
 
 impl Moment {
     /// The cut of the backup at `path`, or of the newest one in that folder.
-    pub fn of_backup(path: &Path, keys: Keys) -> Result<Self, CliError> {
+    pub fn of_backup(path: &Path, keys: Keys) -> Result<Self, BackupError> {
         let base = Backup::open(path)?.with_keys(keys)?;
         let at = base.manifest.cut_micros.map(Timestamp::from_micros);
         Ok(Self { base, next: None, at })
     }
 
     /// A moment between two backups in the folder `root`.
-    pub fn between(root: &Path, at: Timestamp, keys: Keys) -> Result<Self, CliError> {
+    pub fn between(root: &Path, at: Timestamp, keys: Keys) -> Result<Self, BackupError> {
         let all = Backup::all(root)?;
         let spans = all.iter().filter_map(|next| {
             let base = all
@@ -45,7 +45,7 @@ impl Moment {
         });
         let Some((_, base, next)) = spans.rev().find(|(span, ..)| span.contains(&at.micros())) else {
             let (at, root) = (moment_text(at.micros()), root.display());
-            return Err(CliError::refused(
+            return Err(BackupError::rejected(
                 format!("no two backups in `{root}` have the logs for {at} between them"),
                 "`covey backup list` shows from when until when each restores; for a moment after the newest one, make another backup",
             ));

@@ -18,7 +18,7 @@ use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use super::store::Unfinished;
-use crate::error::CliError;
+use crate::backup::BackupError;
 
 const MARK: &[u8; 8] = b"covey-b\x01";
 const ID_BYTES: usize = 8;
@@ -38,14 +38,14 @@ pub struct KeyFile {
 
 impl KeyFile {
     /// The keys in the file; none if no file is named.
-    pub fn read(&self) -> Result<Keys, CliError> {
+    pub fn read(&self) -> Result<Keys, BackupError> {
         let Some(path) = &self.backup_key_file else {
             return Ok(Keys::default());
         };
-        let text = fs::read_to_string(path).map_err(|error| CliError::file(path, &error))?;
+        let text = fs::read_to_string(path).map_err(|error| BackupError::file(path, &error))?;
         Keys::parse(&text).map_err(|reason| {
             let what = format!("`{}` holds no key: {reason}", path.display());
-            CliError::refused(what, "make one with `openssl rand -hex 32`")
+            BackupError::rejected(what, "make one with `openssl rand -hex 32`")
         })
     }
 }

@@ -11,7 +11,7 @@ use covey_state::Digest;
 use super::sealed::{Keys, Target};
 use super::store::Store;
 use super::{Backup, FILES, Piece, UNFINISHED, stored_file};
-use crate::error::CliError;
+use crate::backup::BackupError;
 
 /// The shared contents of a folder that are encrypted with the same key, or not at all.
 pub(crate) struct Shelf<'a> {
@@ -34,7 +34,7 @@ impl<'a> Shelf<'a> {
     }
 
     /// Stores a content, unless it is there. Returns its name, and how many bytes that took.
-    pub(crate) fn put(&self, content: &[u8]) -> Result<(Piece, u64), CliError> {
+    pub(crate) fn put(&self, content: &[u8]) -> Result<(Piece, u64), BackupError> {
         let piece = Piece {
             sha256: Digest::of(content).to_string(),
             bytes: content.len() as u64,
@@ -49,7 +49,7 @@ impl<'a> Shelf<'a> {
     }
 
     /// Begins the content with this SHA-256; `None` if it is there.
-    pub(crate) fn begin(&self, sha256: &str) -> Result<Option<Target>, CliError> {
+    pub(crate) fn begin(&self, sha256: &str) -> Result<Option<Target>, BackupError> {
         let path = self.path(sha256);
         if self.store.has(&path)? {
             return Ok(None);
@@ -59,7 +59,7 @@ impl<'a> Shelf<'a> {
     }
 
     /// The error of a content that cannot be written.
-    pub(crate) fn failed(&self, sha256: &str, error: &io::Error) -> CliError {
+    pub(crate) fn failed(&self, sha256: &str, error: &io::Error) -> BackupError {
         self.store.failed(&self.path(sha256), error)
     }
 
@@ -105,12 +105,12 @@ impl Read for Joined<'_> {
 
 /// Deletes a backup, and every content that no other backup of its folder refers to, also of backups that were given up. Returns the bytes
 /// that became free.
-pub(crate) fn remove(backup: &Backup) -> Result<u64, CliError> {
+pub(crate) fn remove(backup: &Backup) -> Result<u64, BackupError> {
     let Backup { store, root, .. } = backup;
     let folders = store.folders(root)?;
     for folder in folders.iter().map(|name| root.join(name)) {
         if store.is_unfinished(&folder)? {
-            return Err(CliError::refused(
+            return Err(BackupError::rejected(
                 format!("`{}` is being written, or was not completed", folder.display()),
                 "wait until it is complete; if nobody writes it, delete that folder, then repeat the command",
             ));

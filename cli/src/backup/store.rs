@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use covey_sources::{Address, Bucket, Folder, ObjectWriter};
 
 use super::{MANIFEST, Manifest, UNFINISHED};
-use crate::error::{CliError, chain};
+use crate::backup::error::{BackupError, chain};
 
 /// A store has no empty folders, so this object stands in that of a backup that is being written.
 const BEGUN: &str = "begun";
@@ -32,7 +32,7 @@ pub(crate) enum Unfinished {
 
 impl Store {
     /// The store that a path of the command line lies in.
-    pub(crate) fn of(path: &Path) -> Result<Self, CliError> {
+    pub(crate) fn of(path: &Path) -> Result<Self, BackupError> {
         let Some(text) = path.to_str().filter(|text| text.contains("://")) else {
             return Ok(Self::Disk);
         };
@@ -45,14 +45,14 @@ impl Store {
             _ => format!("`{text}` is no place for backups"),
         };
         let next = "name a folder, or s3://BUCKET/PREFIX without `..` in it";
-        Err(CliError::usage(what, next))
+        Err(BackupError::usage(what, next))
     }
 
     /// The error of a file that cannot be read or written.
-    pub(crate) fn failed(&self, path: &Path, error: &io::Error) -> CliError {
+    pub(crate) fn failed(&self, path: &Path, error: &io::Error) -> BackupError {
         match self {
-            Self::Disk => CliError::file(path, error),
-            Self::Bucket(..) => CliError::refused(
+            Self::Disk => BackupError::file(path, error),
+            Self::Bucket(..) => BackupError::rejected(
                 format!("`{}`: {}", path.display(), chain(error)),
                 "check the address, and AWS_ENDPOINT_URL, AWS_REGION and the keys in the environment",
             ),
@@ -60,7 +60,7 @@ impl Store {
     }
 
     /// Whether a file is there.
-    pub(crate) fn has(&self, path: &Path) -> Result<bool, CliError> {
+    pub(crate) fn has(&self, path: &Path) -> Result<bool, BackupError> {
         match self {
             Self::Disk => Ok(path.exists()),
             Self::Bucket(bucket, top) => {
@@ -71,7 +71,7 @@ impl Store {
     }
 
     /// The path with the name of its last part spelled out, even if it is relative or ends in `..`.
-    pub(crate) fn absolute(&self, path: &Path) -> Result<PathBuf, CliError> {
+    pub(crate) fn absolute(&self, path: &Path) -> Result<PathBuf, BackupError> {
         match self {
             Self::Disk => path.canonicalize().map_err(|error| self.failed(path, &error)),
             Self::Bucket(..) => Ok(path.to_owned()),
@@ -79,7 +79,7 @@ impl Store {
     }
 
     /// The names of the folders in one. A prefix without any is refused as a missing folder is, because it may be misspelled.
-    pub(crate) fn folders(&self, folder: &Path) -> Result<Vec<String>, CliError> {
+    pub(crate) fn folders(&self, folder: &Path) -> Result<Vec<String>, BackupError> {
         let listed = || -> io::Result<Vec<String>> {
             let Self::Bucket(bucket, top) = self else {
                 let paths = entries(folder)?.into_iter().filter(|path| path.is_dir());
@@ -96,7 +96,7 @@ impl Store {
     }
 
     /// The files in the folders of a folder, with their lengths; in a store, all that are below it.
-    pub(crate) fn files(&self, folder: &Path) -> Result<Vec<(PathBuf, u64)>, CliError> {
+    pub(crate) fn files(&self, folder: &Path) -> Result<Vec<(PathBuf, u64)>, BackupError> {
         let listed = || -> io::Result<Vec<(PathBuf, u64)>> {
             if let Self::Bucket(bucket, top) = self {
                 let objects = bucket.below(key(top, folder)?)?.into_iter();
@@ -134,7 +134,7 @@ impl Store {
     }
 
     /// Deletes a file.
-    pub(crate) fn remove(&self, path: &Path) -> Result<(), CliError> {
+    pub(crate) fn remove(&self, path: &Path) -> Result<(), BackupError> {
         let removed = match self {
             Self::Disk => fs::remove_file(path),
             Self::Bucket(bucket, top) => key(top, path).and_then(|key| bucket.remove(key)),
@@ -143,7 +143,7 @@ impl Store {
     }
 
     /// Shows others that the backup with this path is being written, so that they delete nothing that it shares.
-    pub(crate) fn begin(&self, backup: &Path) -> Result<(), CliError> {
+    pub(crate) fn begin(&self, backup: &Path) -> Result<(), BackupError> {
         let folder = unfinished(backup);
         let begun = match self {
             Self::Disk => private_folder(&folder),
@@ -153,7 +153,7 @@ impl Store {
     }
 
     /// Whether this is the folder of a backup that was begun and not completed. Some stores go on listing a prefix without objects.
-    pub(crate) fn is_unfinished(&self, folder: &Path) -> Result<bool, CliError> {
+    pub(crate) fn is_unfinished(&self, folder: &Path) -> Result<bool, BackupError> {
         match self {
             _ if !folder.to_string_lossy().ends_with(UNFINISHED) => Ok(false),
             Self::Disk => self.has(folder),
@@ -162,14 +162,14 @@ impl Store {
     }
 
     /// Writes what a backup holds and gives it its name, durably. Everything else must be durable.
-    pub(crate) fn complete(&self, backup: &Path, manifest: &Manifest) -> Result<(), CliError> {
+    pub(crate) fn complete(&self, backup: &Path, manifest: &Manifest) -> Result<(), BackupError> {
         let folder = unfinished(backup);
         if !self.is_unfinished(&folder)? {
             let what = format!(
                 "`{}` was deleted meanwhile, so its files may be gone",
                 folder.display()
             );
-            return Err(CliError::refused(what, "repeat the command"));
+            return Err(BackupError::rejected(what, "repeat the command"));
         }
         let describe = |folder: &Path| -> io::Result<()> {
             let mut file = self.create(&folder.join(MANIFEST))?;
@@ -187,7 +187,7 @@ impl Store {
     }
 
     /// Deletes the folder of a backup, its description first.
-    pub(crate) fn remove_backup(&self, backup: &Path) -> Result<(), CliError> {
+    pub(crate) fn remove_backup(&self, backup: &Path) -> Result<(), BackupError> {
         self.remove(&backup.join(MANIFEST))?;
         match self {
             Self::Disk => fs::remove_dir_all(backup).map_err(|error| self.failed(backup, &error)),

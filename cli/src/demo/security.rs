@@ -11,7 +11,7 @@ use covey_state::window::HOUR;
 use covey_tls::{Authority, Holder, Signed};
 
 use super::processes::NodeProcess;
-use crate::verbs::token::now;
+use crate::clock::now;
 
 /// How long certificates are good.
 const LIFE: Duration = Duration::from_secs(86_400);

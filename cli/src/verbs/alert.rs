@@ -6,8 +6,8 @@ use covey_proto::v1::list_alert_rules_reply::Listed;
 use covey_state::Length;
 
 use super::doctor::word;
-use super::token::now;
 use crate::access::Access;
+use crate::clock::now;
 use crate::error::CliError;
 use crate::output::{Listing, moment, remark};
 

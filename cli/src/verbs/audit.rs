@@ -4,13 +4,14 @@ use std::fs::File;
 use std::io::{BufWriter, Write, stdout};
 use std::path::PathBuf;
 
+use covey_client::with_long_timeout;
 use covey_proto::v1;
 use covey_state::{Length, Timestamp};
 use serde_json::{Value as Json, json};
 
-use super::token::now;
-use crate::access::{Access, patiently};
+use crate::access::Access;
 use crate::cell::moment_option;
+use crate::clock::now;
 use crate::error::CliError;
 use crate::output::{Listing, moment};
 use covey_client::Client;
@@ -154,7 +155,11 @@ async fn each(
         by: which.by.or_else(|| access.typed_user()).unwrap_or_default(),
         object: which.object.unwrap_or_default(),
     };
-    let mut pages = client.audit().list_audit(patiently(request)).await?.into_inner();
+    let mut pages = client
+        .audit()
+        .list_audit(with_long_timeout(request))
+        .await?
+        .into_inner();
     while let Some(page) = pages.message().await? {
         page.records.into_iter().try_for_each(&mut take)?;
     }
@@ -190,7 +195,7 @@ fn line(record: v1::AuditRecord) -> Json {
 async fn verify(client: &Client, access: &Access) -> Result<(), CliError> {
     let reply = client
         .audit()
-        .verify_audit(patiently(v1::VerifyAuditRequest {}))
+        .verify_audit(with_long_timeout(v1::VerifyAuditRequest {}))
         .await?;
     let mut listing = Listing::new(&["group", "first", "last", "seal", "broken"]);
     let mut broken = None;

@@ -4,13 +4,14 @@ mod examples;
 
 use std::path::PathBuf;
 
+use covey_client::with_long_timeout;
 use covey_proto::v1;
 use covey_proto::v1::spine::{FileSpine, Kind, ServedSpine, ViewSpine};
 use covey_state::Timestamp;
 use serde_json::{Map, Value as Json};
 
 use super::artifact;
-use crate::access::{Access, patiently};
+use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{Card, Listing, Output, moment, remark, warn};
 use crate::{cell, progress};
@@ -273,7 +274,7 @@ async fn verify(client: &Client, dataset: Named, output: Output) -> Result<(), C
     };
     let reply = client
         .features()
-        .verify_dataset(patiently(request))
+        .verify_dataset(with_long_timeout(request))
         .await?
         .into_inner();
     waiting.finish_and_clear();

@@ -1,9 +1,10 @@
 //! `covey group`: shows the placement and the log positions of the groups, and moves replicas and leaders by hand.
 
+use covey_client::with_long_timeout;
 use covey_proto::v1;
 use covey_proto::v1::list_groups_reply::Replica;
 
-use crate::access::{Access, patiently};
+use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{Card, Listing, Output, remark, say};
 use crate::waiting::{Look, wait_for};
@@ -97,7 +98,7 @@ impl Group {
                 print(&show(&client, group).await?, access.output);
             }
             Self::Snapshot { group } => {
-                let request = patiently(v1::TakeSnapshotRequest { group });
+                let request = with_long_timeout(v1::TakeSnapshotRequest { group });
                 let reply = client.admin().take_snapshot(request).await?.into_inner();
                 let mut listing = Listing::new(&["group", "index"]);
                 listing.row([group.into(), reply.index.into()]);

@@ -7,8 +7,8 @@ use covey_state::window::DAY;
 use serde_json::Value as Json;
 
 use super::node::node_listing;
-use super::token::now;
 use crate::access::Access;
+use crate::clock::now;
 use crate::error::CliError;
 use crate::output::{Card, Output, remark, say};
 

@@ -5,6 +5,7 @@ use covey_state::access::Secret;
 use covey_state::{Length, Timestamp};
 
 use crate::access::Access;
+use crate::clock::now;
 use crate::error::CliError;
 use crate::output::{Card, Listing, moment, remark};
 
@@ -97,11 +98,4 @@ fn card(token: &v1::Token) -> Card {
         .with("role", token.role.clone())
         .with("state", token.state.clone())
         .with("expires", moment(token.expires_at_micros))
-}
-
-/// This machine's time.
-pub(crate) fn now() -> Timestamp {
-    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-    let micros = since.unwrap_or_default().as_micros();
-    Timestamp::from_micros(i64::try_from(micros).unwrap_or(i64::MAX))
 }

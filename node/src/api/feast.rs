@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use tonic::Status;
 
 use super::front::Guard;
-use super::inference::{receive_within, with_length};
+use crate::api::body::{receive_within, with_length};
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;

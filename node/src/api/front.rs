@@ -26,7 +26,7 @@ use uuid::Uuid;
 use super::connection::Delivery;
 use super::idle::{Bounds, UNPROVED_BYTES_MAX, bounded};
 use super::inflate::Encoding;
-use super::{inference, intake, mlflow};
+use super::{body, intake};
 use crate::access::Door;
 use crate::caller::{Caller, DEADLINE_DEFAULT};
 use crate::context::Context;
@@ -84,11 +84,18 @@ pub struct Gate {
     operated: Budget,
     outcomes: Outcomes,
     tracer: Tracer,
+    /// Formats errors on MLflow routes.
+    mlflow_error: fn(&Status) -> Response,
 }
 
 impl Gate {
     /// The gate of a node's port for clients, with all slots free.
-    pub fn new(context: Context, membership: Membership, door: Door) -> Self {
+    pub fn new(
+        context: Context,
+        membership: Membership,
+        door: Door,
+        mlflow_error: fn(&Status) -> Response,
+    ) -> Self {
         // Creates all counters at once: a rate cannot show the first event of a counter that appears with the value one.
         for method in METHODS.keys() {
             for code in ALARMING_CODES {
@@ -105,6 +112,7 @@ impl Gate {
             membership,
             entrance: Entrance::Clients,
             places: Places::default(),
+            mlflow_error,
             operated: Budget::new("requests of operators", OPERATED_BYTES, OPERATED_BYTES),
             outcomes: Outcomes::default(),
         }
@@ -167,7 +175,7 @@ pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Ne
     let answer = match entered {
         Err(failure) => {
             discard(request.into_body()).await;
-            Ok(refused(&call, failure))
+            Ok(refused(&gate, &call, failure))
         }
         Ok((place, guard)) => {
             request = place.receive(request.map(|body| bounded(body, bounds(&call))), streams);
@@ -179,7 +187,7 @@ pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Ne
     let late = || Failure::DeadlineExceeded {
         what: method.to_owned(),
     };
-    let mut response = answer.unwrap_or_else(|_| refused(&call, late()));
+    let mut response = answer.unwrap_or_else(|_| refused(&gate, &call, late()));
     if let Ok(id) = HeaderValue::from_str(id) {
         response.headers_mut().insert(REQUEST_ID, id);
     }
@@ -211,7 +219,7 @@ async fn answer(
     if let Some(form) = &call.form {
         request = match form.to_grpc(room, caller, request).await {
             Ok(request) => request,
-            Err(failure) => return refused(call, failure),
+            Err(failure) => return refused(gate, call, failure),
         };
     }
     if call.is_limited || is_read {
@@ -221,7 +229,7 @@ async fn answer(
             Ok(body) => body,
             Err((failure, rest)) => {
                 discard(rest).await;
-                return refused(call, *failure);
+                return refused(gate, call, *failure);
             }
         };
         request = Request::from_parts(head, body);
@@ -229,7 +237,7 @@ async fn answer(
     if let Some(guard) = guard {
         if let Err(failure) = guard.spend().await {
             discard(request.into_body()).await;
-            return refused(call, failure);
+            return refused(gate, call, failure);
         }
         request.extensions_mut().insert(guard);
     }
@@ -320,12 +328,12 @@ fn timeout_of(text: &str) -> Option<Duration> {
     }
 }
 
-fn refused(call: &Call, failure: Failure) -> Response {
+fn refused(gate: &Gate, call: &Call, failure: Failure) -> Response {
     let status = Status::from(failure);
     match (&call.form, call.is_http) {
         (Some(_), _) => connect::refusal(&status),
-        (None, true) if call.is_of_mlflow() => mlflow::refusal(&status),
-        (None, true) => inference::refusal(&status),
+        (None, true) if call.is_of_mlflow() => (gate.mlflow_error)(&status),
+        (None, true) => body::refusal(&status),
         (None, false) => status.into_http::<Body>().into_response(),
     }
 }

@@ -35,8 +35,6 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::serving::ReplicaTable;
 
-pub(super) use http::{compressed, receive_within, refusal, refused, text, with_length};
-
 /// The implementation of the protocol. Clones share it.
 #[derive(Clone)]
 pub(crate) struct InferenceApi {

@@ -20,9 +20,9 @@ use tonic::transport::server::TcpIncoming;
 
 use super::connection::{self, Room, UNREAD_MAX};
 use super::front::{self, Gate, check_page};
-use super::inference::refusal;
 use super::page::{file, page};
 use super::secured;
+use crate::api::body::refusal;
 use crate::error::chain;
 use crate::membership::report::certificate_ends_at;
 

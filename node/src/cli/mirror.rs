@@ -53,10 +53,17 @@ pub(super) enum MirrorVerb {
 impl MirrorVerb {
     pub(super) async fn run(self, access: &Access) -> Result<(), CliError> {
         match self {
-            Self::Follow { options } => follow(Config::resolve(options)?, access).await,
+            Self::Follow { options } => {
+                follow(Config::resolve(options).map_err(tonic::Status::from)?, access).await
+            }
             Self::Status { options } => status(&options.with_file()?.data_dir(), access.output),
             Self::Promote { accept_loss, options } => {
-                promote(Config::resolve(options)?, access, accept_loss).await
+                promote(
+                    Config::resolve(options).map_err(tonic::Status::from)?,
+                    access,
+                    accept_loss,
+                )
+                .await
             }
             Self::Fence { lift } => {
                 let (fenced, cluster_id) = (!lift, String::new());

@@ -28,7 +28,7 @@ pub(super) struct Recover {
 
 impl Recover {
     pub(super) async fn run(self, output: Output) -> Result<(), CliError> {
-        let config = Config::resolve(self.options)?;
+        let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
         let refused = |error: anyhow::Error| {
             CliError::refused(
                 format!("{error:#}"),

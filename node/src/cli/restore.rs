@@ -39,7 +39,7 @@ impl Restore {
             Some(at) => Moment::between(&self.backup, at, self.key.read()?)?,
             None => Moment::of_backup(&self.backup, self.key.read()?)?,
         };
-        let config = Config::resolve(self.options)?;
+        let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
         let data_dir = config.data_dir.display().to_string();
         let identity = run::restore(&config, &moment).await.map_err(|error| {
             CliError::refused(

@@ -34,7 +34,7 @@ impl Start {
             let claimed = run::claim_certificate(self.options.clone(), addresses, &invitation).await;
             claimed.map_err(not_started)?;
         }
-        let config = Config::resolve(self.options)?;
+        let config = Config::resolve(self.options).map_err(tonic::Status::from)?;
         let beginning = match (self.join, self.init) {
             (Some(addresses), _) => Beginning::Join { addresses, token },
             (None, Some(name)) => Beginning::Found(NewCluster::named(name)),

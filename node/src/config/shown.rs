@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use covey_sources::Address;
+use covey_files::address::Address;
 use covey_tls::{Identity, Oldest};
 
 use super::{Config, KeySource};

@@ -24,7 +24,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::{Failure, chain};
 use crate::group_client::same_named;
-use crate::{pipelines, registry};
+use crate::{pipeline_trigger, registry};
 
 /// How often the actor checks whether anything has been flushed.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -275,10 +275,10 @@ impl Scoring {
             alert.version,
             alert.window.micros()
         );
-        let caller = pipelines::deterministic_caller(&identity, "drift");
+        let caller = pipeline_trigger::deterministic_caller(&identity, "drift");
         let trigger = format!("drift of deployment {name}, version {}", alert.version);
-        match pipelines::start(&self.context, &caller, pipeline, as_of, trigger).await {
-            Ok(run) => tracing::info!(pipeline, run = run.number, "pipeline started by drift"),
+        match pipeline_trigger::start(&self.context, &caller, pipeline, as_of, trigger).await {
+            Ok(run) => tracing::info!(pipeline, run, "pipeline started by drift"),
             Err(Failure::Rejected(rejection)) => {
                 tracing::debug!(pipeline, %rejection, "pipeline not started")
             }

@@ -115,7 +115,12 @@ impl RunningNode {
         let tls = context.config.tls.clone();
         let observed = Observed::default();
         let door = Door::new(context.clone(), observed.clone(), identity.authentication);
-        let gate = Gate::new(context.clone(), membership.clone(), door);
+        let gate = Gate::new(
+            context.clone(),
+            membership.clone(),
+            door,
+            crate::api::mlflow::refusal,
+        );
         let peer_routes = services::peer_routes(&context, &membership, gate.clone());
         listening
             .serve((ports.peer, tls.clone()), Audience::Peers, peer_routes)

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
 use covey_client::Client;
+use covey_client::with_long_timeout;
 use covey_proto::{metadata, v1};
 use covey_state::Digest;
 use sha2::{Digest as _, Sha256};
 
-use crate::access::patiently;
 use crate::backup::shelf::Shelf;
 use crate::error::CliError;
 use crate::output::remark;
@@ -80,7 +80,7 @@ async fn fetch(client: &Client, shelf: &Shelf<'_>, artifact: &v1::Artifact) -> R
         return Ok(Some(0));
     };
     let unwritten = |error: std::io::Error| shelf.failed(sha256, &error);
-    let request = patiently(v1::DownloadArtifactRequest {
+    let request = with_long_timeout(v1::DownloadArtifactRequest {
         artifact: Some(artifact.clone()),
     });
     let bar = progress::bar(artifact.bytes, "downloading");

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use covey_client::Client;
+use covey_client::with_long_timeout;
 use covey_proto::convert::table;
 use covey_proto::v1;
 use serde_json::json;
 
 use super::{Rows, catalog, join_key_types};
-use crate::access::patiently;
 use crate::backup::sealed::KeyFile;
 use crate::cell;
 use crate::error::CliError;
@@ -46,7 +46,7 @@ impl Erase {
         };
         let batch = rows.read(join_key_types(&catalog(client).await?))?;
         let entities = Some(table::to_wire(batch.names, batch.columns));
-        let request = patiently(v1::EraseEntitiesRequest { entities });
+        let request = with_long_timeout(v1::EraseEntitiesRequest { entities });
         let reply = client.features().erase_entities(request).await?.into_inner();
         print(&reply, output);
         match backups {

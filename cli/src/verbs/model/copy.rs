@@ -6,12 +6,13 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 
 use covey_client::Client;
+use covey_client::with_long_timeout;
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
 use tonic::Code;
 
 use super::{VersionChoice, all_versions, card, version_of};
-use crate::access::{Access, patiently};
+use crate::access::Access;
 use crate::error::CliError;
 use crate::output::remark;
 use crate::verbs::artifact;
@@ -165,7 +166,11 @@ async fn register(
         model: model.to_owned(),
         spec: Some(spec),
     };
-    match to.registry().create_version(patiently(request.clone())).await {
+    match to
+        .registry()
+        .create_version(with_long_timeout(request.clone()))
+        .await
+    {
         Ok(version) => return Ok(version.into_inner()),
         Err(status) if status.code() != Code::NotFound => return Err(status.into()),
         Err(status) if !status.message().starts_with("model ") => {
@@ -181,7 +186,7 @@ async fn register(
     to.registry().create_model(made).await?;
     Ok(to
         .registry()
-        .create_version(patiently(request))
+        .create_version(with_long_timeout(request))
         .await?
         .into_inner())
 }

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use covey_client::Client;
+use covey_client::with_long_timeout;
 use covey_files::{Types, Wanted};
 use covey_proto::v1;
 
 use super::external::{External, ModelFile};
-use crate::access::patiently;
 use crate::error::CliError;
 use crate::verbs::{artifact, table_upload};
 
@@ -57,7 +57,7 @@ impl Import {
             files: self.external.upload(client).await?,
         };
         // Large models take long, and so do programs that must start first.
-        let registered = client.registry().import_model(patiently(request)).await?;
+        let registered = client.registry().import_model(with_long_timeout(request)).await?;
         Ok(registered.into_inner())
     }
 

@@ -8,10 +8,10 @@ use covey_state::access::{NODE, Secret};
 use covey_state::window::HOUR;
 use tonic::{Code, Status};
 
+use crate::clock::now;
 use crate::error::CliError;
 use crate::output::remark;
 use crate::verbs::cert::Folder;
-use crate::verbs::token::now;
 
 /// How long the token is good, in microseconds.
 const LIFE: i64 = HOUR;

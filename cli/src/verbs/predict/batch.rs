@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use covey_client::Client;
+use covey_client::with_long_timeout;
 use covey_files::{Types, Wanted};
 use covey_proto::v1;
 use covey_proto::v1::batch_prediction;
@@ -14,7 +15,6 @@ use covey_state::{DataType, Timestamp};
 
 use super::inputs::Inputs;
 use super::into_view;
-use crate::access::patiently;
 use crate::error::CliError;
 use crate::output::remark;
 use crate::verbs::dataset::Named;
@@ -182,7 +182,7 @@ impl BatchPrediction {
             id: id.clone(),
             spec: Some(spec),
         };
-        if let Err(status) = client.training().submit_job(patiently(request)).await {
+        if let Err(status) = client.training().submit_job(with_long_timeout(request)).await {
             let error = CliError::from(status);
             // If no answer came, the job may have been submitted.
             if !error.is_unavailable() {

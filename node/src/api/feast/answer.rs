@@ -13,7 +13,7 @@ use serde::{Serialize, Serializer};
 use super::INLINE_MAX;
 use super::reading::Found;
 use crate::access::Sight;
-use crate::api::inference::{compressed, text, with_length};
+use crate::api::body::{compressed, text, with_length};
 use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;

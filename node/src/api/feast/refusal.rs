@@ -4,7 +4,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value as Json, json};
 use tonic::Status;
 
-use crate::api::inference::{refusal, refused};
+use crate::api::body::{refusal, refused};
 use crate::error::Failure;
 
 /// The exception for everything that has none of its own.

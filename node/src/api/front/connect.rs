@@ -18,7 +18,7 @@ use futures::stream;
 use http_body_util::BodyExt as _;
 use tonic::{Code, Status};
 
-use crate::api::inference::{compressed, receive_within, refused, text, with_length};
+use crate::api::body::{compressed, receive_within, refused, text, with_length};
 use crate::caller::Caller;
 use crate::context::ComputePool;
 use crate::error::Failure;

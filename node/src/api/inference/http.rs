@@ -1,6 +1,5 @@
 //! The protocol over HTTP: version 2 with Triton's extensions, and KServe's version 1.
 
-mod body;
 mod models;
 mod predict;
 mod settings;
@@ -17,7 +16,7 @@ use tonic::Status;
 use super::InferenceApi;
 use crate::error::Failure;
 
-pub(in crate::api) use body::{compressed, receive_within, refusal, refused, text, with_length};
+use crate::api::body::{self, refusal};
 
 /// A model in the path of a request.
 #[derive(Debug, Clone, Deserialize)]

@@ -9,7 +9,7 @@ use covey_state::Rejection;
 use serde_json::json;
 use tonic::{Code, Status};
 
-use crate::api::inference::refused;
+use crate::api::body::refused;
 use crate::error::Failure;
 
 /// The reason why a request is not carried out.

@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::Value as Json;
 
 use super::refused::Refused;
-use crate::api::inference::with_length;
+use crate::api::body::with_length;
 
 /// An answer in JSON.
 pub(super) struct Reply(Vec<u8>);

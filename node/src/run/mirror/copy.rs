@@ -6,8 +6,8 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use covey_cli::access::patiently;
 use covey_client::Client;
+use covey_client::with_long_timeout;
 use covey_proto::v1::backup_part::Part;
 use covey_proto::{metadata, v1};
 use covey_state::GroupId;
@@ -28,7 +28,7 @@ pub(super) async fn group(
         fs::remove_dir_all(staging)?;
     }
     fs::create_dir_all(staging).with_context(|| format!("cannot make `{}`", staging.display()))?;
-    let request = patiently(v1::BackupGroupRequest { group: group.get() });
+    let request = with_long_timeout(v1::BackupGroupRequest { group: group.get() });
     let mut parts = source
         .cluster()
         .backup_group(request)
@@ -91,7 +91,7 @@ pub(super) async fn file(source: &Client, store: &ArtifactStore, file: &v1::Arti
         return Ok(());
     }
     let fetched = async {
-        let request = patiently(v1::DownloadArtifactRequest {
+        let request = with_long_timeout(v1::DownloadArtifactRequest {
             artifact: Some(file.clone()),
         });
         let mut parts = source

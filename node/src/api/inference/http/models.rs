@@ -12,9 +12,9 @@ use covey_proto::inference::{
 };
 use serde_json::{Value as Json, json};
 
-use super::body::{of_json, reply};
 use super::settings::object;
 use super::{Model, Refused};
+use crate::api::body::{of_json, reply};
 use crate::api::front::Guard;
 use crate::api::inference::InferenceApi;
 use crate::caller::Caller;

@@ -3,21 +3,24 @@
 use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, State};
-use axum::http::{Extensions, HeaderMap};
+use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
+use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 use covey_proto::convert::inference::json;
 use covey_proto::convert::inference::request::InferRequest;
 use tonic::Status;
 
-use super::body::{JSON_LENGTH, predictions, receive, reply, text};
 use super::{Model, Refused};
 use crate::access::Sight;
+use crate::api::body::{compressed, receive, reply, text, with_length};
 use crate::api::front::Guard;
 use crate::api::inference::InferenceApi;
 use crate::api::inference::infer::ELEMENT_BYTES;
 use crate::caller::Caller;
 use crate::error::Failure;
 
+/// The length of the JSON object in a body that has bytes after it.
+const JSON_LENGTH: HeaderName = HeaderName::from_static("inference-header-content-length");
 /// A list or an object in JSON takes as much as so many elements, even if it is nearly empty.
 const GROUP_ELEMENTS: usize = 5;
 /// So many bytes of texts take as much as an element.
@@ -118,6 +121,25 @@ pub(super) async fn call(
         )),
         _ => Ok(reply(&json::predict_answer(&api.infer(&caller, request).await?))),
     }
+}
+
+/// Builds a prediction response, compressed if it is large and the client accepts that. With `json_length`, binary tensor data follows
+/// the JSON object.
+fn predictions(request_headers: &HeaderMap, body: Vec<u8>, json_length: Option<usize>) -> Response {
+    let content_type = match json_length {
+        None => "application/json",
+        Some(_) => "application/octet-stream",
+    };
+    let (encoding, body) = compressed(text(request_headers, &ACCEPT_ENCODING), body);
+    let mut response = with_length(content_type, body);
+    let headers = response.headers_mut();
+    if let Some(encoding) = encoding {
+        headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding));
+    }
+    if let Some(length) = json_length {
+        headers.insert(JSON_LENGTH, length.into());
+    }
+    response
 }
 
 #[cfg(test)]

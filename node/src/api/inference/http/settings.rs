@@ -9,8 +9,8 @@ use axum::{Extension, Router};
 use covey_proto::inference::log_settings_response::setting_value::ParameterChoice;
 use serde_json::{Map, Value as Json, json};
 
-use super::body::{of_json, receive, reply};
 use super::{Model, Refused};
+use crate::api::body::{of_json, receive, reply};
 use crate::api::inference::{InferenceApi, settings};
 use crate::caller::Caller;
 use crate::error::Failure;

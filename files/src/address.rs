@@ -73,7 +73,7 @@ impl FromStr for Address {
 }
 
 /// Whether a path with slashes leads downwards only.
-pub(crate) fn is_below(path: &str) -> bool {
+pub fn is_below(path: &str) -> bool {
     path.split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
 

@@ -3,9 +3,7 @@
 use std::io::Write as _;
 
 use axum::body::{Body, Bytes};
-use axum::http::header::{
-    ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE,
-};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::BytesMut;
@@ -23,8 +21,6 @@ use crate::error::Failure;
 use crate::memory::{Budget, Purpose};
 use crate::peers::MESSAGE_BYTES_MAX;
 
-/// The length of the JSON object in a body that has bytes after it.
-pub(super) const JSON_LENGTH: HeaderName = HeaderName::from_static("inference-header-content-length");
 /// When to try again, in milliseconds, among the metadata of a refusal.
 const RETRY_AFTER_MS: &str = "retry-after-ms";
 
@@ -43,7 +39,7 @@ pub(in crate::api) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a
 }
 
 /// Receives a body and decompresses it. The memory for it is reserved first.
-pub(super) async fn receive(
+pub(crate) async fn receive(
     context: &Context,
     caller: &Caller,
     headers: &HeaderMap,
@@ -91,12 +87,12 @@ fn check(length: usize) -> Result<(), Failure> {
 }
 
 /// An answer in JSON.
-pub(super) fn reply(json: &Json) -> Response {
+pub(crate) fn reply(json: &Json) -> Response {
     of_json(StatusCode::OK, json)
 }
 
 /// The same with another status code.
-pub(super) fn of_json(code: StatusCode, json: &Json) -> Response {
+pub(crate) fn of_json(code: StatusCode, json: &Json) -> Response {
     let mut response = with_length("application/json", json.to_string().into_bytes());
     *response.status_mut() = code;
     response
@@ -109,25 +105,6 @@ pub(in crate::api) fn with_length(content_type: &'static str, body: Vec<u8>) -> 
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers.insert(CONTENT_LENGTH, length.into());
-    response
-}
-
-/// The answer to a request for predictions. With a `json_length`, there are bytes after the JSON object. A large answer is compressed
-/// if the client understands it.
-pub(super) fn predictions(asked: &HeaderMap, body: Vec<u8>, json_length: Option<usize>) -> Response {
-    let content_type = match json_length {
-        None => "application/json",
-        Some(_) => "application/octet-stream",
-    };
-    let (encoding, body) = compressed(text(asked, &ACCEPT_ENCODING), body);
-    let mut response = with_length(content_type, body);
-    let headers = response.headers_mut();
-    if let Some(encoding) = encoding {
-        headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding));
-    }
-    if let Some(length) = json_length {
-        headers.insert(JSON_LENGTH, length.into());
-    }
     response
 }
 
