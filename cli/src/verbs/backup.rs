@@ -13,7 +13,6 @@ use covey_files::moment_text;
 use covey_proto::v1;
 use covey_proto::v1::backup_part::Part;
 
-use super::token;
 use crate::access::Access;
 use crate::backup::sealed::{KeyFile, Keys};
 use crate::backup::shelf::{self, Shelf};
@@ -218,7 +217,7 @@ enum Past {
 
 /// Writes a backup and returns its name.
 async fn create(client: &Client, (root, keys): (&Path, &Keys), past: Past) -> Result<String, CliError> {
-    let begun_at = moment_text(token::now().micros());
+    let begun_at = moment_text(crate::clock::now().micros());
     // Colons are no part of names elsewhere.
     let name = begun_at
         .split('.')
