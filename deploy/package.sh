@@ -50,7 +50,6 @@ Installed-Size: $(du -sk "$root" | cut -f 1)
 Depends: $libraries
 Section: database
 Priority: optional
-Homepage: $(sed -n 's/^repository = "\(.*\)"$/\1/p' Cargo.toml)
 Description: feature store, model registry, trainer, model server and drift monitor
  One program that is the node of a replicated cluster and its command line.
 END
