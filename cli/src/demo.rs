@@ -1,4 +1,4 @@
-//! `covey demo`: replays a year of real flights through a cluster of real processes, and writes a report.
+//! `covey demo`: replays real flights through a cluster of real processes, and writes a report.
 //!
 //! The demo uses the public API like any other client. The numbers in its report are its own counts, not the cluster's metrics.
 
@@ -15,6 +15,7 @@ mod frame;
 mod heat;
 mod imported;
 mod page;
+mod period;
 mod prepared;
 mod processes;
 mod progress;
@@ -40,6 +41,7 @@ use anyhow::{Context, Result, bail};
 
 pub(crate) use cluster::{DemoCluster, settled};
 pub(crate) use fleet::Fleet;
+use period::Period;
 pub(crate) use prepared::{Prepared, Vectors};
 pub(crate) use processes::{NodeProcess, free_port};
 pub(crate) use security::Security;
@@ -50,6 +52,8 @@ use story::Story;
 pub(crate) struct DemoOptions {
     /// Whether to leave the cluster running at the end.
     pub keep: bool,
+    /// Whether to replay the full year.
+    pub full: bool,
     /// The folder for the nodes' data and for the report.
     pub dir: PathBuf,
     /// The folder with the definitions, and with the subfolders `data` and `models`; `None` means the flights example.
@@ -64,8 +68,9 @@ pub(crate) async fn run(options: DemoOptions) -> Result<()> {
         Some(named) => named,
         None => example::folder(&root)?,
     };
-    let year = story::read(&definitions).await?;
-    let mut story = Story::begin(&root, &definitions).await?;
+    let period = if options.full { Period::Full } else { Period::Short };
+    let year = story::read(&definitions, period).await?;
+    let mut story = Story::begin(&root, &definitions, period).await?;
     let told = story.tell(&year).await;
     match told {
         Ok(report) => {

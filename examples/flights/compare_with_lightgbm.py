@@ -2,7 +2,7 @@
 """Compares the demo's boosted trees with LightGBM's, trained on the same rows with the same parameters.
 
 Run it as `compare_with_sklearn.py`, with `lightgbm` installed, too. It prints the area under the ROC curve
-of each month from April to December, and what both gain over the logistic regression of the demo. It ends
+of each month that the demo served, and what both gain over the logistic regression of the demo. It ends
 with 1 when the mean of Covey's trees is more than --within below LightGBM's.
 """
 

@@ -49,7 +49,7 @@ def fetched(binary, dataset, folder):
 
 
 def served(binary, service, folder):
-    """The features of April to December as they were served, with the labels."""
+    """The features from April onward as they were served, with the labels."""
     name = f"{service}_served"
     spine = ["--spine-view", "flight_outcomes", "--timestamp", MOMENT, "--from", SINCE, "--until", UNTIL]
     covey(binary, "dataset", "build", name, "--service", service, "--label", LABEL, *spine)

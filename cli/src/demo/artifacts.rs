@@ -27,6 +27,7 @@ pub(super) async fn verify_all(fleet: &Fleet) -> Result<(usize, usize)> {
             .spec
             .as_ref()
             .with_context(|| format!("{owner} has no files"))?;
+        ensure!(!spec.artifacts.is_empty(), "{owner} has no files");
         for file in &spec.artifacts {
             verify(fleet, file).await.context(owner.clone())?;
         }
@@ -45,6 +46,8 @@ pub(super) async fn verify_all(fleet: &Fleet) -> Result<(usize, usize)> {
         )
         .await?;
     }
+    ensure!(!versions.is_empty(), "the cluster lists no model versions");
+    ensure!(!datasets.is_empty(), "the cluster lists no training sets");
     Ok((versions.len(), datasets.len()))
 }
 

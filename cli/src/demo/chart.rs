@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_chart_draws_every_line_and_escapes_names() {
-        let svg = chart(&Frame::new(&[]));
+        let svg = chart(&Frame::new(&[], super::super::period::Period::Full));
         assert_eq!(svg.matches("<polyline").count(), 2);
         assert!(svg.contains("a &lt; b") && svg.contains("y &amp; z"));
         assert!(!svg.contains("NaN"));

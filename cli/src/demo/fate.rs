@@ -12,13 +12,9 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::cluster::{self, DemoCluster};
+use super::period::Period;
 use super::progress::Voice;
-use super::timeline::mid_month;
 
-const KILL_MONTH: u32 = 5;
-const RESTART_MONTH: u32 = 6;
-const JOIN_MONTH: u32 = 7;
-const REMOVE_MONTH: u32 = 8;
 /// The number of nodes after the fourth has joined.
 const NODES_AT_MOST: usize = 4;
 
@@ -68,7 +64,7 @@ pub(super) struct Fate {
 
 impl Fate {
     /// Starts the task, which owns the cluster until [`Fate::end`]. The clock begins at `now`.
-    pub(super) fn begin(cluster: DemoCluster, root: PathBuf, now: i64, voice: Voice) -> Self {
+    pub(super) fn begin(cluster: DemoCluster, root: PathBuf, now: i64, period: Period, voice: Voice) -> Self {
         let (clock, time) = watch::channel(now);
         let (kill, killed) = watch::channel(None);
         let course = Course {
@@ -81,7 +77,7 @@ impl Fate {
         Self {
             clock,
             killed,
-            task: Some(tokio::spawn(course.run(root))),
+            task: Some(tokio::spawn(course.run(root, period))),
             done: None,
         }
     }
@@ -137,18 +133,19 @@ struct Course {
 }
 
 impl Course {
-    async fn run(mut self, root: PathBuf) -> Result<(DemoCluster, Fates)> {
-        self.middle_of(KILL_MONTH).await?;
+    async fn run(mut self, root: PathBuf, period: Period) -> Result<(DemoCluster, Fates)> {
+        let [kill_at, restart_at, join_at, remove_at] = period.node_changes();
+        self.wait_until(kill_at).await?;
         let (number, group, killed_at) = self.cluster.kill_busiest_leader().await?;
         let text = format!("node {number}, leader of busy group {group}, killed with SIGKILL");
         self.happened(What::Killed, text);
         self.kill.send_replace(Some(killed_at));
 
-        self.middle_of(RESTART_MONTH).await?;
+        self.wait_until(restart_at).await?;
         self.cluster.restart(number).await?;
         self.happened(What::Restarted, format!("node {number} started again"));
 
-        self.middle_of(JOIN_MONTH).await?;
+        self.wait_until(join_at).await?;
         self.happened(What::Joined, "a fourth node joins".to_owned());
         let started = Instant::now();
         self.cluster.join(&root).await?;
@@ -158,15 +155,15 @@ impl Course {
         let text = format!("the fourth node was up to date after {:.0} ms", millis(took));
         self.happened(What::CaughtUp, text);
 
-        self.middle_of(REMOVE_MONTH).await?;
+        self.wait_until(remove_at).await?;
         self.happened(What::Leaving, "the first node gives up its replicas".to_owned());
         self.cluster.remove_first().await?;
         self.happened(What::Removed, "the first node is removed".to_owned());
         Ok((self.cluster, self.fates))
     }
 
-    async fn middle_of(&mut self, month: u32) -> Result<()> {
-        let reached = self.time.wait_for(|at| *at >= mid_month(month)).await;
+    async fn wait_until(&mut self, due: i64) -> Result<()> {
+        let reached = self.time.wait_for(|at| *at >= due).await;
         reached.map(|_| ()).context("the year ended early")
     }
 

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::fate::{Event, What};
+use super::period::Period;
 use super::tally::FIRST_MONTH;
 use super::timeline::{mid_month, month_name, month_start};
 
@@ -16,9 +17,10 @@ pub(super) const BOTTOM: f64 = 34.0;
 /// Marks that are closer together share a line.
 const MARKS_APART: f64 = 48.0;
 
-/// The horizontal axis from April to December, with the events in that time.
+/// The horizontal axis from April to the end of the period, with the events in that time.
 pub(super) struct Frame {
     marks: Vec<(f64, What)>,
+    period: Period,
 }
 
 /// A time in the unit of the charts: days since the beginning of the year.
@@ -41,24 +43,24 @@ const fn word(what: What) -> &'static str {
 
 impl Frame {
     /// A frame with marks for these events.
-    pub(super) fn new(events: &[Event]) -> Self {
+    pub(super) fn new(events: &[Event], period: Period) -> Self {
         let marked = events.iter().filter(|event| !word(event.what).is_empty());
         Self {
             marks: marked.map(|event| (days(event.at_micros), event.what)).collect(),
+            period,
         }
     }
 
-    /// The horizontal position of a day.
-    #[allow(clippy::unused_self)]
+    /// The horizontal position of a day, clamped to the axis.
     pub(super) fn x(&self, day: f64) -> f64 {
-        let (from, until) = (days(month_start(FIRST_MONTH)), days(month_start(13)));
-        LEFT + (day - from) / (until - from) * (WIDTH - LEFT - RIGHT)
+        let (from, until) = (days(month_start(FIRST_MONTH)), days(self.period.end()));
+        LEFT + (day.clamp(from, until) - from) / (until - from) * (WIDTH - LEFT - RIGHT)
     }
 
     /// The labels of the months below the chart.
     pub(super) fn months(&self) -> String {
         let mut svg = String::new();
-        for month in FIRST_MONTH..=12 {
+        for month in FIRST_MONTH..=self.period.last_month() {
             let _ = write!(
                 svg,
                 "<text x=\"{:.1}\" y=\"{}\" class=\"tick middle\">{}</text><line x1=\"{left:.1}\" x2=\"{left:.1}\" \
@@ -120,13 +122,16 @@ mod tests {
             what,
             text: String::new(),
         };
-        let frame = Frame::new(&[
-            event(5, What::Killed),
-            event(6, What::Restarted),
-            event(7, What::CaughtUp),
-            event(8, What::Removed),
-            event(9, What::Retrained),
-        ]);
+        let frame = Frame::new(
+            &[
+                event(5, What::Killed),
+                event(6, What::Restarted),
+                event(7, What::CaughtUp),
+                event(8, What::Removed),
+                event(9, What::Retrained),
+            ],
+            Period::Full,
+        );
         let svg = frame.marks();
         assert_eq!(svg.matches("class=\"mark\"").count(), 3);
         assert_eq!(svg.matches("class=\"retrained\"").count(), 1);

@@ -5,9 +5,10 @@ use std::fmt::Write;
 
 use super::flights::DAY;
 use super::frame::{Frame, LEFT, RIGHT, WIDTH, days, escape};
+use super::period::Period;
 use super::report::DriftPoint;
 use super::tally::FIRST_MONTH;
-use super::timeline::{day, mid_month, month_name, month_start};
+use super::timeline::{day, mid_month, month_name};
 
 /// The number of features in the map; those that drifted most are shown.
 const FEATURES: usize = 14;
@@ -19,7 +20,7 @@ const TOP: f64 = 8.0;
 const NAMES: f64 = 262.0;
 
 /// The heat map of all drift reports.
-pub(super) fn figure(points: &[DriftPoint]) -> String {
+pub(super) fn figure(points: &[DriftPoint], period: Period) -> String {
     let features = worst(points);
     #[allow(clippy::cast_precision_loss)]
     let height = TOP + features.len() as f64 * ROW;
@@ -35,14 +36,14 @@ pub(super) fn figure(points: &[DriftPoint]) -> String {
             escape(&feature.replace("__", " · "))
         );
         for point in newest(points, feature) {
-            cell(point, y, &mut svg);
+            cell(point, y, period, &mut svg);
         }
     }
-    for month in FIRST_MONTH..=12 {
+    for month in FIRST_MONTH..=period.last_month() {
         let _ = write!(
             svg,
             "<text x=\"{:.1}\" y=\"{:.1}\" class=\"tick middle\">{}</text>",
-            x(days(mid_month(month))),
+            x(days(mid_month(month)), period),
             height + 18.0,
             month_name(month)
         );
@@ -80,9 +81,9 @@ fn newest<'p>(points: &'p [DriftPoint], feature: &str) -> impl Iterator<Item = &
     windows.into_values()
 }
 
-fn cell(point: &DriftPoint, y: f64, svg: &mut String) {
-    let from = x(days(point.window_start_micros.max(month_start(FIRST_MONTH))));
-    let until = x(days((point.window_start_micros + 7 * DAY).min(month_start(13))));
+fn cell(point: &DriftPoint, y: f64, period: Period, svg: &mut String) {
+    let from = x(days(point.window_start_micros), period);
+    let until = x(days(point.window_start_micros + 7 * DAY), period);
     let _ = write!(
         svg,
         "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{:.1}\" rx=\"2\" class=\"heat\" \
@@ -107,8 +108,8 @@ fn cell(point: &DriftPoint, y: f64, svg: &mut String) {
 }
 
 /// The horizontal position of a day, to the right of the names.
-fn x(day: f64) -> f64 {
-    let share = (Frame::new(&[]).x(day) - LEFT) / (WIDTH - LEFT - RIGHT);
+fn x(day: f64, period: Period) -> f64 {
+    let share = (Frame::new(&[], period).x(day) - LEFT) / (WIDTH - LEFT - RIGHT);
     NAMES + share * (WIDTH - NAMES - RIGHT)
 }
 
@@ -134,7 +135,7 @@ mod tests {
         assert_eq!(worst(&points), ["wild", "calm"]);
         let shown: Vec<u64> = newest(&points, "wild").map(|point| point.version).collect();
         assert_eq!(shown, [2]);
-        let svg = figure(&points);
+        let svg = figure(&points, Period::Full);
         assert_eq!(
             (
                 svg.matches("<rect").count(),

@@ -15,14 +15,15 @@ const STYLE: &str = include_str!("page.css");
 
 /// Renders the page.
 pub(super) fn render(report: &Report) -> String {
-    let frame = Frame::new(&report.events);
+    let frame = Frame::new(&report.events, report.period);
+    let live_months = report.period.live_months();
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
          content=\"width=device-width,initial-scale=1\"><meta name=\"color-scheme\" content=\"light dark\">\
-         <title>Covey: a year of flights</title><style>{STYLE}</style></head><body><header><h1>A year of flights through \
-         Covey</h1><p>Every flight that left New York from April to December 2013, predicted at its scheduled departure and \
-         before it landed, by a model trained on January to March, on a cluster that lost its busiest leader in May, got it \
-         back in June, grew in July and gave up its first node in August.</p></header><main>"
+         <title>Covey: flight delay demo</title><style>{STYLE}</style></head><body><header><h1>Flight delay prediction with \
+         Covey</h1><p>Every flight that left New York from {live_months} 2013, predicted at its scheduled departure and \
+         before it landed, by a model trained on January to March, on a cluster that lost its busiest leader, got it \
+         back, added a fourth node and removed its first.</p></header><main>"
     );
     page.push_str(&tiles(report));
     for chart in [
@@ -32,7 +33,7 @@ pub(super) fn render(report: &Report) -> String {
     ] {
         page.push_str(&chart.figure());
     }
-    page.push_str(&heat::figure(&report.drift));
+    page.push_str(&heat::figure(&report.drift, report.period));
     page.push_str(&latency(report, &frame).figure());
     page.push_str(&events(report));
     page.push_str(&months(report));

@@ -7,6 +7,7 @@ use covey_proto::v1;
 
 use super::cluster::DemoCluster;
 use super::flights::{DAY, Flight, Year};
+use super::period::Period;
 use super::replay::{self, Replay};
 use super::security::Security;
 use super::tally::Model;
@@ -118,7 +119,7 @@ impl Prepared {
 
 async fn load_january(cluster: &DemoCluster, year: &Year) -> Result<()> {
     let mut timeline = Timeline::without_corrections(year);
-    let mut replay = Replay::new(cluster.fleet.clone());
+    let mut replay = Replay::new(cluster.fleet.clone(), Period::Full);
     for day in 1..=DAYS {
         let stretch = timeline.next(month_start(1) + day * DAY);
         let mut batches = replay.features(&stretch);

@@ -13,6 +13,7 @@ use futures::future::try_join_all;
 
 use super::fleet::{Answer, Fleet};
 use super::flights::Flight;
+use super::period::Period;
 use super::rows::{self, Stream};
 use super::tally::{Asked, Model, is_sampled};
 use super::timeline::Stretch;
@@ -30,6 +31,7 @@ pub(super) type Answered<'y> = (Vec<&'y Flight>, Asked);
 /// Pushes data to the cluster and requests predictions.
 pub(super) struct Replay<'y> {
     fleet: Fleet,
+    period: Period,
     sequences: BTreeMap<Stream, u64>,
     /// For each group the highest log index of an acknowledged row. Every prediction reads at least this state.
     acknowledged: BTreeMap<u64, u64>,
@@ -55,9 +57,10 @@ pub(super) struct Pushed {
 
 impl<'y> Replay<'y> {
     /// A replay at its beginning.
-    pub(super) fn new(fleet: Fleet) -> Self {
+    pub(super) fn new(fleet: Fleet, period: Period) -> Self {
         Self {
             fleet,
+            period,
             sequences: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
             landed: Vec::new(),
@@ -213,7 +216,7 @@ impl<'y> Replay<'y> {
             as_of_micros: flights.iter().map(|flight| flight.scheduled).collect(),
             ids: flights.iter().map(|flight| flight.id.clone()).collect(),
             consistency: Some(self.at_least_acknowledged()),
-            return_features: model == Model::Retrained && is_sampled(flights),
+            return_features: model == Model::Retrained && is_sampled(flights, self.period.sample_one_in()),
             ..v1::PredictRequest::default()
         };
         let started = Instant::now();

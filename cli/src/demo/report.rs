@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::fate::Event;
 use super::page;
+use super::period::Period;
 use super::recount::Recount;
 use super::tally::{FIRST_MONTH, Model, Tally};
 use super::trained::Comparison;
@@ -17,6 +18,7 @@ use super::trained::Comparison;
 /// The events in the cluster during the demo, and what the cluster reports about itself.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
+    pub(super) period: Period,
     pub(super) failover_ms: f64,
     pub(super) join_catchup_ms: f64,
     pub(super) retries: u64,
@@ -69,6 +71,8 @@ pub(super) struct LivePoint {
 /// All results of the demo.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Report {
+    #[serde(skip)]
+    pub(super) period: Period,
     pub(super) rows_offered: u64,
     pub(super) rows_accepted: u64,
     pub(super) rows_rejected: u64,
@@ -131,6 +135,7 @@ impl Report {
         };
         let promoted = found.runs.iter().filter(|run| run.stage == "promoted").count() as u64;
         Ok(Self {
+            period: found.period,
             rows_offered: tally.offered,
             rows_accepted: tally.accepted,
             rows_rejected: tally.refused,
@@ -148,7 +153,7 @@ impl Report {
             served_values_compared: compared.values,
             served_values_different: compared.different,
             latency_ms: latency(None),
-            latency_ms_by_month: (FIRST_MONTH..=12)
+            latency_ms_by_month: (FIRST_MONTH..=found.period.last_month())
                 .map(|month| (month, latency(Some(month))))
                 .collect(),
             auc_by_month: tally.auc(Model::Retrained)?,
@@ -227,7 +232,10 @@ pub(super) mod tests {
             |value: f64| -> BTreeMap<u32, f64> { (FIRST_MONTH..=12).map(|month| (month, value)).collect() };
         let mut report = Report::new(
             &Tally::default(),
-            &Findings::default(),
+            &Findings {
+                period: Period::Full,
+                ..Findings::default()
+            },
             (Recount::default(), Comparison::default()),
         )
         .unwrap();

@@ -1,5 +1,5 @@
 //! The acts of the demo, in order: it forms a cluster, trains models on the first three months, and serves predictions from April
-//! to December while nodes are killed, restarted, added and removed, and while drift triggers retraining. At the end it checks
+//! onward while nodes are killed, restarted, added and removed, and while drift triggers retraining. At the end it checks
 //! everything.
 
 use std::path::{Path, PathBuf};
@@ -14,6 +14,7 @@ use super::failover::Failover;
 use super::fate::{Event, Fate, What, millis};
 use super::fleet::Fleet;
 use super::flights::{DAY, HOUR, Year};
+use super::period::Period;
 use super::progress::Act;
 use super::replay::{self, Pushed, Replay};
 use super::report::{Findings, Report};
@@ -33,8 +34,8 @@ const TRY: [&str; 7] = [
     "status",
     "model versions flight_delay",
     "model alias history flight_delay champion",
-    "feature get recount_origin --entity origin=JFK --as-of 2013-07-01T12:00:00Z",
-    "predict flight-delay-xgboost --as-of 2013-07-01T12:00:00Z --row origin=JFK dest=LAX carrier=UA tailnum=N14228 hour=9 \
+    "feature get recount_origin --entity origin=JFK --as-of 2013-05-01T12:00:00Z",
+    "predict flight-delay-xgboost --as-of 2013-05-01T12:00:00Z --row origin=JFK dest=LAX carrier=UA tailnum=N14228 hour=9 \
      day_of_week=monday distance=2475",
     "drift performance flight-delay",
     "pipeline runs",
@@ -55,7 +56,7 @@ pub(crate) struct Story {
 
 impl Story {
     /// Forms the cluster.
-    pub(crate) async fn begin(root: &Path, definitions: &Path) -> Result<Self> {
+    pub(crate) async fn begin(root: &Path, definitions: &Path, period: Period) -> Result<Self> {
         let act = Act::begin("Forming a cluster", 0);
         let cluster = DemoCluster::form(root).await?;
         act.end("3 nodes, 3 voters in every group");
@@ -65,7 +66,10 @@ impl Story {
             fleet: cluster.fleet.clone(),
             cluster: Some(cluster),
             tally: Tally::default(),
-            found: Findings::default(),
+            found: Findings {
+                period,
+                ..Findings::default()
+            },
             failover: None,
         })
     }
@@ -75,7 +79,7 @@ impl Story {
         self.define(&["entities.yaml", "views.yaml", "services.yaml"])
             .await?;
         let mut timeline = Timeline::new(year);
-        let mut replay = Replay::new(self.fleet.clone());
+        let mut replay = Replay::new(self.fleet.clone(), self.found.period);
         self.planes(year).await?;
         self.history(&mut timeline, &mut replay).await?;
         self.learn().await?;
@@ -169,12 +173,13 @@ impl Story {
         Ok(())
     }
 
-    /// April to December: predicts every flight while the cluster changes.
+    /// From April: predicts every flight while the cluster changes.
     async fn live<'y>(&mut self, timeline: &mut Timeline<'y>, replay: &mut Replay<'y>) -> Result<()> {
-        let (mut at, end) = (month_start(FIRST_MONTH), month_start(13));
-        let act = Act::begin("April to December: live", steps(end - at, DAY));
+        let period = self.found.period;
+        let (mut at, end) = (month_start(FIRST_MONTH), period.end());
+        let act = Act::begin(&format!("{}: live", period.live_months()), steps(end - at, DAY));
         let cluster = self.cluster.take().context("the cluster is in other hands")?;
-        let mut fate = Fate::begin(cluster, self.root.clone(), at, act.voice());
+        let mut fate = Fate::begin(cluster, self.root.clone(), at, period, act.voice());
         let (mut month, mut drift_at, mut day) = (FIRST_MONTH, at + DRIFT_EVERY, at);
         while at < end || !timeline.is_over() {
             fate.reached(at).await?;
@@ -187,7 +192,7 @@ impl Story {
                 drift_at += DRIFT_EVERY;
                 self.drift(replay, &act).await?;
             }
-            if month <= 12 && at >= month_start(month + 1) {
+            if month <= period.last_month() && at >= month_start(month + 1) {
                 act.say(&self.tally.month_line(month)?);
                 month += 1;
             }
@@ -343,10 +348,11 @@ impl Story {
 }
 
 /// Reads the year's data from the subfolder `data` of the definitions.
-pub(crate) async fn read(definitions: &Path) -> Result<Year> {
-    let act = Act::begin("Reading the year 2013", 0);
+pub(crate) async fn read(definitions: &Path, period: Period) -> Result<Year> {
+    let act = Act::begin("Reading the 2013 data", 0);
     let data = definitions.join("data");
-    let year = tokio::task::spawn_blocking(move || Year::load(&data)).await??;
+    let mut year = tokio::task::spawn_blocking(move || Year::load(&data)).await??;
+    period.truncate(&mut year);
     act.end(&format!(
         "{} flights, {} hours of weather",
         year.flights.len(),

@@ -14,8 +14,6 @@ use super::timeline::month_name;
 
 /// The first month in which flights are predicted.
 pub(super) const FIRST_MONTH: u32 = 4;
-/// One in this many requests is sampled, selected by the hash of its first flight's id.
-const SAMPLE_ONE_IN: u32 = 20;
 
 /// The deployments that predict every flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -60,10 +58,10 @@ impl Model {
 }
 
 /// Whether this request also asks for the features that the model saw, to compare them with a training set later.
-pub(super) fn is_sampled(flights: &[&Flight]) -> bool {
+pub(super) fn is_sampled(flights: &[&Flight], one_in: u32) -> bool {
     flights
         .first()
-        .is_some_and(|flight| crc32c::crc32c(flight.id.as_bytes()).is_multiple_of(SAMPLE_ONE_IN))
+        .is_some_and(|flight| crc32c::crc32c(flight.id.as_bytes()).is_multiple_of(one_in))
 }
 
 /// The answer to a prediction request.

@@ -12,6 +12,9 @@ pub struct Demo {
     /// Keep the cluster running after the demo finishes
     #[arg(long)]
     keep: bool,
+    /// Replay all of 2013 instead of January to May
+    #[arg(long)]
+    full: bool,
     /// Directory for node data and the report. Any previous demo in it is deleted
     #[arg(long, default_value = "covey-demo")]
     dir: PathBuf,
@@ -25,6 +28,7 @@ impl Demo {
     pub(crate) async fn run(self) -> Result<(), CliError> {
         let options = DemoOptions {
             keep: self.keep,
+            full: self.full,
             dir: self.dir,
             definitions: self.definitions,
         };

@@ -13,8 +13,6 @@ const AUC_MIN: f64 = 0.65;
 const WINDOWS_WORTH: f64 = 0.03;
 /// The number of nodes at the end: three, plus one that joined, minus one that was removed.
 const NODES: usize = 3;
-/// The number of months with predictions.
-const MONTHS: usize = 13 - FIRST_MONTH as usize;
 
 /// An error that lists all broken promises, if there are any.
 pub(super) fn of(report: &Report) -> Result<()> {
@@ -87,6 +85,7 @@ fn events(report: &Report) -> Vec<String> {
 
 /// Checks the quality of the models.
 fn quality(report: &Report) -> Vec<String> {
+    let months = (FIRST_MONTH..=report.period.last_month()).count();
     let mut broken = Vec::new();
     for (model, by_month) in [
         ("retrained", &report.auc_by_month),
@@ -95,9 +94,9 @@ fn quality(report: &Report) -> Vec<String> {
         ("of XGBoost", &report.auc_by_month_xgboost),
         ("of LightGBM", &report.auc_by_month_lightgbm),
     ] {
-        if by_month.len() != MONTHS {
+        if by_month.len() != months {
             broken.push(format!(
-                "{} months of the model {model}, not {MONTHS}",
+                "{} months of the model {model}, not {months}",
                 by_month.len()
             ));
         }
@@ -157,6 +156,12 @@ mod tests {
         assert!(broken(|report| report.recounted_values = 0).contains("0 values recounted"));
         assert!(broken(|report| report.labels_joined = 0).contains("0 labels joined"));
         assert!(broken(|report| report.auc_by_month.clear()).contains("0 months of the model retrained"));
+    }
+
+    #[test]
+    fn the_short_period_expects_two_months() {
+        let error = broken(|report| report.period = super::super::period::Period::Short);
+        assert!(error.contains("9 months") && error.contains("not 2"), "{error}");
     }
 
     #[test]
