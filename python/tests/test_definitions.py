@@ -149,3 +149,10 @@ def test_what_makes_no_sense_is_refused_by_name(wrong: object, named: str) -> No
     with pytest.raises(covey.InvalidError) as refused:
         wrong()
     assert named in refused.value.reason
+
+
+def test_cpu_and_processor_are_the_same_scaling_target() -> None:
+    assert covey.Scaling(max=3, cpu=0.5).wire().processor == 0.5
+    assert covey.Scaling(max=3, processor=0.5).wire().processor == 0.5
+    with pytest.raises(covey.InvalidError):
+        covey.Scaling(max=3, cpu=0.5, processor=0.5).wire()

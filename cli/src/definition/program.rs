@@ -45,7 +45,8 @@ pub(super) struct RunDefinition {
 #[serde(deny_unknown_fields)]
 struct ResourcesDefinition {
     memory: Option<String>,
-    processors: Option<u32>,
+    #[serde(alias = "processors")]
+    cpus: Option<u32>,
     time: Option<Length>,
 }
 
@@ -79,7 +80,7 @@ impl RunDefinition {
             environment: self.environment,
             files,
             memory_bytes: self.resources.memory.as_deref().map(bytes).transpose()?,
-            processors: self.resources.processors,
+            processors: self.resources.cpus,
             time_micros: self.resources.time.map(Length::micros),
             network: self.network.unwrap_or_default(),
             role: self.role.unwrap_or_default(),
@@ -104,4 +105,17 @@ fn bytes(text: &str) -> Result<u64, String> {
     let read = |(unit, size): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(size);
     let found = UNITS.into_iter().find_map(read);
     found.ok_or_else(|| format!("`memory` is `{text}`, and not a size such as 512MiB or 4GiB"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cpus_and_processors_are_the_same_field() {
+        let parse = |yaml: &str| serde_saphyr::from_str::<ResourcesDefinition>(yaml).ok();
+        assert_eq!(parse("cpus: 2").unwrap().cpus, Some(2));
+        assert_eq!(parse("processors: 2").unwrap().cpus, Some(2));
+        assert!(parse("{cpus: 2, processors: 3}").is_none());
+    }
 }

@@ -33,7 +33,8 @@ enum TargetDefinition {
     QueueMs(f64),
     LatencyMs(f64),
     InFlight(f64),
-    Processor(f64),
+    #[serde(alias = "processor")]
+    Cpu(f64),
 }
 
 const fn min_default() -> u32 {
@@ -61,7 +62,7 @@ impl TryFrom<ScalingDefinition> for v1::Scaling {
             TargetDefinition::QueueMs(millis) => Target::QueueMicros(micros(millis)?),
             TargetDefinition::LatencyMs(millis) => Target::LatencyMicros(micros(millis)?),
             TargetDefinition::InFlight(requests) => Target::InFlight(requests),
-            TargetDefinition::Processor(share) => Target::Processor(share),
+            TargetDefinition::Cpu(share) => Target::Processor(share),
         };
         let wire = Self {
             min: scaling.min,
@@ -121,11 +122,22 @@ mod tests {
     }
 
     #[test]
+    fn cpu_and_processor_are_the_same_target() {
+        for replicas in [
+            "{max: 3, target: {cpu: 0.5}}",
+            "{max: 3, target: {processor: 0.5}}",
+        ] {
+            let scaling = defined(replicas).unwrap().scaling.unwrap();
+            assert_eq!(scaling.target, Some(Target::Processor(0.5)));
+        }
+    }
+
+    #[test]
     fn what_makes_no_sense_is_refused_with_its_field() {
         for (replicas, told) in [
             ("many", "replicas"),
             ("{min: 0, target: {queue_ms: 5}}", "max"),
-            ("{max: 3, target: {cpu: 5}}", "cpu"),
+            ("{max: 3, target: {gpu: 5}}", "gpu"),
             ("{max: 3, target: {queue_ms: 0}}", "0 is not a time"),
             ("{max: 3, target: {queue_ms: 5}, mni: 1}", "mni"),
         ] {

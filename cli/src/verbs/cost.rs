@@ -21,7 +21,7 @@ use crate::output::{Listing, Output, measure, number, remark, say, say_json};
     covey cost --prices prices.yaml\n\n\
     Usage is measured since each node's last start. Storage figures are current.")]
 pub struct Cost {
-    /// YAML price list for estimating the monthly cost, with the keys `processor_hour` (one CPU hour), `stored_gib_month`,
+    /// YAML price list for estimating the monthly cost, with the keys `cpu_hour`, `stored_gib_month`,
     /// `moved_gib` and `million_requests`
     #[arg(long, value_name = "FILE")]
     prices: Option<PathBuf>,
@@ -69,12 +69,11 @@ impl Cost {
 
 /// The costs under the first of the titles kind, name and team.
 fn listing(costs: &[v1::Cost], named: &[&str], prices: Option<Prices>, output: Output) -> Listing {
-    let mut titles = [
-        named,
-        &["processor seconds", "requests", "bytes moved", "bytes stored"],
-    ]
-    .concat();
+    let mut titles = [named, &["cpu seconds", "requests", "bytes moved", "bytes stored"]].concat();
     titles.extend(prices.map(|_| "per month"));
+    // JSON also keeps the released name of `cpu_seconds`.
+    let is_json = output == Output::Json;
+    titles.extend(is_json.then_some("processor seconds"));
     let bytes = |bytes: u64| match output {
         Output::Table => Json::from(HumanBytes(bytes).to_string()),
         Output::Json => Json::from(bytes),
@@ -90,7 +89,15 @@ fn listing(costs: &[v1::Cost], named: &[&str], prices: Option<Prices>, output: O
             bytes(cost.stored_bytes),
         ];
         let price = prices.map(|prices| measure(prices.per_month(cost), output));
-        listing.row(names.into_iter().take(named.len()).chain(figures).chain(price));
+        let alias = is_json.then(|| number(counted.processor_seconds));
+        listing.row(
+            names
+                .into_iter()
+                .take(named.len())
+                .chain(figures)
+                .chain(price)
+                .chain(alias),
+        );
     }
     listing
 }

@@ -57,7 +57,7 @@ pub struct Deploy {
     /// Number of replicas, spread across nodes
     #[arg(long, default_value_t = 1)]
     replicas: u32,
-    /// Autoscale between MIN and MAX replicas to meet a per-replica target: queue_ms, latency_ms or in_flight
+    /// Autoscale between MIN and MAX replicas to meet a per-replica target: queue_ms, latency_ms, in_flight or cpu
     #[arg(long, value_name = "MIN..MAX:TARGET=NUMBER", conflicts_with = "replicas")]
     scale: Option<String>,
     /// Maximum number of queued requests per replica

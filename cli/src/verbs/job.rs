@@ -294,7 +294,7 @@ fn batch_card(job: &v1::Job, spec: &v1::JobSpec, batch: &v1::BatchPrediction) ->
 pub(crate) fn card(job: &v1::Job, output: Output) -> Card {
     let spec = job.spec.clone().unwrap_or_default();
     if let Some(run) = &spec.run {
-        return program::card(job, run);
+        return program::card(job, run, output);
     }
     if let Some(batch) = &spec.batch {
         return batch_card(job, &spec, batch);

@@ -118,6 +118,8 @@ async fn a_command_runs_within_its_limits_with_a_token_that_ends_with_it() {
     std::fs::write(folder.path().join("job.yaml"), definitions).unwrap();
     std::fs::write(folder.path().join("train.sh"), SCRIPT).unwrap();
     covey(&["apply", "-f", "job.yaml"]);
+    let job = covey(&["job", "show", "first", "--output", "json"]);
+    assert!(job.contains("\"cpus\": 1") && job.contains("\"processors\": 1"));
     let log = covey(&["job", "logs", "first"]);
     for part in [
         "memory 4194304, processors 1, depth 3, faults unset",

@@ -137,6 +137,13 @@ async fn prices_give_an_estimate(cluster: &Cluster) {
     let view = line(&by_bytes, "view", "trips");
     assert!((per_month(view) - whole(view, "bytes_stored") as f64).abs() < 0.5);
 
+    for prices in ["cpu_hour: 1", "processor_hour: 1"] {
+        let by_cpu = json(&with_prices(cluster, prices, "json").await);
+        let model = line(&by_cpu, "model", "delay");
+        assert!(per_month(model) > 0.0, "{model}");
+        assert_eq!(model["cpu_seconds"], model["processor_seconds"]);
+    }
+
     let by_requests = json(&with_prices(cluster, "million_requests: 1000000", "json").await);
     let nodes = by_requests["nodes"].as_array().unwrap();
     let seconds = |node: usize| nodes[node]["counted_seconds"].as_f64().unwrap();
@@ -145,7 +152,7 @@ async fn prices_give_an_estimate(cluster: &Cluster) {
     let requests = per_month(line(&by_requests, "model", "delay"));
     assert!(possible.contains(&requests), "{by_requests:#}");
 
-    let documented = &MANUAL[MANUAL.find("processor_hour:").unwrap()..];
+    let documented = &MANUAL[MANUAL.find("cpu_hour:").unwrap()..];
     let table = with_prices(cluster, documented.split("```").next().unwrap(), "table").await;
     let table = String::from_utf8(table.stdout).unwrap();
     println!("{table}");

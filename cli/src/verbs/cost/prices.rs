@@ -13,7 +13,8 @@ const GIB: f64 = 1_073_741_824.0;
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Prices {
-    processor_hour: f64,
+    #[serde(alias = "processor_hour")]
+    cpu_hour: f64,
     stored_gib_month: f64,
     moved_gib: f64,
     million_requests: f64,
@@ -23,13 +24,12 @@ impl Prices {
     pub(super) fn read(path: &Path) -> Result<Self, CliError> {
         let text = std::fs::read_to_string(path).map_err(|error| CliError::file(path, &error))?;
         let wrong = |what: String| {
-            let next =
-                "give `processor_hour`, `stored_gib_month`, `moved_gib` and `million_requests` as numbers";
+            let next = "give `cpu_hour`, `stored_gib_month`, `moved_gib` and `million_requests` as numbers";
             CliError::usage(format!("file `{}`: {what}", path.display()), next)
         };
         let prices: Self = serde_saphyr::from_str(&text).map_err(|error| wrong(error.to_string()))?;
         for (field, price) in [
-            ("processor_hour", prices.processor_hour),
+            ("cpu_hour", prices.cpu_hour),
             ("stored_gib_month", prices.stored_gib_month),
             ("moved_gib", prices.moved_gib),
             ("million_requests", prices.million_requests),
@@ -45,7 +45,7 @@ impl Prices {
 
     pub(super) fn per_month(&self, cost: &v1::Cost) -> f64 {
         let monthly = cost.monthly.unwrap_or_default();
-        monthly.processor_seconds / 3_600.0 * self.processor_hour
+        monthly.processor_seconds / 3_600.0 * self.cpu_hour
             + cost.stored_bytes as f64 / GIB * self.stored_gib_month
             + monthly.moved_bytes as f64 / GIB * self.moved_gib
             + monthly.requests as f64 / 1e6 * self.million_requests

@@ -22,10 +22,10 @@ pub(super) fn read(text: &str) -> Result<v1::Scaling, CliError> {
         "queue_ms" => Target::QueueMicros(micros(number).map_err(wrong)?),
         "latency_ms" => Target::LatencyMicros(micros(number).map_err(wrong)?),
         "in_flight" => Target::InFlight(number),
-        "processor" => Target::Processor(number),
+        "cpu" | "processor" => Target::Processor(number),
         other => {
             return Err(wrong(format!(
-                "`{other}` is neither queue_ms, latency_ms, in_flight nor processor"
+                "`{other}` is neither queue_ms, latency_ms, in_flight nor cpu"
             )));
         }
     };
@@ -47,7 +47,7 @@ pub(super) fn shown(card: Card, scaling: Option<&v1::Scaling>, scaled: Option<&v
         Some(Target::QueueMicros(micros)) => format!("{} in the queue", time(*micros)),
         Some(Target::LatencyMicros(micros)) => format!("{} for an answer", time(*micros)),
         Some(Target::InFlight(requests)) => format!("{requests} in flight"),
-        Some(Target::Processor(share)) => format!("{share} of a processor"),
+        Some(Target::Processor(share)) => format!("{share} of a CPU"),
         None => String::new(),
     };
     let card = card
@@ -67,6 +67,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn cpu_and_processor_are_the_same_target() {
+        for text in ["1..3:cpu=0.5", "1..3:processor=0.5"] {
+            assert_eq!(read(text).unwrap().target, Some(Target::Processor(0.5)));
+        }
+    }
+
+    #[test]
     fn limits_and_a_target_are_needed() {
         let scaling = read("0..20:queue_ms=5").unwrap();
         assert_eq!((scaling.min, scaling.max), (0, 20));
@@ -74,7 +81,7 @@ mod tests {
         for wrong in [
             "20",
             "0..20",
-            "0..20:cpu=5",
+            "0..20:gpu=5",
             "0..20:queue_ms=0",
             "a..b:in_flight=2",
         ] {

@@ -23,8 +23,8 @@ pub(super) async fn logs(client: &Client, id: String, output: Output) -> Result<
 }
 
 /// The attributes of such a job.
-pub(super) fn card(job: &v1::Job, program: &v1::Program) -> Card {
-    Card::default()
+pub(super) fn card(job: &v1::Job, program: &v1::Program, output: Output) -> Card {
+    let card = Card::default()
         .with("job", job.id.clone())
         .with("state", state_text(job))
         .with("reason", job.reason.clone())
@@ -32,7 +32,7 @@ pub(super) fn card(job: &v1::Job, program: &v1::Program) -> Card {
         .with("command", program.command.clone())
         .with("files", program.files.keys().cloned().collect::<Vec<_>>())
         .with("memory", program.memory_bytes())
-        .with("processors", program.processors())
+        .with("cpus", program.processors())
         .with("time", window_text(program.time_micros()))
         .with("network", program.network.clone())
         .with("role", program.role.clone())
@@ -40,5 +40,10 @@ pub(super) fn card(job: &v1::Job, program: &v1::Program) -> Card {
         .with("attempt", job.epoch)
         .with("submitted", moment(job.submitted_at_micros))
         .with("updated", moment(job.updated_at_micros))
-        .with("submitted by", job.submitted_by.clone())
+        .with("submitted by", job.submitted_by.clone());
+    match output {
+        // JSON also keeps the released name of `cpus`.
+        Output::Json => card.with("processors", program.processors()),
+        Output::Table => card,
+    }
 }

@@ -98,8 +98,8 @@ class Scaling:
     """Autoscaling between `min` and `max` replicas.
 
     The target is one of `queue_ms` (time waiting for a replica), `latency_ms` (request latency), `in_flight`
-    (requests per replica) or `processor` (fraction of one CPU per replica). The deployment scales down only
-    after fewer replicas have been sufficient for the duration `calm`.
+    (requests per replica) or `cpu` (fraction of one CPU per replica). The deployment scales down only
+    after fewer replicas have been sufficient for the duration `calm`. `processor` is an alias of `cpu`.
     """
 
     max: int
@@ -107,15 +107,16 @@ class Scaling:
     queue_ms: float | None = None
     latency_ms: float | None = None
     in_flight: float | None = None
+    cpu: float | None = None
     processor: float | None = None
     calm: Length | None = None
 
     def wire(self) -> serving.Scaling:
         """Converts this definition to its protobuf message."""
-        if [self.queue_ms, self.latency_ms, self.in_flight, self.processor].count(None) != 3:
+        if [self.queue_ms, self.latency_ms, self.in_flight, self.cpu, self.processor].count(None) != 4:
             raise InvalidError(
                 "replicas that follow the load have one target",
-                "give `queue_ms`, `latency_ms`, `in_flight` or `processor`",
+                "give `queue_ms`, `latency_ms`, `in_flight` or `cpu`",
             )
         return serving.Scaling(
             min=self.min,
@@ -123,7 +124,7 @@ class Scaling:
             queue_micros=None if self.queue_ms is None else round(self.queue_ms * 1_000),
             latency_micros=None if self.latency_ms is None else round(self.latency_ms * 1_000),
             in_flight=self.in_flight,
-            processor=self.processor,
+            processor=self.processor if self.cpu is None else self.cpu,
             calm_micros=None if self.calm is None else micros_of("calm", self.calm),
         )
 
