@@ -41,7 +41,7 @@ def test_the_page_shows_what_the_api_says(browser: Browser, address: str) -> Non
     groups = browser.open(f"{address}#/cluster", "Groups")
     assert all(f"g{replica.get('group', 0)}" in groups for replica in replicas)
     browser.run("document.dispatchEvent(new KeyboardEvent('keydown', { key: '8', bubbles: true }))")
-    assert browser.until("Processor time").startswith("Usage")
+    assert browser.until("CPU time").startswith("Usage")
     assert not browser.problems
 
 
@@ -57,7 +57,7 @@ def test_a_view_has_its_newest_row_and_its_distributions(
     client.push("shown", rows, event_time="2026-01-01T12:00:00Z")
     profile = ask(address, "Features/ProfileView", {"view": "shown"})
     assert (profile["entities"], profile["complete"]) == ("3", True)
-    text = browser.open(f"{address}#/features/shown", "Refused rows")
+    text = browser.open(f"{address}#/features/shown", "Rejected rows")
     assert "9.5" in text
     assert "66.7 %" in text
     assert browser.run("document.querySelectorAll('.bins rect').length") == len(profile["columns"][0]["bins"])
@@ -131,7 +131,7 @@ def test_a_guarded_page_wants_a_token_and_keeps_it_for_the_tab(browser: Browser,
         ends = {"expiresAtMicros": str(int((time.time() + 3600) * 1e6))}
         ask(address, "Access/CreateToken", {"name": "root", "role": "admin", "secretSha256": digest, **ends})
         ask(address, "Access/SetAccessSettings", {"authentication": True})
-        assert "covey token create" in browser.open(address, "Who are you?")
+        assert "covey token create" in browser.open(address, "Sign in")
         field, button = "document.getElementById('token')", "document.querySelector('#content button')"
         browser.run(f"{field}.value = 'covey_made-up'; {button}.click()")
         browser.until("token")

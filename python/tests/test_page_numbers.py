@@ -276,7 +276,7 @@ def test_verdicts_alerts_and_quality_are_those_of_the_api(page: Page, cluster: C
     scores = listed("ListDrift", "reports")[-1]["scores"]
     page.open("drift", "most drifted feature")
     row = page.table("Deployments")["past"]
-    assert (row["verdict"], row["drifted features"]) == (
+    assert (row["status"], row["drifted features"]) == (
         "drifted",
         f"{total(scores, 'drifted')} of {len(scores)}",
     )
@@ -314,11 +314,11 @@ def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, c
     assert_says(page.legend("Requests per second"), {"requests": 30 / seconds})
     assert_says(page.legend("Latency"), latencies(ranges(now) - ranges(before)))
 
-    page.open("deployments", "lately")
+    page.open("deployments", "trend")
     cluster.predict(20)
     seconds = page.step()
     before, now = (counted(each, "deployment", "live") for each in page.answers("Cluster/GetActivity"))
-    rows, lately = page.table("Served"), latencies(ranges(now) - ranges(before))
+    rows, lately = page.table("Deployments"), latencies(ranges(now) - ranges(before))
     assert_says(rows["live"], {"requests per second": 20 / seconds, **lately})
     assert_says(rows["past"], {"requests per second": 0})
 
@@ -332,7 +332,7 @@ def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page,
         counted(each, "call", "covey.v1.Serving/Predict") for each in page.answers("Cluster/GetActivity")[-2:]
     )
     lately = latencies(ranges(now) - ranges(before))
-    numbers = {"Nodes that answer": 2, "Requests per second": 24 / seconds, "Latency, p99": lately["p99"]}
+    numbers = {"Reachable nodes": 2, "Requests per second": 24 / seconds, "Latency, p99": lately["p99"]}
     assert_says(page.tiles(), numbers)
     assert_says(page.legend("Latency"), lately)
     assert_says(page.table("Deployments")["live"], {"requests per second": 24 / seconds})
@@ -347,7 +347,7 @@ def test_usage_is_the_sum_of_what_the_nodes_tell(page: Page) -> None:
     (activity,) = page.answers("Cluster/GetActivity")
     nodes = activity["nodes"]
     sums = {
-        "Processor time": total(nodes, "processorSeconds"),
+        "CPU time": total(nodes, "processorSeconds"),
         "Memory": total(nodes, "memoryBytes"),
         "Stored": total(page.answers("Cluster/ListGroups")[-1]["replicas"], "bytes"),
         "Requests": total([call for node in nodes for call in node["calls"]], "requests"),
@@ -355,12 +355,12 @@ def test_usage_is_the_sum_of_what_the_nodes_tell(page: Page) -> None:
     assert_says(page.tiles(), sums)
     for node, row in zip(nodes, page.table("Nodes").values(), strict=True):
         running, computing = node["runningSeconds"], node["processorSeconds"]
-        times = {"running for": running, "processor time": computing, "of one core": computing / running}
+        times = {"uptime": running, "CPU time": computing, "CPU usage": computing / running}
         assert_says(row, {**times, "memory": int(node["memoryBytes"])})
     for name in ("past", "live"):
         records = counted(activity, "deployment", name)
         versions = [version for record in records for version in record.get("versions", [])]
-        work = {"rows": total(versions, "rows"), "computed for": total(versions, "computedSeconds")}
+        work = {"rows": total(versions, "rows"), "inference time": total(versions, "computedSeconds")}
         assert_says(page.table("Models")[name], {"requests": total(records, "requests"), **work})
 
 
@@ -377,9 +377,9 @@ def test_usage_has_the_calls_that_took_longest_and_who_has_asked(page: Page, clu
     for name, row in rows.items():
         counts = {
             "requests": total(calls[name], "requests"),
-            "refused or failed": total(calls[name], "failed"),
+            "rejected or failed": total(calls[name], "failed"),
         }
-        assert_says(row, {**counts, **latencies(ranges(calls[name])), "together": seconds[name]})
+        assert_says(row, {**counts, **latencies(ranges(calls[name])), "total time": seconds[name]})
     records = page.answers("Audit/ListNewestAudit")[-1]["records"]
     callers = {
         by: total([each for each in records if each["by"] == by], "times")

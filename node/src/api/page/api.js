@@ -1,12 +1,12 @@
-// Calls of the API: the same JSON over HTTP that everybody can use, see docs/reference/api.md.
+// Client for the public JSON-over-HTTP API; see docs/reference/api.md.
 
-/** What a call answers. Whole numbers of 64 bits are texts, and fields with their defaults are left out. @typedef {any} Reply */
+/** An API response. 64-bit integers are strings, and default values are omitted. @typedef {any} Reply */
 
-/** Where the token is kept: for this tab only. */
-const PLACE = 'covey-token';
+/** The token's key in per-tab session storage. */
+const TOKEN_KEY = 'covey-token';
 
-/** A refusal of the node; `unavailable` if there was no answer. */
-export class Refusal extends Error {
+/** An API error. The code is `unavailable` if there was no response. */
+export class ApiError extends Error {
   /**
    * @param {string} code
    * @param {string} message
@@ -17,17 +17,17 @@ export class Refusal extends Error {
   }
 }
 
-/** What whoever looks at the page may not ask. It is not asked again, because every denial is a record of the audit trail. */
+/** Denied requests. They are not retried, because every denial adds an audit record. */
 const denied = new Set();
 
 export const token = {
-  get: () => sessionStorage.getItem(PLACE) ?? '',
+  get: () => sessionStorage.getItem(TOKEN_KEY) ?? '',
   /** @param {string} text Empty: none. */
   set: (text) => {
     denied.clear();
-    kept.clear();
-    if (text) sessionStorage.setItem(PLACE, text);
-    else sessionStorage.removeItem(PLACE);
+    cache.clear();
+    if (text) sessionStorage.setItem(TOKEN_KEY, text);
+    else sessionStorage.removeItem(TOKEN_KEY);
   },
 };
 
@@ -43,50 +43,50 @@ export async function call(method, request = {}) {
   if (token.get()) headers.authorization = `Bearer ${token.get()}`;
   const sent = { method: 'POST', headers, body: JSON.stringify(request) };
   const response = await fetch(`covey.v1.${method}`, sent).catch(() => {
-    throw new Refusal('unavailable', 'The node does not answer.');
+    throw new ApiError('unavailable', 'The node is not responding.');
   });
-  const strange = { code: 'internal', message: `The node has answered with ${response.status}.` };
-  const reply = await response.json().catch(() => strange);
-  if (!response.ok) throw new Refusal(reply.code, reply.message);
+  const fallback = { code: 'internal', message: `The node returned HTTP ${response.status}.` };
+  const reply = await response.json().catch(() => fallback);
+  if (!response.ok) throw new ApiError(reply.code, reply.message);
   return reply;
 }
 
 /**
- * The same, or `null` if whoever looks at the page may not make it, or there is no such thing.
+ * Like `call`, but returns `null` if permission is denied or the object does not exist.
  * @param {string} method
  * @param {object} [request]
  * @returns {Promise<Reply | null>}
  */
-export async function perhaps(method, request) {
-  const asked = method + JSON.stringify(request);
-  if (denied.has(asked)) return null;
-  return call(method, request).catch((refusal) => {
-    if (refusal.code === 'permission_denied') denied.add(asked);
-    else if (!['not_found', 'failed_precondition'].includes(refusal.code)) throw refusal;
+export async function tryCall(method, request) {
+  const key = method + JSON.stringify(request);
+  if (denied.has(key)) return null;
+  return call(method, request).catch((error) => {
+    if (error.code === 'permission_denied') denied.add(key);
+    else if (!['not_found', 'failed_precondition'].includes(error.code)) throw error;
     return null;
   });
 }
 
-/** How old an answer of `seldom` may be, in milliseconds. */
-const SELDOM = 15_000;
-/** What was asked seldom. @type {Map<string, {at: number, reply: Promise<Reply | null>}>} */
-const kept = new Map();
+/** Cache TTL in milliseconds. */
+const CACHE_TTL_MS = 15_000;
+/** Cached responses by method. @type {Map<string, {at: number, reply: Promise<Reply | null>}>} */
+const cache = new Map();
 
 /**
- * The same with an answer that may be some seconds old, for what costs more than it changes.
+ * Like `tryCall`, but cached. For expensive calls whose results change slowly.
  * @param {string} method
  */
-export function seldom(method) {
-  const known = kept.get(method);
-  if (known && known.at > Date.now() - SELDOM) return known.reply;
-  const reply = perhaps(method);
-  kept.set(method, { at: Date.now(), reply });
-  reply.catch(() => kept.delete(method));
+export function cachedCall(method) {
+  const entry = cache.get(method);
+  if (entry && entry.at > Date.now() - CACHE_TTL_MS) return entry.reply;
+  const reply = tryCall(method);
+  cache.set(method, { at: Date.now(), reply });
+  reply.catch(() => cache.delete(method));
   return reply;
 }
 
 /**
- * A list of a reply: an empty one is left out there.
+ * A repeated field, which the API omits when empty.
  * @param {any} value
  * @returns {any[]}
  */

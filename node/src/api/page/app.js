@@ -1,13 +1,13 @@
-// The page itself: which section is shown, when it is asked for anew, and who looks at it.
+// Web UI entry point: routing, polling and sign-in.
 
-import { Refusal, call, perhaps, token } from './api.js';
+import { ApiError, call, token, tryCall } from './api.js';
 import { audit } from './audit.js';
 import { cluster } from './cluster.js';
 import { deployments } from './deployments.js';
 import { h, show } from './dom.js';
 import { drift } from './drift.js';
 import { features } from './features.js';
-import { forget } from './live.js';
+import { clearSamples } from './live.js';
 import { models } from './models.js';
 import { overview } from './overview.js';
 import { at, badge, empty, head, prose } from './parts.js';
@@ -16,23 +16,23 @@ import { usage } from './usage.js';
 
 /** @typedef {import('./parts.js').Section} Section */
 
-/** The sections by the first part of their addresses. @type {Record<string, Section>} */
+/** Sections by the first segment of their route. @type {Record<string, Section>} */
 const SECTIONS = { '': overview, cluster, features, models, deployments, drift, runs, usage, audit };
 
-/** Where the chosen colours are kept. */
-const COLOURS = 'covey-colours';
+/** The theme's key in local storage. */
+const THEME_KEY = 'covey-colours';
 
 const side = /** @type {HTMLElement} */ (document.getElementById('side'));
 const content = /** @type {HTMLElement} */ (document.getElementById('content'));
 
-/** What the shown content was made for; an answer for another address comes too late. */
+/** The route currently rendered. */
 let shown = '';
 /** @type {number | undefined} */
 let next;
 /** @type {{name: string, who: any}} */
-let known = { name: '', who: null };
+let session = { name: '', who: null };
 
-/** The parts of the address behind `#/`. */
+/** The route segments after `#/`. */
 function path() {
   try {
     return location.hash.replace(/^#\/?/, '').split('/').map(decodeURIComponent);
@@ -41,7 +41,7 @@ function path() {
   }
 }
 
-/** Asks for the section at the present address, and shows it. */
+/** Fetches and renders the current route. */
 async function refresh() {
   clearTimeout(next);
   const [first, ...rest] = path();
@@ -49,116 +49,116 @@ async function refresh() {
   const address = location.hash;
   if (address !== shown) content.setAttribute('aria-busy', 'true');
   const found = section
-    ? await section.show(rest).catch(excuse)
-    : [head('Nothing is here', 'The address of this page has no meaning.'), h('p', h('a', { href: '#/' }, 'To the overview'))];
+    ? await section.show(rest).catch(errorView)
+    : [head('Page not found', 'This URL does not match any section.'), h('p', h('a', { href: '#/' }, 'Go to the overview'))];
   if (address !== location.hash) return;
   if (address !== shown) content.replaceChildren();
   show(content, found);
   content.removeAttribute('aria-busy');
   shown = address;
-  document.title = [...path().filter(Boolean).reverse(), known.name, 'Covey'].filter(Boolean).join(' · ');
-  // Asking again would not help, and every denial is a record of the audit trail.
-  if (content.querySelector('.refused')) return;
+  document.title = [...path().filter(Boolean).reverse(), session.name, 'Covey'].filter(Boolean).join(' · ');
+  // Retrying would not help, and every denial adds an audit record.
+  if (content.querySelector('.denied')) return;
   next = setTimeout(() => document.hidden || refresh(), (section?.every ?? 60) * 1e3);
 }
 
 /**
- * What is shown instead of a section that the node has refused.
+ * Renders an API error in place of a section.
  * @param {unknown} failure
  */
-function excuse(failure) {
-  if (!(failure instanceof Refusal)) throw failure;
-  if (failure.code === 'unauthenticated') return door(failure.message);
+function errorView(failure) {
+  if (!(failure instanceof ApiError)) throw failure;
+  if (failure.code === 'unauthenticated') return loginForm(failure.message);
   if (failure.code === 'permission_denied')
-    return h('div.refused', head('Not for you', 'Your role does not include this.'), h('p', prose(failure.message)));
+    return h('div.denied', head('Permission denied', 'Your role does not allow this.'), h('p', prose(failure.message)));
   if (failure.code === 'not_found')
-    return [head('Not there', prose(failure.message)), h('p', h('a', { href: '#/' }, 'To the overview'))];
-  return [head('No answer', 'The page asks again by itself.'), empty(failure.message, 'covey status')];
+    return [head('Not found', prose(failure.message)), h('p', h('a', { href: '#/' }, 'Go to the overview'))];
+  return [head('Request failed', 'Retrying automatically.'), empty(failure.message, 'covey status')];
 }
 
 /**
- * Asks for a token.
+ * The sign-in form.
  * @param {string} reason
  */
-function door(reason) {
+function loginForm(reason) {
   const had = token.get() !== '';
   const field = /** @type {HTMLInputElement} */ (
     h('input', { id: 'token', type: 'password', autocomplete: 'off', required: true, spellcheck: 'false' })
   );
-  const enter = async (/** @type {Event} */ event) => {
+  const signIn = async (/** @type {Event} */ event) => {
     event.preventDefault();
     const typed = /** @type {HTMLInputElement} */ (document.getElementById('token'));
     token.set(typed.value.trim());
     typed.value = '';
-    await begin();
+    await initialize();
   };
   return h(
-    'form.door.refused',
-    { onsubmit: enter },
-    h('h1', 'Who are you?'),
-    h('p', 'This cluster wants a token. It is kept for this tab only.'),
+    'form.login.denied',
+    { onsubmit: signIn },
+    h('h1', 'Sign in'),
+    h('p', 'This cluster requires a token. It is stored for this tab only.'),
     h('label', { for: 'token' }, 'Token'),
     field,
-    h('button', 'Enter'),
-    had ? h('p.wrong', { role: 'alert' }, reason) : null,
-    h('p.quiet', 'Whoever runs the cluster makes one for you:'),
+    h('button', 'Sign in'),
+    had ? h('p.error', { role: 'alert' }, reason) : null,
+    h('p.quiet', 'An administrator can create a token with:'),
     h('code', 'covey token create my-browser --role viewer --expires 30d'),
   );
 }
 
-/** Finds out who looks at the page, and shows everything anew. */
-async function begin() {
-  forget();
+/** Identifies the user and renders the whole UI. */
+async function initialize() {
+  clearSamples();
   shown = '';
-  const who = await call('Access/WhoAmI').catch((refusal) => refusal);
-  const isKnown = who.code !== 'unauthenticated';
-  const status = isKnown && (await perhaps('Cluster/GetStatus').catch(() => null));
-  known = { name: status?.name ?? '', who: who instanceof Refusal ? null : who };
+  const who = await call('Access/WhoAmI').catch((error) => error);
+  const isAuthenticated = who.code !== 'unauthenticated';
+  const status = isAuthenticated && (await tryCall('Cluster/GetStatus').catch(() => null));
+  session = { name: status?.name ?? '', who: who instanceof ApiError ? null : who };
   menu();
-  if (isKnown) await refresh();
-  else content.replaceChildren(door(who.message));
+  if (isAuthenticated) await refresh();
+  else content.replaceChildren(loginForm(who.message));
 }
 
-/** Shows the way to the sections, and marks the present one. */
+/** Renders the navigation and highlights the current section. */
 function menu() {
-  const [present] = path();
-  const { name, who } = known;
-  const leave = () => {
+  const [current] = path();
+  const { name, who } = session;
+  const signOut = () => {
     token.set('');
-    begin();
+    initialize();
   };
   show(side, [
     h('a.name', { href: '#/' }, h('img', { src: 'page/icon.svg', alt: '', width: 26, height: 26 }), h('span', name || 'Covey')),
     h(
       'nav',
       { 'aria-label': 'Sections' },
-      Object.entries(SECTIONS).map(([first, section], place) =>
-        h('a', { href: at(first), 'aria-current': first === present ? 'page' : null, title: `Key ${place + 1}` }, section.name),
+      Object.entries(SECTIONS).map(([first, section], index) =>
+        h('a', { href: at(first), 'aria-current': first === current ? 'page' : null, title: `Key ${index + 1}` }, section.name),
       ),
     ),
     h(
       'footer',
       who && h('p', who.name, ' ', who.role && badge(who.role)),
-      token.get() && h('button', { onclick: leave }, 'Forget the token'),
-      h('button', { onclick: turn }, `Colours: ${document.documentElement.dataset.colours ?? 'as the system'}`),
+      token.get() && h('button', { onclick: signOut }, 'Sign out'),
+      h('button', { onclick: cycleTheme }, `Theme: ${document.documentElement.dataset.theme ?? 'system'}`),
       h('p', h('a', { href: 'openapi.json' }, 'API')),
     ),
   ]);
 }
 
-/** Goes from the system's colours to light, to dark, and back. */
-function turn() {
-  const chosen = { undefined: 'light', light: 'dark', dark: undefined }[String(document.documentElement.dataset.colours)];
-  colour(chosen);
-  if (chosen) localStorage.setItem(COLOURS, chosen);
-  else localStorage.removeItem(COLOURS);
+/** Cycles through the system, light and dark themes. */
+function cycleTheme() {
+  const chosen = { undefined: 'light', light: 'dark', dark: undefined }[String(document.documentElement.dataset.theme)];
+  setTheme(chosen);
+  if (chosen) localStorage.setItem(THEME_KEY, chosen);
+  else localStorage.removeItem(THEME_KEY);
   menu();
 }
 
 /** @param {string | undefined | null} chosen */
-function colour(chosen) {
-  if (chosen) document.documentElement.dataset.colours = chosen;
-  else delete document.documentElement.dataset.colours;
+function setTheme(chosen) {
+  if (chosen) document.documentElement.dataset.theme = chosen;
+  else delete document.documentElement.dataset.theme;
 }
 
 addEventListener('hashchange', () => {
@@ -176,5 +176,5 @@ addEventListener('keydown', (event) => {
   if (section !== undefined) location.hash = at(section);
 });
 
-colour(localStorage.getItem(COLOURS));
-begin();
+setTheme(localStorage.getItem(THEME_KEY));
+initialize();

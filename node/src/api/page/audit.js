@@ -1,15 +1,15 @@
-// Who has done what. Records are chained by their seals, so that nobody can change one unnoticed.
+// The audit log. A hash chain makes its records tamper-evident.
 
 import { call, list } from './api.js';
 import { h, show } from './dom.js';
 import { badge, card, empty, head, quiet, table } from './parts.js';
-import { count, moment, several } from './words.js';
+import { count, plural, timestamp } from './words.js';
 
 /** How many records are shown. */
 const SHOWN = 500;
 
-/** What is looked for. */
-let wanted = '';
+/** The search query. */
+let query = '';
 
 /** @type {import('./parts.js').Section} */
 export const audit = {
@@ -18,58 +18,58 @@ export const audit = {
   async show() {
     const records = list((await call('Audit/ListNewestAudit', { limit: SHOWN })).records);
     const search = (/** @type {Event} */ event) => {
-      wanted = /** @type {HTMLInputElement} */ (event.target).value;
+      query = /** @type {HTMLInputElement} */ (event.target).value;
       show(/** @type {Element} */ (document.getElementById('records')), found(records));
     };
     return [
-      head('Audit', `Who has done what: the newest ${several(records.length, 'record')}.`),
+      head('Audit', `Audit log: the latest ${plural(records.length, 'record')}.`),
       h(
         'div.tools',
         h('input', {
           type: 'search',
           placeholder: 'Name, action, object or outcome',
           'aria-label': 'Search',
-          value: wanted,
+          value: query,
           oninput: search,
         }),
-        h('button', { onclick: check }, 'Check the seals'),
-        h('span', { id: 'seals', role: 'status' }, seals()),
+        h('button', { onclick: check }, 'Verify integrity'),
+        h('span', { id: 'integrity', role: 'status' }, integrity()),
       ),
-      card('Records', 'the newest first', h('div', { id: 'records' }, found(records))),
+      card('Records', 'newest first', h('div', { id: 'records' }, found(records))),
     ];
   },
 };
 
 /** @param {any[]} records */
 function found(records) {
-  const fitting = records.filter(({ by, action, object, outcome }) => `${by} ${action} ${object} ${outcome}`.includes(wanted));
-  if (!fitting.length) return empty('No record fits. This command has all of them:', 'covey audit list --since 7d');
-  return table(fitting, {
-    when: ({ atMicros }) => moment(atMicros),
-    who: ({ by, method }) => [by, ' ', quiet(method)],
+  const matches = records.filter(({ by, action, object, outcome }) => `${by} ${action} ${object} ${outcome}`.includes(query));
+  if (!matches.length) return empty('No matching records. To list older records, run:', 'covey audit list --since 7d');
+  return table(matches, {
+    time: ({ atMicros }) => timestamp(atMicros),
+    user: ({ by, method }) => [by, ' ', quiet(method)],
     action: ({ action }) => action,
     object: ({ object }) => h('code', object),
     outcome: ({ outcome }) => badge(outcome, outcome === 'done' ? 'good' : 'bad'),
-    '#times': ({ times }) => count(times),
-    from: ({ source }) => source,
+    '#count': ({ times }) => count(times),
+    source: ({ source }) => source,
   });
 }
 
-/** The trails as they were checked last. @type {any[] | null} */
+/** The chains from the last verification. @type {any[] | null} */
 let trails = null;
 
-/** What the last check has found. */
-function seals() {
+/** The result of the last verification. */
+function integrity() {
   const broken = trails?.find(({ broken }) => broken);
-  if (broken) return badge(`Broken: ${broken.reason}`, 'bad');
-  return trails && badge(`${several(trails.length, 'trail')} without a gap`, 'good');
+  if (broken) return badge(`Verification failed: ${broken.reason}`, 'bad');
+  return trails && badge(`${plural(trails.length, 'hash chain')} verified`, 'good');
 }
 
-/** Has the cluster check every record against its seal. */
+/** Verifies the hash chains on the server. */
 async function check() {
-  const place = /** @type {Element} */ (document.getElementById('seals'));
-  show(place, 'Checking…');
+  const element = /** @type {Element} */ (document.getElementById('integrity'));
+  show(element, 'Checking…');
   const checked = await call('Audit/VerifyAudit').catch(({ message }) => ({ trails: [{ broken: '1', reason: message }] }));
   trails = list(checked.trails);
-  show(place, seals());
+  show(element, integrity());
 }

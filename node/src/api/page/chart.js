@@ -1,11 +1,11 @@
-// Charts, drawn as SVG for the width that they get.
+// Responsive SVG charts.
 
 import { h, plot, s } from './dom.js';
 import { measure } from './words.js';
 
 /** @typedef {[number, number]} Point */
-/** A line. It has the colour of its place, unless it names another one. */
-/** @typedef {{name: string, points: Point[], colour?: number}} Series */
+/** A data series. Its index determines the default color. */
+/** @typedef {{name: string, points: Point[], color?: number}} Series */
 /**
  * @typedef {object} Options
  * @property {boolean} [time] Whether x is a time, in seconds since 1970.
@@ -25,7 +25,7 @@ const DIGIT = 6.6;
  */
 export function lines(title, series, options = {}) {
   const isMeasured = (/** @type {Point} */ point) => point.every(Number.isFinite);
-  const measured = series.map((line, place) => ({ colour: place % 8, ...line, points: line.points.filter(isMeasured) }));
+  const measured = series.map((line, index) => ({ color: index % 8, ...line, points: line.points.filter(isMeasured) }));
   return plot(title, (width, at) => draw(measured, options, width, at));
 }
 
@@ -37,7 +37,7 @@ export function lines(title, series, options = {}) {
  */
 function draw(series, { time, label = measure, floor }, width, pointer) {
   const all = series.flatMap(({ points }) => points);
-  if (!all.length) return h('p.quiet', 'Nothing has been measured yet.');
+  if (!all.length) return h('p.quiet', 'No data yet.');
   const [xs, ys] = [all.map(([x]) => x), all.map(([, y]) => y).concat(floor ?? [])];
   const [low, high] = [Math.min(...ys), Math.max(...ys)];
   const ticks = steps(low === high && low ? low * 0.9 : low, high, 4);
@@ -52,7 +52,7 @@ function draw(series, { time, label = measure, floor }, width, pointer) {
   return [
     h(
       'ul.legend',
-      series.map(({ name, colour }, place) => h(`li.c${colour}`, name, h('b', marked[place] ? label(marked[place][1]) : '–'))),
+      series.map(({ name, color }, index) => h(`li.c${color}`, name, h('b', marked[index] ? label(marked[index][1]) : '–'))),
       chosen !== null && h('li.at', written(chosen)),
     ),
     s(
@@ -72,28 +72,28 @@ function draw(series, { time, label = measure, floor }, width, pointer) {
         s('polygon.area.c0', {
           points: `${x(x.from)},${HEIGHT - BOTTOM} ${path(series[0].points)} ${x(x.to)},${HEIGHT - BOTTOM}`,
         }),
-      series.map(({ points, colour }) => s(`polyline.line.c${colour}`, { points: path(points) })),
-      marked.map((point, place) => point && s(`circle.dot.c${series[place].colour}`, { cx: x(point[0]), cy: y(point[1]), r: 3 })),
+      series.map(({ points, color }) => s(`polyline.line.c${color}`, { points: path(points) })),
+      marked.map((point, index) => point && s(`circle.dot.c${series[index].color}`, { cx: x(point[0]), cy: y(point[1]), r: 3 })),
     ),
   ];
 }
 
 /**
- * The places of the labels below a chart.
+ * Tick positions on the x-axis.
  * @param {Scale} x
  * @param {boolean | undefined} isTime
- * @param {boolean} isWhole
+ * @param {boolean} isInteger
  * @param {number} width
  */
-function axis(x, isTime, isWhole, width) {
-  const ticks = isTime ? moments(x.from, x.to, width / 100) : steps(x.from, x.to, width / 90);
-  return ticks.filter((tick) => tick >= x.from && tick <= x.to && (isTime || !isWhole || Number.isInteger(tick)));
+function axis(x, isTime, isInteger, width) {
+  const ticks = isTime ? timeTicks(x.from, x.to, width / 100) : steps(x.from, x.to, width / 90);
+  return ticks.filter((tick) => tick >= x.from && tick <= x.to && (isTime || !isInteger || Number.isInteger(tick)));
 }
 
 /** @typedef {((value: number) => number) & {from: number, to: number}} Scale */
 
 /**
- * Maps values to places.
+ * Maps values to pixel coordinates.
  * @param {[number, number]} domain
  * @param {[number, number]} range
  * @returns {Scale}
@@ -104,16 +104,16 @@ export function scale([from, to], [start, end]) {
 }
 
 /**
- * The value that is drawn nearest to a place.
+ * The value nearest to a pixel coordinate.
  * @param {number[]} values
  * @param {Scale} x
- * @param {number} place
+ * @param {number} pixel
  */
-const nearest = (values, x, place) =>
-  values.reduce((best, value) => (Math.abs(x(value) - place) < Math.abs(x(best) - place) ? value : best));
+const nearest = (values, x, pixel) =>
+  values.reduce((best, value) => (Math.abs(x(value) - pixel) < Math.abs(x(best) - pixel) ? value : best));
 
 /**
- * Round numbers around two values, about as many as wanted.
+ * About `wanted` round tick values that cover a range.
  * @param {number} low
  * @param {number} high
  * @param {number} wanted
@@ -124,39 +124,39 @@ export function steps(low, high, wanted) {
   const step = unit * ([1, 2, 5].find((factor) => factor * unit >= rough * 0.999) ?? 10);
   const first = Math.floor(low / step + 1e-9);
   const last = Math.max(Math.ceil(high / step - 1e-9), first + 1);
-  return Array.from({ length: last - first + 1 }, (_, place) => Number(((first + place) * step).toPrecision(12)));
+  return Array.from({ length: last - first + 1 }, (_, index) => Number(((first + index) * step).toPrecision(12)));
 }
 
 const [MINUTE, HOUR, DAY] = [60, 3600, 86_400];
-/** What may lie between two labels of a time axis: seconds, and from a month on months. */
+/** Tick intervals of a time axis: `SPANS` in seconds, `MONTHS` in months. */
 const SPANS = [5, 10, 30, MINUTE, 5 * MINUTE, 15 * MINUTE, HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, DAY, 2 * DAY, 7 * DAY, 14 * DAY];
 const [MONTH, MONTHS] = [30 * DAY, [1, 3, 6, 12, 60]];
 
 /**
- * Round moments between two others, about as many as wanted.
+ * About `wanted` round timestamps within a range.
  * @param {number} from
  * @param {number} to
  * @param {number} wanted
  */
-export function moments(from, to, wanted) {
+export function timeTicks(from, to, wanted) {
   const few = (/** @type {number} */ span) => (to - from) / span <= wanted;
   const span = SPANS.find(few);
   if (span)
     return Array.from(
       { length: Math.floor(to / span) - Math.ceil(from / span) + 1 },
-      (_, place) => (Math.ceil(from / span) + place) * span,
+      (_, index) => (Math.ceil(from / span) + index) * span,
     );
   const step = MONTHS.find((months) => few(months * MONTH)) ?? 120;
   const first = new Date(from * 1e3);
-  const month = (/** @type {number} */ place) =>
-    Date.UTC(first.getUTCFullYear(), Math.ceil((first.getUTCMonth() + 1) / step) * step + place * step) / 1e3;
-  return Array.from({ length: Math.ceil((to - from) / (step * MONTH)) + 1 }, (_, place) => month(place)).filter(
-    (moment) => moment <= to,
+  const month = (/** @type {number} */ index) =>
+    Date.UTC(first.getUTCFullYear(), Math.ceil((first.getUTCMonth() + 1) / step) * step + index * step) / 1e3;
+  return Array.from({ length: Math.ceil((to - from) / (step * MONTH)) + 1 }, (_, index) => month(index)).filter(
+    (timestamp) => timestamp <= to,
   );
 }
 
 /**
- * A moment on an axis of this many seconds, in UTC.
+ * Formats a UTC tick label for an axis of `span` seconds.
  * @param {number} seconds
  * @param {number} span
  */
@@ -168,7 +168,7 @@ export function clock(seconds, span) {
 }
 
 /**
- * A line without axes, for a cell of a table.
+ * A sparkline for a table cell.
  * @param {number[]} values
  */
 export function spark(values) {
@@ -176,7 +176,7 @@ export function spark(values) {
   const known = values.filter(Number.isFinite);
   const x = scale([0, Math.max(known.length - 1, 1)], [1, width - 1]);
   const y = scale([0, Math.max(...known, 1e-9)], [height - 2, 2]);
-  const points = known.map((value, place) => `${x(place).toFixed(1)},${y(value).toFixed(1)}`).join(' ');
+  const points = known.map((value, index) => `${x(index).toFixed(1)},${y(value).toFixed(1)}`).join(' ');
   return s(
     'svg.spark',
     { width, height, viewBox: `0 0 ${width} ${height}`, 'aria-hidden': 'true' },
@@ -185,7 +185,7 @@ export function spark(values) {
 }
 
 /**
- * A share of a whole.
+ * A bar that shows a fraction from 0 to 1.
  * @param {number} share
  */
 export function bar(share) {
@@ -209,12 +209,12 @@ export function bins(found) {
   return s(
     'svg.bins',
     { width, height, viewBox: `0 0 ${width} ${height}`, 'aria-hidden': 'true' },
-    found.map(({ name, size }, place) => {
-      // What is rare is still seen.
+    found.map(({ name, size }, index) => {
+      // A minimum height keeps small bins visible.
       const tall = size && Math.max((size / most) * height, 1.5);
       return s(
         'rect',
-        { x: place * step, y: height - tall, width: Math.max(step - 1, 1), height: tall },
+        { x: index * step, y: height - tall, width: Math.max(step - 1, 1), height: tall },
         s('title', `${name}: ${size}`),
       );
     }),

@@ -1,9 +1,9 @@
-// Where everything is: regions, zones and nodes, and the replicas of the groups on them.
+// Cluster topology: regions, zones, nodes and replicas.
 
-import { call, list, perhaps } from './api.js';
+import { call, list, tryCall } from './api.js';
 import { h } from './dom.js';
 import { at, badge, card, facts, head, link, table } from './parts.js';
-import { bytes, count, number, several, word } from './words.js';
+import { bytes, count, number, plural, word } from './words.js';
 
 /** How many groups are listed. */
 const LISTED = 200;
@@ -17,15 +17,15 @@ export const cluster = {
     const [status, groups, spaces] = await Promise.all([
       call('Cluster/GetStatus'),
       call('Cluster/ListGroups', { allNodes: true }),
-      perhaps('Cluster/ListNamespaces'),
+      tryCall('Cluster/ListNamespaces'),
     ]);
     const nodes = list(status.nodes).filter(({ state }) => state !== 'NODE_STATE_REMOVED');
     const replicas = list(groups.replicas).sort((one, other) => number(one.group) - number(other.group));
     const leaders = replicas.filter(({ role }) => role === 'leader');
     const moving = new Set(leaders.filter(isMoving).map(name));
-    const place = `${count(status.membersInPlace)} of ${count(status.membersWanted)} replicas are in place`;
+    const placement = `${count(status.membersInPlace)} of ${count(status.membersWanted)} replicas are in place`;
     return [
-      head('Cluster', moving.size ? `${several(moving.size, 'group')} on the move, ${place}.` : `${place}.`),
+      head('Cluster', moving.size ? `${plural(moving.size, 'group')} rebalancing, ${placement}.` : `${placement}.`),
       h(
         'div.regions',
         by(nodes, 'region').map(([region, there]) =>
@@ -42,7 +42,7 @@ export const cluster = {
           ),
         ),
       ),
-      h('ul.key', h('li.leader', 'leader'), h('li', 'follower'), h('li.learner', 'learner'), h('li.moving', 'on the move')),
+      h('ul.key', h('li.leader', 'leader'), h('li', 'follower'), h('li.learner', 'learner'), h('li.moving', 'rebalancing')),
       card(
         'Groups',
         leaders.length > LISTED ? `the first ${LISTED} of ${count(leaders.length)}` : null,
@@ -53,7 +53,7 @@ export const cluster = {
           '#log entries': ({ lastLogIndex }) => count(lastLogIndex),
           '#size': (leader) => bytes(leader.bytes),
           '#reads': ({ reads }) => count(reads),
-          '': (leader) => isMoving(leader) && badge('moving', 'warn'),
+          '': (leader) => isMoving(leader) && badge('rebalancing', 'warn'),
         }),
       ),
       spaces &&
@@ -62,10 +62,10 @@ export const cluster = {
           table(list(spaces.namespaces), {
             namespace: (space) => space.name,
             '#groups': ({ groups }) => count(groups),
-            home: ({ home }) => home || '–',
+            'primary region': ({ home }) => home || '–',
             survives: ({ survive }) => (survive ? `the loss of a ${word(survive, 'SURVIVAL_')}` : 'the loss of a node'),
             '': ({ broken, made }) =>
-              broken ? badge(broken, 'bad') : badge(made ? 'as declared' : 'being made', made ? 'good' : 'warn'),
+              broken ? badge(broken, 'bad') : badge(made ? 'ready' : 'creating', made ? 'good' : 'warn'),
           }),
         ),
     ];
@@ -111,15 +111,15 @@ function cardOf(node, replicas, moving) {
     h(
       'header',
       h('h4', node.id),
-      node.reachable ? badge(state, state === 'active' ? 'good' : 'warn') : badge(node.dead ? 'dead' : 'silent', 'bad'),
+      node.reachable ? badge(state, state === 'active' ? 'good' : 'warn') : badge(node.dead ? 'dead' : 'unreachable', 'bad'),
     ),
     h('p', node.apiAddr),
-    // The table below has the same for keyboards and readers.
+    // The table below provides the same data to keyboard and screen reader users.
     h('div.groups', { 'aria-hidden': 'true' }, replicas.filter((replica) => replica.node === node.id).map(square)),
     h(
       'p',
-      `leads ${count(node.leaders)} of ${several(number(node.replicas), 'group')}`,
-      node.clockDoubted && badge('clock differs', 'bad'),
+      `leads ${count(node.leaders)} of ${plural(number(node.replicas), 'group')}`,
+      node.clockDoubted && badge('clock skew', 'bad'),
     ),
     number(node.diskBytes) > 0 && h('p', `${bytes(node.diskFreeBytes)} free on disk`, node.diskFull && badge('full', 'bad')),
   );
@@ -130,7 +130,7 @@ async function one(group) {
   const { namespace, policy, placement, settled, replicas } = await call('Cluster/GetGroup', { group });
   const last = Math.max(...list(replicas).map(({ lastLogIndex }) => number(lastLogIndex)));
   const about =
-    group === '0' ? 'The control group: what the cluster knows of itself.' : `Holds a share of namespace ${namespace}.`;
+    group === '0' ? 'The control group stores cluster metadata.' : `Stores a shard of namespace ${namespace}.`;
   return [
     head(`g${group}`, about, [['#/cluster', 'Cluster']]),
     card(
@@ -140,7 +140,7 @@ async function one(group) {
         learners: list(placement?.learners).join(', '),
         'preferred leader': placement?.preferredLeader ?? '',
         policy: policy ?? '',
-        state: settled ? badge('as it should be', 'good') : badge('on the move', 'warn'),
+        state: settled ? badge('stable', 'good') : badge('rebalancing', 'warn'),
       }),
     ),
     card(
@@ -148,7 +148,7 @@ async function one(group) {
       table(list(replicas), {
         node: ({ node }) => node,
         role: ({ role }) => role,
-        '#behind by': ({ appliedIndex }) => several(last - number(appliedIndex), 'entry', 'entries'),
+        '#lag': ({ appliedIndex }) => plural(last - number(appliedIndex), 'entry', 'entries'),
         '#size': (replica) => bytes(replica.bytes),
         '#reads': ({ reads }) => count(reads),
         '': ({ fault, damaged }) => (fault || damaged) && badge(fault || damaged, 'bad'),

@@ -1,4 +1,4 @@
-// What is served: where its replicas are, what they answer, and how fast.
+// Deployments: replicas, traffic and latency.
 
 import { call, list } from './api.js';
 import { bar, lines, spark } from './chart.js';
@@ -6,7 +6,7 @@ import { h } from './dom.js';
 import { Sum, latency, ofDeployment, quantile, rate, sample, traffic } from './live.js';
 import { at, badge, card, empty, facts, head, link, pair, table, tiles } from './parts.js';
 import { rollout, scaling } from './rollout.js';
-import { count, length, measure, number, several } from './words.js';
+import { count, duration, measure, number, plural } from './words.js';
 
 /** @type {import('./parts.js').Section} */
 export const deployments = {
@@ -18,25 +18,25 @@ export const deployments = {
     if (name) return one(deployments[0], name, nodes);
     if (!deployments.length)
       return [
-        head('Deployments', 'Models that answer.'),
-        empty('No model is served yet.', 'covey deploy fraud --model fraud --alias champion'),
+        head('Deployments', 'Online model serving.'),
+        empty('No deployments yet.', 'covey deploy fraud --model fraud --alias champion'),
       ];
     const flow = (/** @type {any} */ { spec }) => traffic(ofDeployment(spec.name));
     return [
       head(
         'Deployments',
-        `${several(deployments.length, 'deployment')}. One that serves an alias follows it, without a request lost.`,
+        `${plural(deployments.length, 'deployment')}. Alias changes take effect without downtime.`,
       ),
       card(
-        'Served',
+        'Deployments',
         table(deployments, {
           deployment: ({ spec }) => link('deployments', spec.name),
-          serves: ({ spec }) => target(spec),
+          model: ({ spec }) => target(spec),
           replicas: state,
           '#requests per second': (deployment) => measure(flow(deployment).at(-1)?.rate ?? NaN),
-          '#p50': (deployment) => length(flow(deployment).at(-1)?.median ?? NaN),
-          '#p99': (deployment) => length(flow(deployment).at(-1)?.slow ?? NaN),
-          lately: (deployment) => spark(flow(deployment).map(({ rate }) => rate)),
+          '#p50': (deployment) => duration(flow(deployment).at(-1)?.p50 ?? NaN),
+          '#p99': (deployment) => duration(flow(deployment).at(-1)?.p99 ?? NaN),
+          trend: (deployment) => spark(flow(deployment).map(({ rate }) => rate)),
         }),
       ),
     ];
@@ -59,25 +59,25 @@ export function state({ spec, replicas, scaled }) {
  * @param {any[]} nodes
  */
 function one(deployment, name, nodes) {
-  const above = /** @type {[string, string][]} */ ([['#/deployments', 'Deployments']]);
+  const breadcrumbs = /** @type {[string, string][]} */ ([['#/deployments', 'Deployments']]);
   const { spec, replicas, revision, scaled } = deployment;
-  const counted = nodes.flatMap(ofDeployment(name));
-  const all = Sum.of(counted);
+  const counters = nodes.flatMap(ofDeployment(name));
+  const all = Sum.of(counters);
   const flow = traffic(ofDeployment(name));
-  const note = 'since the nodes were started';
+  const note = 'since node startup';
   return [
-    head(name, [target(spec), ' ', state(deployment)], above),
+    head(name, [target(spec), ' ', state(deployment)], breadcrumbs),
     tiles(
       ['Requests', count(all.requests), note],
-      ['Latency, p50', length(quantile(all.ranges, 0.5)), note],
-      ['Latency, p99', length(quantile(all.ranges, 0.99)), note],
-      ['Failed', count(all.failed), 'full queues, a failing model, or too late'],
+      ['Latency, p50', duration(quantile(all.ranges, 0.5)), note],
+      ['Latency, p99', duration(quantile(all.ranges, 0.99)), note],
+      ['Failed', count(all.failed), 'full queues, model errors or timeouts'],
     ),
     pair(
       card('Requests per second', lines('Requests per second', rate(flow), { time: true, floor: 0 })),
-      card('Latency', lines('Latency', latency(flow), { time: true, floor: 0, label: length })),
+      card('Latency', lines('Latency', latency(flow), { time: true, floor: 0, label: duration })),
     ),
-    card('Traffic by version', 'rows predicted since the nodes were started', versions(spec.model, counted, name)),
+    card('Traffic by version', 'rows predicted since node startup', versions(spec.model, counters, name)),
     rollout(deployment),
     card(
       'Replicas',
@@ -92,11 +92,11 @@ function one(deployment, name, nodes) {
     ),
     scaling(deployment),
     card(
-      'Declaration',
+      'Configuration',
       facts({
-        replicas: scaled ? `${count(scaled.replicas)} at present, by load` : count(spec.replicas || 1),
+        replicas: scaled ? `${count(scaled.replicas)} (autoscaled)` : count(spec.replicas || 1),
         'queue limit': count(spec.queueLimit || 1024),
-        'predictions are kept': spec.logPredictions ? 'yes' : 'no',
+        'prediction logging': spec.logPredictions ? 'yes' : 'no',
         revision: count(revision),
       }),
       h('p', h('a', { href: at('drift', name) }, 'Drift, alerts and quality')),
@@ -105,17 +105,17 @@ function one(deployment, name, nodes) {
 }
 
 /**
- * How the rows were divided among the versions, the newest first.
+ * Predicted rows by version, newest first.
  * @param {string} model
- * @param {any[]} counted
+ * @param {any[]} counters
  * @param {string} name
  */
-function versions(model, counted, name) {
+function versions(model, counters, name) {
   const rows = new Map();
-  for (const { version, rows: more } of counted.flatMap(({ versions }) => list(versions)))
+  for (const { version, rows: more } of counters.flatMap(({ versions }) => list(versions)))
     rows.set(version, (rows.get(version) ?? 0) + number(more));
   const all = [...rows.values()].reduce((sum, some) => sum + some, 0);
-  if (!all) return empty('Nobody has asked it yet.', `covey predict ${name} --help`);
+  if (!all) return empty('No requests yet.', `covey predict ${name} --help`);
   const newest = [...rows].sort(([one], [other]) => number(other) - number(one));
   return h(
     'ul.shares',

@@ -1,4 +1,4 @@
-// Elements, and how a new state of the page takes the place of the old one. Texts always become text nodes: nothing here reads markup.
+// DOM construction and patching. Strings always patch text nodes and are never parsed as HTML.
 
 /** @typedef {Node | string | number | null | undefined | false | Child[]} Child */
 /** @typedef {Record<string, any>} Props */
@@ -7,7 +7,7 @@
 /** @typedef {HTMLElement & {draw?: Draw, at?: Pointer | null}} Plot */
 
 const SVG = 'http://www.w3.org/2000/svg';
-/** The events that elements of this page listen to. */
+/** The event handlers that patching copies. */
 const LISTENERS = ['onclick', 'onchange', 'oninput', 'onsubmit'];
 
 /**
@@ -16,21 +16,21 @@ const LISTENERS = ['onclick', 'onchange', 'oninput', 'onsubmit'];
  * @param {string} kind The tag, and classes after dots.
  * @param {(Props | Child)[]} rest The properties, if there are any, and the children.
  */
-export const h = (kind, ...rest) => /** @type {HTMLElement} */ (made(document.createElement(kind.split('.')[0]), kind, rest));
+export const h = (kind, ...rest) => /** @type {HTMLElement} */ (populate(document.createElement(kind.split('.')[0]), kind, rest));
 
 /**
- * An element of a drawing.
+ * An SVG element.
  * @param {string} kind
  * @param {(Props | Child)[]} rest
  */
-export const s = (kind, ...rest) => made(document.createElementNS(SVG, kind.split('.')[0]), kind, rest);
+export const s = (kind, ...rest) => populate(document.createElementNS(SVG, kind.split('.')[0]), kind, rest);
 
 /**
  * @param {Element} element
  * @param {string} kind
  * @param {(Props | Child)[]} rest
  */
-function made(element, kind, [first, ...others]) {
+function populate(element, kind, [first, ...others]) {
   const hasProps = first && typeof first === 'object' && !(first instanceof Node) && !Array.isArray(first);
   const props = /** @type {Props} */ (hasProps ? first : {});
   const classes = kind.split('.').slice(1);
@@ -57,8 +57,8 @@ function nodes(child) {
 const resized = new ResizeObserver((entries) => entries.forEach(({ target }) => redraw(/** @type {Plot} */ (target))));
 
 /**
- * An element that is drawn for the width that it gets, and anew when the pointer moves over it.
- * @param {string} title What it shows, for those who do not see it.
+ * An element that redraws on resize and on pointer movement.
+ * @param {string} title The label for screen readers.
  * @param {Draw} draw
  */
 export function plot(title, draw) {
@@ -86,27 +86,27 @@ function redraw(element) {
 }
 
 /**
- * Gives an element new children, and keeps those that only change: the focus, what is selected and what is typed stay.
+ * Patches an element's children in place, preserving focus, selection and input.
  * @param {Element} parent
  * @param {Child} children
  */
 export function show(parent, children) {
   const present = [...parent.childNodes];
   const wanted = nodes(children).map((node) => (node instanceof Node ? node : document.createTextNode(node)));
-  wanted.forEach((node, place) => {
-    const old = present[place];
+  wanted.forEach((node, index) => {
+    const old = present[index];
     if (!old) parent.append(node);
-    else if (!become(old, node)) old.replaceWith(node);
+    else if (!patch(old, node)) old.replaceWith(node);
   });
   present.slice(wanted.length).forEach((old) => old.remove());
 }
 
 /**
- * Changes a node into another one of its kind. False if they are of different kinds.
+ * Patches `old` to match `node`. Returns false if it must be replaced instead.
  * @param {Node} old
  * @param {Node} node
  */
-function become(old, node) {
+function patch(old, node) {
   if (old.nodeName !== node.nodeName) return false;
   if (!(old instanceof Element && node instanceof Element)) {
     if (old.nodeValue !== node.nodeValue) old.nodeValue = node.nodeValue;

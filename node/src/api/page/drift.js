@@ -1,11 +1,11 @@
-// Drift, alerts, the quality of models once labels have come, and the retraining that follows.
+// Drift, alerts, model quality and retraining.
 
-import { call, list, perhaps } from './api.js';
+import { call, list, tryCall } from './api.js';
 import { lines, spark } from './chart.js';
 import { h } from './dom.js';
 import { heat } from './heat.js';
 import { at, badge, card, empty, head, link, pair, quiet, table } from './parts.js';
-import { ago, count, length, measure, moment, number } from './words.js';
+import { ago, count, duration, measure, number, timestamp } from './words.js';
 
 /** The length of the windows of deployments without a monitor, in microseconds. */
 const DAY = 86_400e6;
@@ -21,24 +21,24 @@ export const drift = {
     const monitor = (/** @type {string} */ name) => list(watched.monitors).find(({ deployment }) => deployment === name);
     if (name) return one(name, monitor(name));
     const deployments = list(deployed.deployments);
-    const title = head('Drift', 'How far what is served is from what was trained on, window by window.');
+    const title = head('Drift', 'Serving data compared with training data, per window.');
     if (!deployments.length)
-      return [title, empty('No model is served yet, so nothing can drift.', 'covey deploy fraud --model fraud --alias champion')];
-    const found = await Promise.all(deployments.map(({ spec }) => perhaps('Monitoring/ListDrift', { deployment: spec.name })));
-    const last = (/** @type {number} */ place) => list(found[place]?.reports).at(-1);
+      return [title, empty('No deployments to monitor yet.', 'covey deploy fraud --model fraud --alias champion')];
+    const found = await Promise.all(deployments.map(({ spec }) => tryCall('Monitoring/ListDrift', { deployment: spec.name })));
+    const last = (/** @type {number} */ index) => list(found[index]?.reports).at(-1);
     return [
       title,
       card(
         'Deployments',
         table(deployments, {
           deployment: ({ spec }) => link('drift', spec.name),
-          'last window': (_, place) => (last(place) ? ago(last(place).windowStartMicros) : quiet('none yet')),
-          verdict: (_, place) => last(place) && verdict(last(place)),
-          '#drifted features': (_, place) => {
-            const scores = list(last(place)?.scores);
+          'last window': (_, index) => (last(index) ? ago(last(index).windowStartMicros) : quiet('none yet')),
+          status: (_, index) => last(index) && verdict(last(index)),
+          '#drifted features': (_, index) => {
+            const scores = list(last(index)?.scores);
             return `${scores.filter(({ drifted }) => drifted).length} of ${scores.length}`;
           },
-          'most drifted feature': (_, place) => spark(list(found[place]?.reports).slice(-60).map(most)),
+          'most drifted feature': (_, index) => spark(list(found[index]?.reports).slice(-60).map(most)),
           monitor: ({ spec }) => monitor(spec.name)?.name ?? quiet('none'),
         }),
       ),
@@ -51,7 +51,7 @@ const most = ({ scores }) => Math.max(0, ...list(scores).map(({ js }) => number(
 
 /** @param {any} report */
 const verdict = ({ drifted, preliminary }) =>
-  preliminary ? badge('not over yet') : drifted ? badge('drifted', 'warn') : badge('within limits', 'good');
+  preliminary ? badge('preliminary') : drifted ? badge('drifted', 'warn') : badge('within limits', 'good');
 
 /**
  * @param {string} deployment
@@ -62,7 +62,7 @@ async function one(deployment, monitor) {
     call('Monitoring/ListDrift', { deployment }),
     call('Monitoring/ListAlerts', { deployment }),
     call('Monitoring/GetPerformance', { deployment }),
-    monitor?.pipeline ? perhaps('Monitoring/ListPipelineRuns', { pipeline: monitor.pipeline }) : null,
+    monitor?.pipeline ? tryCall('Monitoring/ListPipelineRuns', { pipeline: monitor.pipeline }) : null,
   ]);
   const [reports, alerts, windows, runs] = [
     list(drifted.reports),
@@ -72,12 +72,12 @@ async function one(deployment, monitor) {
   ];
   const span = number(monitor?.windowMicros) || DAY;
   const about = monitor
-    ? `Watched by ${monitor.name} in windows of ${length(span / 1e6)}.`
-    : 'Nobody is told when it drifts: declare a monitor.';
+    ? `Monitored by ${monitor.name} in windows of ${duration(span / 1e6)}.`
+    : 'Define a monitor to get drift alerts.';
   const quality = (/** @type {string} */ title, /** @type {string} */ name) =>
     card(
       title,
-      'by event time, once labels have come',
+      'by event time, for labeled predictions',
       lines(
         title,
         [{ name: title, points: windows.map((window) => [number(window.windowStartMicros) / 1e6, number(window[name])]) }],
@@ -91,11 +91,11 @@ async function one(deployment, monitor) {
     ]),
     card(
       'Drift by feature',
-      'Jensen-Shannon distance of what was served from what the version was trained on',
+      'Jensen-Shannon distance between serving and training data',
       reports.length
         ? heat(reports, span)
         : empty(
-            'No window has been scored yet. That is done when one is over, or at once with:',
+            'No results yet. Windows are evaluated when they end. To evaluate now, run:',
             `covey drift flush ${deployment}`,
           ),
     ),
@@ -104,7 +104,7 @@ async function one(deployment, monitor) {
       : card(
           'Quality',
           empty(
-            'No labels have come yet. With them, AUC and log loss are shown here.',
+            'No labels yet. Push labels to see AUC and log loss.',
             `covey label push ${deployment} --file outcomes.csv`,
           ),
         ),
@@ -113,7 +113,7 @@ async function one(deployment, monitor) {
       alerts.length > LISTED ? `the newest of ${count(alerts.length)}` : null,
       alerts.length
         ? table(alerts.slice(-LISTED).toReversed(), {
-            window: ({ windowStartMicros }) => moment(windowStartMicros).slice(0, 16),
+            window: ({ windowStartMicros }) => timestamp(windowStartMicros).slice(0, 16),
             features: ({ features }) => list(features).join(', '),
             version: ({ model, version }) => h('a', { href: at('models', model, version) }, `${model} ${version}`),
             monitor: ({ monitor }) => monitor,
@@ -128,7 +128,7 @@ async function one(deployment, monitor) {
         table(runs.slice(0, LISTED), {
           run: ({ number }) => number,
           stage: ({ stage }) => badge(stage, stage === 'promoted' ? 'good' : stage === 'failed' ? 'bad' : 'calm'),
-          why: ({ reason, trigger }) => reason || trigger,
+          reason: ({ reason, trigger }) => reason || trigger,
           '#candidate': ({ candidateMetric }) => measure(candidateMetric ?? NaN),
           '#champion': ({ championMetric }) => measure(championMetric ?? NaN),
           started: ({ startedAtMicros }) => ago(startedAtMicros),

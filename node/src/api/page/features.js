@@ -1,13 +1,13 @@
-// Features: what is declared, how new the rows are, and how their values are distributed.
+// Feature definitions, freshness and distributions.
 
-import { call, list, perhaps } from './api.js';
+import { call, list, tryCall } from './api.js';
 import { bar, bins } from './chart.js';
 import { h } from './dom.js';
 import { at, badge, card, empty, facts, head, lineage, link, quiet, row, table } from './parts.js';
-import { ago, count, length, measure, moment, number, several, word } from './words.js';
+import { ago, count, duration, measure, number, plural, timestamp, word } from './words.js';
 
-/** How many refused rows are shown. */
-const REFUSED = 20;
+/** The maximum number of rejected rows shown. */
+const REJECTED_MAX = 20;
 
 /** @type {import('./parts.js').Section} */
 export const features = {
@@ -19,18 +19,18 @@ export const features = {
     const [entities, views, services] = [list(catalog.entities), list(catalog.views), list(catalog.services)];
     if (!views.length) {
       return [
-        head('Features', 'What is known of cards, users or flights, at any moment.'),
+        head('Features', 'Entities, feature views and feature services.'),
         empty(
-          'No feature is declared yet. Files say what features are about, and what their columns are.',
+          'No features yet. Define entities and feature views in YAML, then apply them.',
           'covey apply -f examples/quickstart',
         ),
       ];
     }
-    const profiles = await Promise.all(views.map(({ definition }) => perhaps('Features/ProfileView', { view: definition.name })));
+    const profiles = await Promise.all(views.map(({ definition }) => tryCall('Features/ProfileView', { view: definition.name })));
     return [
       head(
         'Features',
-        `${several(entities.length, 'entity', 'entities')}, ${several(views.length, 'view')}, ${several(services.length, 'service')}.`,
+        `${plural(entities.length, 'entity', 'entities')}, ${plural(views.length, 'view')}, ${plural(services.length, 'service')}.`,
       ),
       card(
         'Views',
@@ -39,20 +39,20 @@ export const features = {
           entity: ({ definition }) => definition.entity,
           '#columns': ({ definition }) => count(list(definition.columns).length),
           '#windows': ({ definition }) => count(list(definition.aggregates).length),
-          '#entities with a row': (_, place) => entitiesOf(profiles[place]),
-          'newest row': ({ definition }, place) => freshness(profiles[place], definition),
+          '#entities with a row': (_, index) => entitiesOf(profiles[index]),
+          'newest row': ({ definition }, index) => freshness(profiles[index], definition),
         }),
       ),
       card(
         'Services',
-        'what a model is told in one call',
+        'the features that a model reads',
         services.length
           ? table(services, {
               service: (service) => service.name,
               views: ({ views }) => row(list(views).map(({ view }) => link('features', view))),
-              '#features with the request': ({ request }) => count(list(request).length),
+              '#request features': ({ request }) => count(list(request).length),
             })
-          : empty('No service is declared yet: it names the features of a model.', 'covey apply -f services.yaml'),
+          : empty('No feature services yet. A service lists the input features of a model.', 'covey apply -f services.yaml'),
       ),
     ];
   },
@@ -62,16 +62,16 @@ export const features = {
 const entitiesOf = (profile) => (profile ? `${count(profile.entities)}${profile.complete ? '' : ' or more'}` : '–');
 
 /**
- * How old the newest row is, and whether it still counts.
+ * The age of the newest row, and whether it has expired.
  * @param {any} profile
  * @param {any} definition
  */
 function freshness(profile, { ttlMicros }) {
-  if (!profile) return quiet('hidden from you');
+  if (!profile) return quiet('restricted');
   const newest = profile.newestMicros;
   if (newest === undefined) return quiet('none yet');
   const isExpired = number(ttlMicros) && number(newest) + number(ttlMicros) < Date.now() * 1e3;
-  return [h('time', { title: `${moment(newest)} UTC` }, ago(newest)), isExpired ? badge('expired', 'warn') : null];
+  return [h('time', { title: `${timestamp(newest)} UTC` }, ago(newest)), isExpired ? badge('expired', 'warn') : null];
 }
 
 /**
@@ -79,23 +79,23 @@ function freshness(profile, { ttlMicros }) {
  * @param {string} name
  */
 async function one(catalog, name) {
-  const above = /** @type {[string, string][]} */ ([['#/features', 'Features']]);
+  const breadcrumbs = /** @type {[string, string][]} */ ([['#/features', 'Features']]);
   const view = list(catalog.views).find(({ definition }) => definition.name === name);
   if (!view)
     return [
-      head(name, 'There is no view of this name.', above),
-      empty('These are the views that there are:', 'covey feature list'),
+      head(name, 'Feature view not found.', breadcrumbs),
+      empty('To list feature views, run:', 'covey feature list'),
     ];
   const { definition, schemaVersion, active, changedAtMicros } = view;
-  const [profile, refused, models] = await Promise.all([
-    perhaps('Features/ProfileView', { view: name }),
-    perhaps('Features/ListDeadLetters', { view: name, limit: REFUSED }),
-    perhaps('Registry/ListModels'),
+  const [profile, rejected, models] = await Promise.all([
+    tryCall('Features/ProfileView', { view: name }),
+    tryCall('Features/ListDeadLetters', { view: name, limit: REJECTED_MAX }),
+    tryCall('Registry/ListModels'),
   ]);
   const services = list(catalog.services).filter(({ views }) => list(views).some(({ view }) => view === name));
-  const lasting = (/** @type {any} */ micros) => (number(micros) ? length(number(micros) / 1e6) : 'for ever');
+  const formatSpan = (/** @type {any} */ micros) => (number(micros) ? duration(number(micros) / 1e6) : 'unlimited');
   return [
-    head(name, definition.description || `Of the entity ${definition.entity}.`, above),
+    head(name, definition.description || `Entity: ${definition.entity}.`, breadcrumbs),
     lineage(
       [{ kind: 'entity', name: definition.entity }],
       [{ kind: 'view', name }],
@@ -107,24 +107,24 @@ async function one(catalog, name) {
       facts({
         newest: freshness(profile, definition),
         'entities with a row': entitiesOf(profile),
-        'time to live': lasting(definition.ttlMicros),
-        retention: lasting(definition.retentionMicros),
-        schema: [`version ${schemaVersion}, ${ago(changedAtMicros)}`, active ? null : badge('being installed', 'warn')],
+        TTL: formatSpan(definition.ttlMicros),
+        retention: formatSpan(definition.retentionMicros),
+        schema: [`version ${schemaVersion}, ${ago(changedAtMicros)}`, active ? null : badge('propagating', 'warn')],
       }),
     ),
     card('Columns', 'in the current rows of all entities', columns(list(definition.columns), list(profile?.columns))),
     list(definition.aggregates).length > 0 &&
       card(
         'Windows',
-        'computed when they are read, over the time before',
+        'trailing aggregates, computed at read time',
         table(definition.aggregates, {
           function: (aggregate) => word(aggregate.function, 'AGGREGATE_FUNCTION_'),
           column: ({ column }) => column,
-          window: ({ windowMicros }) => lasting(windowMicros),
+          window: ({ windowMicros }) => formatSpan(windowMicros),
           condition: ({ condition }) => (condition ? h('code', condition) : '–'),
         }),
       ),
-    card('Refused rows', refused ? letters(list(refused.letters)) : quiet('hidden from you')),
+    card('Rejected rows', rejected ? letters(list(rejected.letters)) : quiet('restricted')),
   ];
 }
 
@@ -136,7 +136,7 @@ async function one(catalog, name) {
 async function readers(services, models) {
   const known = models.filter(({ newestVersion }) => number(newestVersion));
   const newest = await Promise.all(
-    known.map(({ name, newestVersion }) => perhaps('Registry/GetVersion', { model: name, number: newestVersion })),
+    known.map(({ name, newestVersion }) => tryCall('Registry/GetVersion', { model: name, number: newestVersion })),
   );
   const reading = newest.filter((version) => services.some(({ name }) => name === version?.spec.service));
   return reading.map(({ model }) => ({ kind: 'model', name: model, href: at('models', model) }));
@@ -148,21 +148,21 @@ async function readers(services, models) {
  */
 function columns(declared, profiles) {
   const profile = (/** @type {string} */ name) => profiles.find(({ column }) => column === name) ?? {};
-  const shown = (/** @type {any} */ { dataType }) => (dataType === 'DATA_TYPE_TIMESTAMP' ? moment : measure);
+  const shown = (/** @type {any} */ { dataType }) => (dataType === 'DATA_TYPE_TIMESTAMP' ? timestamp : measure);
   const end = (/** @type {any} */ column, /** @type {'from' | 'to'} */ side) => {
     const bin = list(profile(column.name).bins).at(side === 'from' ? 0 : -1);
     return bin ? shown(column)(bin[side]) : '–';
   };
   return table(declared, {
-    column: ({ name, pii }) => [name, pii ? badge('personal') : null],
+    column: ({ name, pii }) => [name, pii ? badge('PII') : null],
     type: ({ dataType }) => word(dataType, 'DATA_TYPE_'),
     values: (column) => {
       const { masked, bins, frequent, rows, nulls } = profile(column.name);
-      if (masked) return quiet('hidden from you');
+      if (masked) return quiet('restricted');
       return list(bins).length ? histogram(bins, shown(column)) : shares(list(frequent), number(rows) - number(nulls));
     },
-    '#from': (column) => end(column, 'from'),
-    '#to': (column) => end(column, 'to'),
+    '#min': (column) => end(column, 'from'),
+    '#max': (column) => end(column, 'to'),
     '#missing': ({ name }) => {
       const { rows, nulls } = profile(name);
       return number(rows) ? `${measure((number(nulls) / number(rows)) * 100)} %` : '–';
@@ -192,12 +192,12 @@ const shares = (frequent, all) =>
       ),
   );
 
-/** @param {any[]} refused The newest is the last. */
-const letters = (refused) =>
-  refused.length
-    ? table(refused.toReversed(), {
-        refused: ({ atMicros }) => ago(atMicros),
-        why: ({ reason }) => reason,
+/** @param {any[]} rejected The newest is the last. */
+const letters = (rejected) =>
+  rejected.length
+    ? table(rejected.toReversed(), {
+        rejected: ({ atMicros }) => ago(atMicros),
+        reason: ({ reason }) => reason,
         row: (letter) =>
           h(
             'code',
@@ -208,8 +208,8 @@ const letters = (refused) =>
       })
     : quiet('None.');
 
-/** A value as people read it. @param {any} value */
+/** Formats a value for display. @param {any} value */
 function text(value) {
   const [kind, found] = Object.entries(value ?? {})[0] ?? ['', 'null'];
-  return kind === 'timestampMicros' ? moment(/** @type {string} */ (found)) : String(found);
+  return kind === 'timestampMicros' ? timestamp(/** @type {string} */ (found)) : String(found);
 }

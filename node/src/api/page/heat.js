@@ -1,11 +1,11 @@
-// Drift as a heat map: a row for each feature, a column for each window of time. The stronger the colour, the further from training.
+// Drift heat map: one row per feature, one column per window. A stronger color means more drift.
 
 import { list } from './api.js';
-import { clock, moments, scale } from './chart.js';
+import { clock, scale, timeTicks } from './chart.js';
 import { h, plot, s } from './dom.js';
-import { count, measure, moment, number } from './words.js';
+import { count, measure, number, timestamp } from './words.js';
 
-/** The Jensen-Shannon distance from which on the colour does not get stronger. It is 0.83 at most. */
+/** The Jensen-Shannon distance at which the color saturates. The maximum distance is 0.83. */
 const FULL = 0.5;
 const [ROW, GAP, AXIS] = [22, 2, 20];
 /** The width of a letter. */
@@ -16,7 +16,7 @@ const LETTER = 6.7;
  * @param {number} micros How long a window is.
  */
 export function heat(reports, micros) {
-  // Of several versions that served in a window, the newest counts.
+  // If several versions served in a window, use the newest.
   const windows = [...new Map(reports.map((report) => [report.windowStartMicros, report])).values()];
   const features = byDrift(windows);
   return plot(`Drift of ${features.join(', ')}`, (width, at) => draw({ windows, features, span: micros / 1e6 }, width, at));
@@ -40,7 +40,7 @@ function draw({ windows, features, span }, width, at) {
   const height = features.length * ROW;
   const starts = windows.map(({ windowStartMicros }) => number(windowStartMicros) / 1e6);
   const x = scale([Math.min(...starts), Math.max(...starts) + span], [left, width]);
-  const pointed = at && windows.find((_, place) => at.x >= x(starts[place]) && at.x < x(starts[place] + span));
+  const pointed = at && windows.find((_, index) => at.x >= x(starts[index]) && at.x < x(starts[index] + span));
   const chosen = pointed && list(pointed.scores).find(({ feature }) => feature === features[Math.floor(at.y / ROW)]);
   const cell = (/** @type {any} */ score, /** @type {number} */ start) => {
     const box = {
@@ -64,15 +64,15 @@ function draw({ windows, features, span }, width, at) {
     s(
       'svg',
       { width, height: height + AXIS, viewBox: `0 0 ${width} ${height + AXIS}`, 'aria-hidden': 'true' },
-      features.map((feature, place) =>
-        s('text.name', { x: 0, y: place * ROW + 15 }, s('title', feature), shortened(feature, (left - 8) / LETTER)),
+      features.map((feature, index) =>
+        s('text.name', { x: 0, y: index * ROW + 15 }, s('title', feature), shortened(feature, (left - 8) / LETTER)),
       ),
-      windows.map(({ scores }, place) => list(scores).map((score) => cell(score, starts[place]))),
-      moments(x.from, x.to, (width - left) / 80)
+      windows.map(({ scores }, index) => list(scores).map((score) => cell(score, starts[index]))),
+      timeTicks(x.from, x.to, (width - left) / 80)
         .filter((tick) => x(tick) < width - 20)
         .map((tick) => s('text.middle', { x: Math.max(x(tick), left + 14), y: height + 15 }, clock(tick, x.to - x.from))),
     ),
-    h('p.told', chosen ? told(pointed, chosen) : 'A dot marks what counts as drifted. Point at a window to read its numbers.'),
+    h('p.details', chosen ? details(pointed, chosen) : 'A dot marks a drifted feature. Hover over a cell for details.'),
   ];
 }
 
@@ -80,14 +80,14 @@ function draw({ windows, features, span }, width, at) {
  * @param {any} report
  * @param {any} score
  */
-const told = ({ windowStartMicros, rows, version }, { feature, js, psi, masked }) => [
+const details = ({ windowStartMicros, rows, version }, { feature, js, psi, masked }) => [
   h('b', feature),
-  `, ${moment(windowStartMicros).slice(0, 16)}: `,
-  masked ? 'hidden from you' : `Jensen-Shannon ${measure(js)}, PSI ${measure(psi)}, ${count(rows)} rows of version ${version}`,
+  `, ${timestamp(windowStartMicros).slice(0, 16)}: `,
+  masked ? 'restricted' : `Jensen-Shannon ${measure(js)}, PSI ${measure(psi)}, ${count(rows)} rows of version ${version}`,
 ];
 
 /**
- * A name that fits. The end of a long one tells more than its beginning.
+ * Truncates a name from the left, because its end is more distinctive.
  * @param {string} text
  * @param {number} letters
  */

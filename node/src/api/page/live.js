@@ -1,80 +1,80 @@
-// What happens now. The API counts since each node was started; the page keeps these counts for some minutes, and shows what came between.
+// Live metrics. API counters are cumulative, so rates are differences between recent samples.
 
 import { call } from './api.js';
 import { number } from './words.js';
 
-/** @typedef {{at: number, rate: number, failed: number, median: number, slow: number}} Moment */
-/** @typedef {{requests?: string, failed?: string, refused?: string, durations?: any}} Counted */
-/** @typedef {(node: any) => Counted[]} Pick */
+/** @typedef {{at: number, rate: number, failed: number, p50: number, p99: number}} TrafficPoint */
+/** @typedef {{requests?: string, failed?: string, refused?: string, durations?: any}} Counters */
+/** @typedef {(node: any) => Counters[]} Pick */
 
-const KEPT = 150;
+const SAMPLES_MAX = 150;
 
 /** @type {{at: number, nodes: Map<string, any>}[]} */
 const samples = [];
 
-/** Asks the nodes what they have done, and returns their answers. */
+/** Samples and returns every node's activity counters. */
 export async function sample() {
   const { nodes = [] } = await call('Cluster/GetActivity');
   samples.push({ at: Date.now() / 1e3, nodes: new Map(nodes.map((/** @type {any} */ node) => [node.node, node])) });
-  if (samples.length > KEPT) samples.shift();
+  if (samples.length > SAMPLES_MAX) samples.shift();
   return nodes;
 }
 
-/** Forgets everything, because somebody else looks at the page. */
-export const forget = () => samples.splice(0);
+/** Clears the samples when the user changes. */
+export const clearSamples = () => samples.splice(0);
 
 /**
- * The requests that `pick` finds at the nodes, between each two moments at which they were asked.
+ * Rate and latency between consecutive samples, for the counters that `pick` selects.
  * @param {Pick} pick
- * @returns {Moment[]}
+ * @returns {TrafficPoint[]}
  */
 export function traffic(pick) {
-  return samples.slice(1).map((now, place) => {
-    const before = samples[place];
+  return samples.slice(1).map((now, index) => {
+    const before = samples[index];
     const sum = new Sum();
     for (const [name, node] of now.nodes) {
       const earlier = before.nodes.get(name);
-      // Without an earlier answer nobody knows when it has done what it reports.
+      // A rate needs a previous sample.
       if (!earlier) continue;
-      pick(node).forEach((counted) => sum.add(counted, 1));
+      pick(node).forEach((counters) => sum.add(counters, 1));
       const isSameStart = number(earlier.runningSeconds) <= number(node.runningSeconds);
-      if (isSameStart) pick(earlier).forEach((counted) => sum.add(counted, -1));
+      if (isSameStart) pick(earlier).forEach((counters) => sum.add(counters, -1));
     }
     const seconds = Math.max(now.at - before.at, 1e-3);
     return {
       at: now.at,
       rate: sum.requests / seconds,
       failed: sum.failed / seconds,
-      median: quantile(sum.ranges, 0.5),
-      slow: quantile(sum.ranges, 0.99),
+      p50: quantile(sum.ranges, 0.5),
+      p99: quantile(sum.ranges, 0.99),
     };
   });
 }
 
-/** Requests of several nodes, together. */
+/** Request counters summed over nodes. */
 export class Sum {
   requests = 0;
   failed = 0;
   seconds = 0;
-  /** Requests by the longest duration of their range. @type {Map<number, number>} */
+  /** Request counts by the upper bound of their histogram bucket. @type {Map<number, number>} */
   ranges = new Map();
 
-  /** @param {Counted[]} counted */
-  static of(counted) {
+  /** @param {Counters[]} counters */
+  static of(counters) {
     const sum = new Sum();
-    counted.forEach((some) => sum.add(some, 1));
+    counters.forEach((some) => sum.add(some, 1));
     return sum;
   }
 
   /**
-   * @param {Counted} counted
-   * @param {number} sign 1, or -1 for what was counted before.
+   * @param {Counters} counters
+   * @param {number} sign 1 to add, or -1 to subtract an earlier sample.
    */
-  add(counted, sign) {
-    this.requests += sign * number(counted.requests);
-    this.failed += sign * (number(counted.failed) + number(counted.refused));
-    this.seconds += sign * number(counted.durations?.seconds);
-    for (const { secondsMax, requests } of counted.durations?.ranges ?? []) {
+  add(counters, sign) {
+    this.requests += sign * number(counters.requests);
+    this.failed += sign * (number(counters.failed) + number(counters.refused));
+    this.seconds += sign * number(counters.durations?.seconds);
+    for (const { secondsMax, requests } of counters.durations?.ranges ?? []) {
       const longest = number(secondsMax);
       this.ranges.set(longest, (this.ranges.get(longest) ?? 0) + sign * number(requests));
     }
@@ -82,7 +82,7 @@ export class Sum {
 }
 
 /**
- * The duration that this share of the requests did not exceed, as far as their ranges tell; NaN without requests.
+ * Estimates a latency quantile from histogram buckets; NaN if they are empty.
  * @param {Map<number, number>} ranges
  * @param {number} share
  */
@@ -96,15 +96,15 @@ export function quantile(ranges, share) {
   return NaN;
 }
 
-/** What operators ask, and what the overview asks by itself. */
-const OF_OPERATORS =
+/** Administrative methods, and those that the overview polls. */
+const ADMIN_METHODS =
   /^(covey\.v1\.(Cluster|Access|Audit|Admin|Serving\/ListDeployments|Monitoring\/ListAlerts|Training\/ListJobs)|grpc)\b/;
 
 /**
- * The requests of clients, without those of operators and of this page: they are no work of the cluster.
+ * Client requests, excluding administrative and web UI traffic.
  * @type {Pick}
  */
-export const ofClients = (node) => (node.calls ?? []).filter((/** @type {any} */ { call }) => !OF_OPERATORS.test(call));
+export const ofClients = (node) => (node.calls ?? []).filter((/** @type {any} */ { call }) => !ADMIN_METHODS.test(call));
 
 /**
  * The prediction requests of a deployment.
@@ -115,16 +115,16 @@ export const ofDeployment = (name) => (node) =>
   (node.deployments ?? []).filter((/** @type {any} */ { deployment }) => deployment === name);
 
 /**
- * @param {Moment[]} flow
+ * @param {TrafficPoint[]} flow
  * @returns {import('./chart.js').Series[]}
  */
 export const rate = (flow) => [{ name: 'requests', points: flow.map(({ at, rate }) => [at, rate]) }];
 
 /**
- * @param {Moment[]} flow
+ * @param {TrafficPoint[]} flow
  * @returns {import('./chart.js').Series[]}
  */
 export const latency = (flow) => [
-  { name: 'p50', points: flow.map(({ at, median }) => [at, median]) },
-  { name: 'p99', points: flow.map(({ at, slow }) => [at, slow]) },
+  { name: 'p50', points: flow.map(({ at, p50 }) => [at, p50]) },
+  { name: 'p99', points: flow.map(({ at, p99 }) => [at, p99]) },
 ];

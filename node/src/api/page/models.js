@@ -1,17 +1,17 @@
-// Models: where they come from, how good their versions are, and which of them is served.
+// Models: lineage, version metrics and deployments.
 
-import { call, list, perhaps } from './api.js';
+import { call, list, tryCall } from './api.js';
 import { bar, lines, spark } from './chart.js';
 import { h } from './dom.js';
 import { at, badge, card, empty, facts, head, lineage, link, pair, quiet, row, table } from './parts.js';
-import { ago, bytes, count, measure, moment, number, several, word } from './words.js';
+import { ago, bytes, count, measure, number, plural, timestamp, word } from './words.js';
 
-/** Metrics that tell how good a model is, the most telling first. */
-const TELLING = ['auc', 'auc_binned', 'log_loss', 'rmse', 'accuracy', 'mae', 'r2'];
-/** The colour of what is only there to compare with. */
+/** Quality metrics in order of preference. */
+const QUALITY_METRICS = ['auc', 'auc_binned', 'log_loss', 'rmse', 'accuracy', 'mae', 'r2'];
+/** The color of reference lines. */
 const GREY = 6;
-/** Of how many versions the training curves are drawn. */
-const DRAWN = 5;
+/** The maximum number of training curves. */
+const CURVES = 5;
 
 /** @type {import('./parts.js').Section} */
 export const models = {
@@ -22,20 +22,20 @@ export const models = {
     if (name) return all(name);
     const [registered, deployed, jobs] = await Promise.all([
       call('Registry/ListModels'),
-      perhaps('Serving/ListDeployments'),
-      perhaps('Training/ListJobs'),
+      tryCall('Serving/ListDeployments'),
+      tryCall('Training/ListJobs'),
     ]);
     const models = list(registered.models);
     const running = list(jobs?.jobs).filter(({ state }) => ['JOB_STATE_PENDING', 'JOB_STATE_RUNNING'].includes(state));
     const serving = (/** @type {string} */ name) => list(deployed?.deployments).filter(({ spec }) => spec.model === name);
     return [
-      head('Models', `${several(models.length, 'model')}, with every version and all that went into it.`),
+      head('Models', `${plural(models.length, 'model')}, with versions and lineage.`),
       running.length > 0 &&
         card(
-          'In training',
+          'Active jobs',
           table(running, {
             job: ({ id }) => h('code', id),
-            algorithm: ({ spec }) => spec.algorithm || (spec.run ? 'program' : 'batch prediction'),
+            algorithm: ({ spec }) => spec.algorithm || (spec.run ? 'custom job' : 'batch prediction'),
             'training set': ({ spec }) => spec.dataset,
             submitted: ({ submittedAtMicros }) => ago(submittedAtMicros),
             loss: ({ losses }) => spark(list(losses).map(number).filter(Boolean)),
@@ -54,7 +54,7 @@ export const models = {
             }),
           )
         : empty(
-            'No model is registered yet. Train one, or bring one of XGBoost, LightGBM, CatBoost or scikit-learn.',
+            'No model is registered yet. Train one, or import one from XGBoost, LightGBM, CatBoost or scikit-learn.',
             'covey model import fraud --file model.json',
           ),
     ];
@@ -66,19 +66,21 @@ async function all(model) {
   const [found, registered, deployed] = await Promise.all([
     call('Registry/ListVersions', { model }),
     call('Registry/ListModels'),
-    perhaps('Serving/ListDeployments'),
+    tryCall('Serving/ListDeployments'),
   ]);
   const { aliases = {}, description } = list(registered.models).find(({ name }) => name === model) ?? {};
   const versions = list(found.versions);
   const newest = versions.toReversed();
   const serving = list(deployed?.deployments).filter(({ spec }) => spec.model === model);
-  const metric = TELLING.find((name) => versions.some(({ spec }) => name in (spec.metrics ?? {}))) ?? '';
+  const metric = QUALITY_METRICS.find((name) => versions.some(({ spec }) => name in (spec.metrics ?? {}))) ?? '';
   const quality = (/** @type {any} */ { spec }) => number(spec.metrics?.[metric] ?? NaN);
-  const reports = await Promise.all(newest.slice(0, DRAWN).map(({ number }) => perhaps('Registry/GetReport', { model, number })));
+  const reports = await Promise.all(
+    newest.slice(0, CURVES).map(({ number }) => tryCall('Registry/GetReport', { model, number })),
+  );
   const curves = reports.filter((report) => report?.learntLosses?.length).map(curve);
   return [
-    head(model, description || several(versions.length, 'version'), [['#/models', 'Models']]),
-    newest.length ? origin(newest[0], serving) : empty('It has no version yet.', 'covey train --help'),
+    head(model, description || plural(versions.length, 'version'), [['#/models', 'Models']]),
+    newest.length ? origin(newest[0], serving) : empty('No versions yet.', 'covey train --help'),
     pair(
       curves.length > 0 && card('Training curves', 'loss after each step', lines('Loss after each step', curves)),
       metric &&
@@ -100,27 +102,27 @@ async function all(model) {
             Object.keys(aliases)
               .filter((alias) => aliases[alias] === number)
               .map((alias) => badge(alias, 'good')),
-          made: ({ createdAtMicros }) => ago(createdAtMicros),
+          created: ({ createdAtMicros }) => ago(createdAtMicros),
           by: ({ createdBy }) => createdBy,
         }),
       ),
     Object.keys(aliases).length > 0 &&
       card(
         'Aliases',
-        'the newest move first',
+        'newest first',
         table(await moves(model, Object.keys(aliases)), {
-          moved: ({ atMicros }) => h('time', { title: `${moment(atMicros)} UTC` }, ago(atMicros)),
+          moved: ({ atMicros }) => h('time', { title: `${timestamp(atMicros)} UTC` }, ago(atMicros)),
           alias: ({ alias }) => alias,
           version: ({ version, previous }) => `${previous ? `${previous} → ` : ''}${version ?? 'removed'}`,
           by: ({ by }) => by,
-          why: ({ reason }) => reason || '–',
+          reason: ({ reason }) => reason || '–',
         }),
       ),
   ];
 }
 
 /**
- * Every move of these aliases, the newest first.
+ * The history of these aliases, newest first.
  * @param {string} model
  * @param {string[]} aliases
  */
@@ -138,7 +140,7 @@ async function moves(model, aliases) {
 }
 
 /**
- * The losses of a version, on rows that judged it if there were any.
+ * A version's validation loss if available, otherwise its training loss.
  * @param {any} report
  */
 const curve = ({ version, learntLosses, heldOutLosses }) => losses(`version ${version}`, heldOutLosses ?? learntLosses);
@@ -151,7 +153,7 @@ const curve = ({ version, learntLosses, heldOutLosses }) => losses(`version ${ve
 const losses = (name, values) => ({ name, points: values.map((loss, step) => [step + 1, number(loss)]) });
 
 /**
- * What a version was made of, and where it is served.
+ * A version's lineage and deployments.
  * @param {any} version
  * @param {any[]} serving
  */
@@ -180,24 +182,24 @@ function origin({ model, number: version, spec }, serving) {
  */
 async function one(model, version) {
   const which = { model, number: version };
-  const [found, report] = await Promise.all([call('Registry/GetVersion', which), perhaps('Registry/GetReport', which)]);
+  const [found, report] = await Promise.all([call('Registry/GetVersion', which), tryCall('Registry/GetReport', which)]);
   const { spec, createdAtMicros, createdBy } = found;
-  const above = /** @type {[string, string][]} */ ([
+  const breadcrumbs = /** @type {[string, string][]} */ ([
     ['#/models', 'Models'],
     [at('models', model), model],
   ]);
   const settings = { ...report?.trainedOn?.parameters, ...report?.trainedOn?.textParameters };
   const metrics = Object.entries(report?.metrics ?? spec.metrics ?? {});
   return [
-    head(`${model} ${version}`, `${spec.algorithm}, made ${ago(createdAtMicros)} by ${createdBy}.`, above),
+    head(`${model} ${version}`, `${spec.algorithm}, created ${ago(createdAtMicros)} by ${createdBy}.`, breadcrumbs),
     origin(found, []),
     pair(
       card(
         'Metrics',
-        report && `on ${several(number(report.rows), 'row')} that ${report.heldOut ? 'were held out' : 'it was trained on'}`,
+        report && `on ${plural(number(report.rows), 'row')} that ${report.heldOut ? 'were held out' : 'it was trained on'}`,
         facts(Object.fromEntries(metrics.map(([name, value]) => [name, measure(value)]))),
       ),
-      ...(report ? judged(report) : []),
+      ...(report ? reportCards(report) : []),
     ),
     list(report?.slices).length > 0 && card('Worst slices', slices(report.slices.slice(0, 12))),
     pair(
@@ -217,26 +219,26 @@ async function one(model, version) {
           'SHA-256': ({ sha256 }) => h('code', { title: sha256 }, sha256.slice(0, 12)),
         }),
       ),
-      Object.keys(settings).length > 0 && card('Settings', facts(settings)),
+      Object.keys(settings).length > 0 && card('Hyperparameters', facts(settings)),
     ),
   ];
 }
 
 /**
- * What the report of a version says of it, as far as there is something.
+ * Cards for the available parts of a model report.
  * @param {any} report
  */
-function judged(report) {
+function reportCards(report) {
   const [importance, calibration] = [list(report.importance), list(report.calibration)];
   const most = Math.max(...importance.map(({ meanAmount }) => number(meanAmount)));
-  const learnt = [losses('rows it learnt from', list(report.learntLosses)), losses('rows held out', list(report.heldOutLosses))];
+  const lossCurves = [losses('training', list(report.learntLosses)), losses('validation', list(report.heldOutLosses))];
   const predicted = calibration.flatMap(({ bins }) => list(bins).map((bin) => number(bin.predicted)));
   const ideal = [Math.min(...predicted), Math.max(...predicted)];
   return [
     importance.length > 0 &&
       card(
         'Feature importance',
-        'mean amount that a feature adds, whatever the sign',
+        'mean absolute contribution',
         h(
           'ul.shares',
           importance
@@ -246,19 +248,19 @@ function judged(report) {
             ),
         ),
       ),
-    learnt[0].points.length > 0 &&
+    lossCurves[0].points.length > 0 &&
       card(
         'Training curve',
         'loss after each step',
         lines(
           'Loss after each step',
-          learnt.filter(({ points }) => points.length),
+          lossCurves.filter(({ points }) => points.length),
         ),
       ),
     calibration.length > 0 &&
       card(
         'Calibration',
-        'what was observed, by what was predicted',
+        'observed against predicted',
         lines('Calibration', [
           ...calibration.slice(0, 4).map(({ class: name, bins }) => ({
             name: name || 'observed',
@@ -266,7 +268,7 @@ function judged(report) {
               list(bins).map(({ predicted, observed }) => [number(predicted), number(observed)])
             ),
           })),
-          { name: 'ideal', points: ideal.map((value) => [value, value]), colour: GREY },
+          { name: 'ideal', points: ideal.map((value) => [value, value]), color: GREY },
         ]),
       ),
   ];

@@ -1,12 +1,12 @@
-// What there is at a glance, and what somebody should look at.
+// Cluster summary and problems that need attention.
 
-import { call, list, perhaps, seldom } from './api.js';
+import { cachedCall, call, list, tryCall } from './api.js';
 import { lines, spark } from './chart.js';
 import { state } from './deployments.js';
 import { h } from './dom.js';
 import { latency, ofClients, ofDeployment, rate, sample, traffic } from './live.js';
 import { at, badge, card, empty, head, link, pair, prose, table, tiles } from './parts.js';
-import { ago, count, length, measure, number, several, word } from './words.js';
+import { ago, count, duration, measure, number, plural, word } from './words.js';
 
 const DAY = 86_400e6;
 
@@ -17,15 +17,15 @@ export const overview = {
   async show() {
     const [status, found, deployed, alerts, jobs] = await Promise.all([
       call('Cluster/GetStatus'),
-      seldom('Cluster/Examine'),
-      perhaps('Serving/ListDeployments'),
-      seldom('Monitoring/ListAlerts'),
-      seldom('Training/ListJobs'),
+      cachedCall('Cluster/Examine'),
+      tryCall('Serving/ListDeployments'),
+      cachedCall('Monitoring/ListAlerts'),
+      cachedCall('Training/ListJobs'),
       sample(),
     ]);
     const nodes = list(status.nodes).filter(({ state }) => state !== 'NODE_STATE_REMOVED');
     const deployments = list(deployed?.deployments);
-    const concerns = [
+    const problems = [
       ...ofCluster(list(found?.findings)),
       ...ofDeployments(deployments),
       ...ofAlerts(list(alerts?.alerts)),
@@ -33,31 +33,31 @@ export const overview = {
     ];
     const flow = traffic(ofClients);
     const now = flow.at(-1);
-    const regions = several(new Set(nodes.map(({ region }) => region)).size, 'region');
-    const groups = several(number(status.groups) + 1, 'group');
+    const regions = plural(new Set(nodes.map(({ region }) => region)).size, 'region');
+    const groups = plural(number(status.groups) + 1, 'group');
     return [
       head(
         status.name,
-        `${several(nodes.length, 'node')} in ${regions}, ${groups}, replication factor ${status.replicationFactor}.`,
+        `${plural(nodes.length, 'node')} in ${regions}, ${groups}, replication factor ${status.replicationFactor}.`,
       ),
       tiles(
-        ['Nodes that answer', count(nodes.filter(({ reachable }) => reachable).length), `of ${count(nodes.length)}`],
+        ['Reachable nodes', count(nodes.filter(({ reachable }) => reachable).length), `of ${count(nodes.length)}`],
         ['Replicas in place', count(status.membersInPlace), `of ${count(status.membersWanted)}`],
         [
           'Requests per second',
           now ? measure(now.rate) : '…',
-          now?.failed ? `${measure(now.failed)} refused or failed` : 'none refused',
+          now?.failed ? `${measure(now.failed)} rejected or failed` : 'no errors',
         ],
-        ['Latency, p99', now ? length(now.slow) : '…', 'until the answer begins'],
+        ['Latency, p99', now ? duration(now.p99) : '…', 'time to first byte'],
       ),
-      card('Needs attention', concerns.length ? h('ul.concerns', concerns.map(concern)) : h('p.quiet', 'Nothing.')),
+      card('Needs attention', problems.length ? h('ul.problems', problems.map(problem)) : h('p.quiet', 'No problems found.')),
       pair(
         card(
           'Requests per second',
-          'of clients, at all nodes',
+          'from clients, across all nodes',
           lines('Requests per second', rate(flow), { time: true, floor: 0 }),
         ),
-        card('Latency', 'until the answer begins', lines('Latency', latency(flow), { time: true, floor: 0, label: length })),
+        card('Latency', 'time to first byte', lines('Latency', latency(flow), { time: true, floor: 0, label: duration })),
       ),
       deployed && card('Deployments', deployments.length ? served(deployments) : nothing(nodes)),
     ];
@@ -72,33 +72,33 @@ const served = (deployments) => {
     model: ({ spec }) => link('models', spec.model),
     replicas: state,
     '#requests per second': (deployment) => measure(flow(deployment).at(-1) ?? NaN),
-    lately: (deployment) => spark(flow(deployment)),
+    trend: (deployment) => spark(flow(deployment)),
   });
 };
 
 /** @param {any[]} nodes */
 const nothing = (nodes) =>
   empty(
-    `${nodes.length > 1 ? 'The cluster' : 'The node'} is ready. Declare features, push rows, train a model on them, and deploy it.`,
+    `${nodes.length > 1 ? 'The cluster' : 'The node'} is ready. Define features, push rows, train a model on them, and deploy it.`,
     'covey apply -f examples/quickstart',
   );
 
-/** @typedef {{severity: 'critical' | 'warning' | 'notice', text: string, next?: string, href?: string}} Concern */
+/** @typedef {{severity: 'critical' | 'warning' | 'notice', text: string, next?: string, href?: string}} Problem */
 
-/** @param {Concern} concern */
-const concern = ({ severity, text, next, href }) => {
+/** @param {Problem} problem */
+const problem = ({ severity, text, next, href }) => {
   const tone = /** @type {const} */ ({ critical: 'bad', warning: 'warn', notice: 'calm' })[severity];
   return h('li', badge(severity, tone), h('div', href ? h('a', { href }, text) : text, next && h('p', prose(next))));
 };
 
 /**
- * What the cluster has found wrong with itself.
+ * Problems found by the cluster's health checks.
  * @param {any[]} findings
- * @returns {Concern[]}
+ * @returns {Problem[]}
  */
 const ofCluster = (findings) =>
   findings.map(({ severity, subject, what, next }) => ({
-    severity: /** @type {Concern['severity']} */ (word(severity, 'SEVERITY_')),
+    severity: /** @type {Problem['severity']} */ (word(severity, 'SEVERITY_')),
     text: `${subject}: ${what}`,
     next,
     href: subject.startsWith('group/') ? at('cluster', subject.slice(6)) : at('cluster'),
@@ -106,7 +106,7 @@ const ofCluster = (findings) =>
 
 /**
  * @param {any[]} deployments
- * @returns {Concern[]}
+ * @returns {Problem[]}
  */
 const ofDeployments = (deployments) =>
   deployments.flatMap(({ spec, replicas }) => {
@@ -116,9 +116,9 @@ const ofDeployments = (deployments) =>
   });
 
 /**
- * The last alert of each monitor, if it was today.
+ * Each monitor's latest alert from the last 24 hours.
  * @param {any[]} alerts
- * @returns {Concern[]}
+ * @returns {Problem[]}
  */
 function ofAlerts(alerts) {
   const recent = alerts.filter(({ atMicros }) => number(atMicros) > Date.now() * 1e3 - DAY);
@@ -131,7 +131,7 @@ function ofAlerts(alerts) {
 
 /**
  * @param {any[]} jobs
- * @returns {Concern[]}
+ * @returns {Problem[]}
  */
 function ofJobs(jobs) {
   const failed = jobs.filter(

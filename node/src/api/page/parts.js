@@ -1,50 +1,50 @@
-// The parts that the sections are made of.
+// Shared UI components.
 
 import { h } from './dom.js';
 
 /** @typedef {import('./dom.js').Child} Child */
-/** A part of the page: its name, after how many seconds it is asked for again, and what it shows at an address. */
+/** A UI section: its name, refresh interval in seconds and render function. */
 /** @typedef {{name: string, every: number, show: (path: string[]) => Promise<Child>}} Section */
 
 /**
- * The address of a place in this page.
+ * The URL of a route.
  * @param {(string | number)[]} path
  */
 export const at = (...path) => `#/${path.map((part) => encodeURIComponent(part)).join('/')}`;
 
 /**
- * A link to a place that is named like the last part of its address.
+ * A link labeled with the last segment of its route.
  * @param {(string | number)[]} path
  */
 export const link = (...path) => h('a', { href: at(...path) }, path[path.length - 1]);
 
 /**
- * Things in a row, with commas between them.
+ * A comma-separated list.
  * @param {Child[]} children
  */
-export const row = (children) => (children.length ? children.map((child, place) => [place ? ', ' : '', child]) : '–');
+export const row = (children) => (children.length ? children.map((child, index) => [index ? ', ' : '', child]) : '–');
 
 /**
- * The head of a section.
+ * A section header.
  * @param {string} title
  * @param {Child} about
- * @param {[string, string][]} above Addresses and names of what it belongs to.
+ * @param {[string, string][]} breadcrumbs Breadcrumb URLs and labels.
  */
-export const head = (title, about, above = []) =>
+export const head = (title, about, breadcrumbs = []) =>
   h(
     'header.head',
-    above.length > 0 &&
+    breadcrumbs.length > 0 &&
       h(
         'nav',
-        { 'aria-label': 'Above' },
-        above.map(([href, name]) => [h('a', { href }, name), h('span', '/')]),
+        { 'aria-label': 'Breadcrumb' },
+        breadcrumbs.map(([href, name]) => [h('a', { href }, name), h('span', '/')]),
       ),
     h('h1', title),
     h('p', about),
   );
 
 /**
- * A part with a title. A text that comes first is a note on it.
+ * A titled card. A leading string becomes its subtitle.
  * @param {string} title
  * @param {Child[]} children
  */
@@ -54,13 +54,13 @@ export function card(title, ...children) {
 }
 
 /**
- * Parts side by side, where there is room.
+ * Places cards side by side if they fit.
  * @param {Child[]} children
  */
 export const pair = (...children) => children.some(Boolean) && h('div.pair', children);
 
 /**
- * Numbers that stand for themselves: a name, the number, and a note.
+ * Summary tiles, each with a label, value and note.
  * @param {[string, Child, Child][]} tiles
  */
 export const tiles = (...tiles) =>
@@ -70,7 +70,7 @@ export const tiles = (...tiles) =>
   );
 
 /**
- * What stands where nothing is yet: what will be here, and the next command.
+ * An empty state with a suggested command.
  * @param {string} text
  * @param {string} [command]
  */
@@ -83,27 +83,27 @@ export const empty = (text, command) => h('div.empty', h('p', text), command && 
 export const badge = (text, tone = 'calm') => h(`span.badge.${tone}`, text);
 
 /**
- * A text in which commands stand between backticks.
+ * Renders backtick spans as code.
  * @param {string} text
  */
-export const prose = (text) => text.split('`').map((part, place) => (place % 2 ? h('code', part) : part));
+export const prose = (text) => text.split('`').map((part, index) => (index % 2 ? h('code', part) : part));
 
 /** @param {Child} text */
 export const quiet = (text) => h('span.quiet', text);
 
 /**
- * A table with a column for each name, which says what it shows of a row. Columns with numbers have a name that begins with `#`.
+ * A table with one cell renderer per column. A `#` prefix marks a numeric column.
  * @param {any[]} rows
- * @param {Record<string, (row: any, place: number) => Child>} columns
+ * @param {Record<string, (row: any, index: number) => Child>} columns
  */
 export function table(rows, columns) {
   const names = Object.keys(columns);
   const kind = (/** @type {string} */ name) => ({ class: name.startsWith('#') ? 'number' : null });
   const title = (/** @type {string} */ name) => h('th', { scope: 'col', ...kind(name) }, name.replace('#', ''));
-  const line = (/** @type {any} */ row, /** @type {number} */ place) =>
+  const line = (/** @type {any} */ row, /** @type {number} */ index) =>
     h(
       'tr',
-      names.map((name) => h('td', kind(name), columns[name](row, place))),
+      names.map((name) => h('td', kind(name), columns[name](row, index))),
     );
   return h(
     'div.wide',
@@ -126,7 +126,7 @@ export const facts = (values) =>
 
 /**
  * @typedef {{kind: string, name: string, href?: string, note?: string}} Origin
- * Things that follow from each other, from left to right.
+ * A lineage graph, from left to right.
  * @param {Origin[][]} stages
  */
 export const lineage = (...stages) =>

@@ -1,19 +1,19 @@
-// How a new version of a deployment takes over, and how the number of its replicas follows the load.
+// Rollout and autoscaling status of a deployment.
 
 import { list } from './api.js';
 import { bar } from './chart.js';
 import { h } from './dom.js';
 import { at, badge, card, facts, quiet, table } from './parts.js';
-import { ago, count, length, measure, moment, number } from './words.js';
+import { ago, count, duration, measure, number, timestamp } from './words.js';
 
 /**
- * The rollout of a deployment: the versions, what is known of the new one, and every move with its reason.
+ * A deployment's rollout: traffic split, candidate metrics and history.
  * @param {any} deployment
  */
 export function rollout({ spec, rollout }) {
   if (!rollout) return null;
   const { stable, candidate, stage, step, steps, share, sinceMicros, waitsFor, evidence, history } = rollout;
-  if (!stage) return card('Rollout', quiet('The next version takes over step by step.'));
+  if (!stage) return card('Rollout', quiet('The next version will roll out gradually.'));
   const part = (/** @type {string} */ version, /** @type {number} */ share) =>
     h(
       'li',
@@ -25,13 +25,13 @@ export function rollout({ spec, rollout }) {
     'Rollout',
     candidate ? `step ${step ?? 0} of ${steps}, since ${ago(sinceMicros)}` : null,
     h('ul.shares', part(stable, 1 - number(candidate && share)), candidate && part(candidate, number(share))),
-    h('p', badge(stage.replace('_', ' '), tone(stage)), ' ', waitsFor && quiet(`waits for ${waitsFor}`)),
-    candidate && evidence && facts(known(evidence)),
+    h('p', badge(stage.replace('_', ' '), tone(stage)), ' ', waitsFor && quiet(`waiting for ${waitsFor}`)),
+    candidate && evidence && facts(candidateMetrics(evidence)),
     table(list(history).toReversed(), {
-      when: ({ atMicros }) => h('time', { title: `${moment(atMicros)} UTC` }, ago(atMicros)),
+      time: ({ atMicros }) => h('time', { title: `${timestamp(atMicros)} UTC` }, ago(atMicros)),
       version: ({ version }) => version,
       to: ({ to, step }) => [badge(to.replace('_', ' '), tone(to)), step && ` ${step}`],
-      why: ({ reason }) => reason,
+      reason: ({ reason }) => reason,
       by: ({ by }) => by,
     }),
   );
@@ -40,18 +40,18 @@ export function rollout({ spec, rollout }) {
 /** @param {string} stage */
 const tone = (stage) => (stage === 'promoted' ? 'good' : stage === 'rolled_back' ? 'bad' : stage === 'paused' ? 'warn' : 'calm');
 
-/** What is known of the new version in this step. @param {any} evidence */
-const known = ({ asked, failed, rows, difference, latencyMicros, labels, auc, aucBefore, fault }) => ({
-  'asked beside the old one': count(asked),
-  'not answered': count(failed),
-  'mean difference of the answers': number(rows) ? measure(difference) : '',
-  'mean latency': number(latencyMicros) ? length(number(latencyMicros) / 1e6) : '',
-  'AUC, before and now': number(labels) ? `${measure(aucBefore)} → ${measure(auc)}` : '',
-  fault: fault ?? '',
+/** The candidate's metrics in this step. @param {any} evidence */
+const candidateMetrics = ({ asked, failed, rows, difference, latencyMicros, labels, auc, aucBefore, fault }) => ({
+  'shadow requests': count(asked),
+  'failed requests': count(failed),
+  'mean prediction difference': number(rows) ? measure(difference) : '',
+  'mean latency': number(latencyMicros) ? duration(number(latencyMicros) / 1e6) : '',
+  'AUC, stable → candidate': number(labels) ? `${measure(aucBefore)} → ${measure(auc)}` : '',
+  error: fault ?? '',
 });
 
 /**
- * How the number of replicas has followed the load.
+ * The autoscaling history.
  * @param {any} deployment
  */
 export const scaling = ({ scaled }) =>
@@ -59,8 +59,8 @@ export const scaling = ({ scaled }) =>
   card(
     'Scaling',
     table(scaled.history.toReversed(), {
-      when: ({ atMicros }) => h('time', { title: `${moment(atMicros)} UTC` }, ago(atMicros)),
+      time: ({ atMicros }) => h('time', { title: `${timestamp(atMicros)} UTC` }, ago(atMicros)),
       '#replicas': ({ replicas }) => count(replicas),
-      why: ({ reason }) => reason,
+      reason: ({ reason }) => reason,
     }),
   );

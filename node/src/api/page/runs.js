@@ -4,17 +4,17 @@ import { call, list } from './api.js';
 import { lines } from './chart.js';
 import { h } from './dom.js';
 import { at, badge, card, empty, head, link, pair, quiet, table } from './parts.js';
-import { ago, length, measure, moment, number, several, word } from './words.js';
+import { ago, duration, measure, number, plural, timestamp, word } from './words.js';
 
-/** How many runs are listed, and how many can be compared: as many as there are colours. */
+/** How many runs are listed, and how many can be compared: as many as there are colors. */
 const [LISTED, COMPARED] = [100, 8];
 /** How many metrics and parameters a list of runs has, and how many metrics of compared runs are drawn. */
 const [COLUMNS, DRAWN] = [4, 6];
 /** How many points of a metric are drawn. */
 const POINTS = 2000;
 
-/** The ids of the runs that are marked. @type {Set<string>} */
-const marked = new Set();
+/** The IDs of the selected runs. @type {Set<string>} */
+const selected = new Set();
 
 /** @type {import('./parts.js').Section} */
 export const runs = {
@@ -26,17 +26,17 @@ export const runs = {
     const experiments = list((await call('Tracking/ListExperiments')).experiments);
     const newest = await Promise.all(experiments.map(({ name }) => search(name, 1)));
     return [
-      head('Runs', 'What was tried, with every parameter and metric. Clients of MLflow write here, too.'),
+      head('Runs', 'Experiment runs with their parameters and metrics, including runs from MLflow clients.'),
       newest.some(({ runs }) => runs.length)
         ? card(
             'Experiments',
             table(experiments, {
               experiment: ({ name }) => link('runs', name),
-              'newest run': (_, place) => newest[place].runs.map((run) => [run.name, ' ', status(run)]),
-              started: (_, place) => newest[place].runs.map(({ startedAtMicros }) => ago(startedAtMicros)),
+              'newest run': (_, index) => newest[index].runs.map((run) => [run.name, ' ', status(run)]),
+              started: (_, index) => newest[index].runs.map(({ startedAtMicros }) => ago(startedAtMicros)),
             }),
           )
-        : untried(),
+        : noRuns(),
     ];
   },
 };
@@ -50,9 +50,9 @@ async function search(experiment, limit) {
   return { runs: list(runs), hasMore: Boolean(nextPageToken) };
 }
 
-const untried = () =>
+const noRuns = () =>
   empty(
-    'Nothing has been tried yet. Point MLflow here, and run your script as it is.',
+    'No runs yet. Set the MLflow tracking URI and run your script unchanged.',
     `export MLFLOW_TRACKING_URI=${location.origin}`,
   );
 
@@ -74,43 +74,43 @@ const paramsOf = (runs) => [...new Set(runs.flatMap(({ params }) => Object.keys(
 /** @param {string} experiment */
 async function all(experiment) {
   const { runs, hasMore } = await search(experiment, LISTED);
-  const above = /** @type {[string, string][]} */ ([['#/runs', 'Runs']]);
-  if (!runs.length) return [head(experiment, 'No run is here yet.', above), untried()];
-  const mark = (/** @type {string} */ id) => () => {
-    if (!marked.delete(id)) marked.add(id);
+  const breadcrumbs = /** @type {[string, string][]} */ ([['#/runs', 'Runs']]);
+  if (!runs.length) return [head(experiment, 'No runs yet.', breadcrumbs), noRuns()];
+  const toggle = (/** @type {string} */ id) => () => {
+    if (!selected.delete(id)) selected.add(id);
     document.getElementById('compare')?.replaceWith(comparison(experiment, runs));
   };
   const columns = (/** @type {string[]} */ names, /** @type {(run: any, name: string) => string} */ shown) =>
     Object.fromEntries(names.slice(0, COLUMNS).map((name) => [`#${name}`, (/** @type {any} */ run) => shown(run, name)]));
   return [
-    head(experiment, `${hasMore ? 'The newest ' : ''}${several(runs.length, 'run')}.`, above),
+    head(experiment, `${hasMore ? 'The newest ' : ''}${plural(runs.length, 'run')}.`, breadcrumbs),
     comparison(experiment, runs),
     card(
       'Runs',
       table(runs, {
         '': ({ id, name }) =>
-          h('input', { type: 'checkbox', 'aria-label': `Mark ${name}`, checked: marked.has(id), onchange: mark(id) }),
+          h('input', { type: 'checkbox', 'aria-label': `Select ${name}`, checked: selected.has(id), onchange: toggle(id) }),
         run: ({ id, name }) => h('a', { href: at('runs', experiment, id) }, name),
         status,
         ...columns(metricsOf(runs), value),
         ...columns(paramsOf(runs), ({ params }, name) => params?.[name] ?? '–'),
         started: ({ startedAtMicros }) => ago(startedAtMicros),
-        '#took': ({ startedAtMicros, endedAtMicros }) =>
-          endedAtMicros ? length((number(endedAtMicros) - number(startedAtMicros)) / 1e6) : '–',
+        '#duration': ({ startedAtMicros, endedAtMicros }) =>
+          endedAtMicros ? duration((number(endedAtMicros) - number(startedAtMicros)) / 1e6) : '–',
       }),
     ),
   ];
 }
 
 /**
- * The way to a comparison of the marked runs, or of the newest if none is marked.
+ * A link that compares the selected runs, or the newest if none is selected.
  * @param {string} experiment
  * @param {any[]} runs
  */
 function comparison(experiment, runs) {
-  const chosen = runs.filter(({ id }) => marked.has(id)).slice(0, COMPARED);
+  const chosen = runs.filter(({ id }) => selected.has(id)).slice(0, COMPARED);
   const compared = chosen.length ? chosen : runs.slice(0, COMPARED);
-  const text = `Compare the ${chosen.length ? '' : 'newest '}${several(compared.length, chosen.length ? 'marked run' : 'run')}`;
+  const text = `Compare the ${chosen.length ? '' : 'newest '}${plural(compared.length, chosen.length ? 'selected run' : 'run')}`;
   return h('p', { id: 'compare' }, h('a.button', { href: at('runs', experiment, compared.map(({ id }) => id).join(',')) }, text));
 }
 
@@ -126,7 +126,7 @@ async function compare(experiment, ids) {
   // Two runs may have the same name.
   const title = (/** @type {any} */ { id, name }) =>
     `#${name}${runs.filter((run) => run.name === name).length > 1 ? ` ${id.slice(0, 6)}` : ''}`;
-  const beside = (
+  const matrix = (
     /** @type {string} */ kind,
     /** @type {string[]} */ names,
     /** @type {(run: any, name: string) => string} */ shown,
@@ -137,10 +137,10 @@ async function compare(experiment, ids) {
     });
   return [
     head(
-      only?.name ?? `${several(runs.length, 'run')} side by side`,
+      only?.name ?? `${plural(runs.length, 'run')} side by side`,
       only
-        ? [status(only), ` by ${only.user || 'somebody'}, ${ago(only.startedAtMicros)}`]
-        : 'The names of what differs are bold.',
+        ? [status(only), ` by ${only.user || 'an unknown user'}, ${ago(only.startedAtMicros)}`]
+        : 'Metrics and parameters that differ are in bold.',
       [
         ['#/runs', 'Runs'],
         [at('runs', experiment), experiment],
@@ -148,19 +148,19 @@ async function compare(experiment, ids) {
     ),
     pair(
       ...curves.map(
-        (series, place) =>
-          series.some(({ points }) => points.length > 1) && card(metrics[place], 'by step', lines(metrics[place], series)),
+        (series, index) =>
+          series.some(({ points }) => points.length > 1) && card(metrics[index], 'by step', lines(metrics[index], series)),
       ),
     ),
-    card('Metrics', 'last values', metrics.length ? beside('metric', metrics, value) : quiet('None.')),
-    card('Parameters', params.length ? beside('parameter', params, ({ params }, name) => params?.[name] ?? '–') : quiet('None.')),
+    card('Metrics', 'last values', metrics.length ? matrix('metric', metrics, value) : quiet('None.')),
+    card('Parameters', params.length ? matrix('parameter', params, ({ params }, name) => params?.[name] ?? '–') : quiet('None.')),
     card(
       'Runs',
       table(runs, {
         run: ({ name }) => name,
         status,
         by: ({ user }) => user || '–',
-        started: ({ startedAtMicros }) => moment(startedAtMicros),
+        started: ({ startedAtMicros }) => timestamp(startedAtMicros),
         id: ({ id }) => h('code', id),
       }),
     ),

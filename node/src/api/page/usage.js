@@ -1,15 +1,15 @@
-// What it costs: processor time and memory, requests and rows, and what nobody uses.
+// Resource usage: CPU time, memory, requests, rows and idle resources.
 
-import { call, list, perhaps } from './api.js';
+import { call, list, tryCall } from './api.js';
 import { bar } from './chart.js';
 import { h } from './dom.js';
 import { Sum, quantile, sample } from './live.js';
 import { badge, card, head, link, quiet, row, table, tiles } from './parts.js';
-import { bytes, count, length, measure, number, several } from './words.js';
+import { bytes, count, duration, measure, number, plural } from './words.js';
 
 /** How many calls and callers are listed. */
 const LISTED = 15;
-/** How many records of the audit trail are counted. */
+/** The number of audit records counted. */
 const RECORDS = 1000;
 
 /** @type {import('./parts.js').Section} */
@@ -17,57 +17,57 @@ export const usage = {
   name: 'Usage',
   every: 5,
   async show() {
-    const [nodes, groups, deployed, catalog, trail] = await Promise.all([
+    const [nodes, groups, deployed, catalog, auditLog] = await Promise.all([
       sample(),
       call('Cluster/ListGroups', { allNodes: true }),
-      perhaps('Serving/ListDeployments'),
-      perhaps('Features/GetCatalog'),
-      perhaps('Audit/ListNewestAudit', { limit: RECORDS }),
+      tryCall('Serving/ListDeployments'),
+      tryCall('Features/GetCatalog'),
+      tryCall('Audit/ListNewestAudit', { limit: RECORDS }),
     ]);
-    const computed = sum(nodes, 'processorSeconds');
+    const cpuSeconds = sum(nodes, 'processorSeconds');
     const calls = byCall(nodes);
     return [
-      head('Usage', 'Since each node was started: that is when its counts begin anew.'),
+      head('Usage', 'Counters reset when a node restarts.'),
       tiles(
-        ['Processor time', length(computed), `of ${several(nodes.length, 'node')}`],
+        ['CPU time', duration(cpuSeconds), `of ${plural(nodes.length, 'node')}`],
         ['Memory', bytes(sum(nodes, 'memoryBytes')), 'of all nodes'],
         ['Stored', bytes(sum(list(groups.replicas), 'bytes')), 'in all replicas of all groups'],
-        ['Requests', count(calls.reduce((all, { total }) => all + total.requests, 0)), 'of clients'],
+        ['Requests', count(calls.reduce((all, { total }) => all + total.requests, 0)), 'from clients'],
       ),
       card(
         'Nodes',
         table(nodes, {
           node: ({ node }) => node,
-          '#running for': ({ runningSeconds }) => length(runningSeconds),
-          '#processor time': ({ processorSeconds }) => length(processorSeconds),
-          '#of one core': ({ processorSeconds, runningSeconds }) =>
+          '#uptime': ({ runningSeconds }) => duration(runningSeconds),
+          '#CPU time': ({ processorSeconds }) => duration(processorSeconds),
+          '#CPU usage': ({ processorSeconds, runningSeconds }) =>
             `${measure((number(processorSeconds) / number(runningSeconds)) * 100)} %`,
           '#memory': ({ memoryBytes }) => bytes(memoryBytes),
         }),
       ),
-      deployed && card('Models', 'by the time in which they computed', models(nodes, list(deployed.deployments), computed)),
+      deployed && card('Models', 'by inference time', models(nodes, list(deployed.deployments), cpuSeconds)),
       card(
         'Calls',
-        'by the time that all of them took together',
+        'by total time',
         table(calls.slice(0, LISTED), {
           call: ({ call }) => h('code', call.replace('covey.v1.', '')),
           '#requests': ({ total }) => count(total.requests),
-          '#refused or failed': ({ total }) => count(total.failed),
-          '#p50': ({ total }) => length(quantile(total.ranges, 0.5)),
-          '#p99': ({ total }) => length(quantile(total.ranges, 0.99)),
-          '#together': ({ total }) => length(total.seconds),
+          '#rejected or failed': ({ total }) => count(total.failed),
+          '#p50': ({ total }) => duration(quantile(total.ranges, 0.5)),
+          '#p99': ({ total }) => duration(quantile(total.ranges, 0.99)),
+          '#total time': ({ total }) => duration(total.seconds),
         }),
       ),
-      trail &&
+      auditLog &&
         card(
           'Callers',
-          `in the newest ${several(list(trail.records).length, 'record')} of the audit trail`,
-          table(byCaller(list(trail.records)).slice(0, LISTED), {
+          `in the newest ${plural(list(auditLog.records).length, 'record')} of the audit log`,
+          table(byCaller(list(auditLog.records)).slice(0, LISTED), {
             name: ([by]) => by,
             '#requests': ([, times]) => count(times),
           }),
         ),
-      catalog && card('Views that no service reads', 'they may still give the examples of training sets', unread(catalog)),
+      catalog && card('Views that no service reads', 'they may still be used as training set spines', unread(catalog)),
     ];
   },
 };
@@ -78,18 +78,18 @@ export const usage = {
  */
 const sum = (rows, name) => rows.reduce((all, row) => all + number(row[name]), 0);
 
-/** The calls, those first that took most time. @param {any[]} nodes @returns {{call: string, total: Sum}[]} */
+/** Methods by descending total time. @param {any[]} nodes @returns {{call: string, total: Sum}[]} */
 function byCall(nodes) {
   const calls = Map.groupBy(
     nodes.flatMap(({ calls }) => list(calls)),
     ({ call }) => call,
   );
   return [...calls]
-    .map(([call, counted]) => ({ call, total: Sum.of(counted) }))
+    .map(([call, counters]) => ({ call, total: Sum.of(counters) }))
     .sort((one, other) => other.total.seconds - one.total.seconds);
 }
 
-/** Who has asked, and how often. @param {any[]} records @returns {[string, number][]} */
+/** Request counts by caller. @param {any[]} records @returns {[string, number][]} */
 const byCaller = (records) =>
   [...Map.groupBy(records, ({ by }) => by)]
     .map(([by, found]) => /** @type {[string, number]} */ ([by, sum(found, 'times')]))
@@ -98,12 +98,12 @@ const byCaller = (records) =>
 /**
  * @param {any[]} nodes
  * @param {any[]} deployments
- * @param {number} computed The processor time of the nodes.
+ * @param {number} cpuSeconds Total CPU time of all nodes.
  */
-function models(nodes, deployments, computed) {
-  const counted = nodes.flatMap(({ deployments }) => list(deployments));
+function models(nodes, deployments, cpuSeconds) {
+  const counters = nodes.flatMap(({ deployments }) => list(deployments));
   const rows = deployments.map(({ spec }) => {
-    const mine = counted.filter(({ deployment }) => deployment === spec.name);
+    const mine = counters.filter(({ deployment }) => deployment === spec.name);
     const versions = mine.flatMap(({ versions }) => list(versions));
     return {
       name: spec.name,
@@ -118,8 +118,8 @@ function models(nodes, deployments, computed) {
       deployment: ({ name }) => [link('deployments', name), ' '],
       '#requests': ({ requests }) => count(requests),
       '#rows': ({ rows }) => count(rows),
-      '#computed for': ({ seconds }) => length(seconds),
-      'of all processor time': ({ seconds }) => bar(seconds / computed),
+      '#inference time': ({ seconds }) => duration(seconds),
+      'share of CPU time': ({ seconds }) => bar(seconds / cpuSeconds),
       '': ({ rows }) => !rows && badge('idle', 'warn'),
     },
   );

@@ -1,11 +1,11 @@
-// Numbers and moments as people read them.
+// Number and timestamp formatting.
 
 /** @typedef {string | number | null | undefined} Numeric */
 
-const WHOLE = new Intl.NumberFormat('en');
+const INTEGER = new Intl.NumberFormat('en');
 
 /**
- * A number of the API: those of 64 bits come as texts, and 0 is left out.
+ * Parses an API number: 64-bit integers are strings, and 0 is omitted.
  * @param {Numeric} value
  */
 export const number = (value) => Number(value ?? 0);
@@ -14,18 +14,18 @@ export const number = (value) => Number(value ?? 0);
  * A count, in full.
  * @param {Numeric} value
  */
-export const count = (value) => WHOLE.format(number(value));
+export const count = (value) => INTEGER.format(number(value));
 
 /**
- * A measured value with the digits that matter.
+ * Formats a measurement to its significant digits.
  * @param {Numeric} value
  */
 export function measure(value) {
   const given = number(value);
   if (!Number.isFinite(given)) return '–';
-  if (Number.isInteger(given) && Math.abs(given) < 1e15) return WHOLE.format(given);
+  if (Number.isInteger(given) && Math.abs(given) < 1e15) return INTEGER.format(given);
   const size = Math.abs(given);
-  if (size >= 1000) return WHOLE.format(Math.round(given));
+  if (size >= 1000) return INTEGER.format(Math.round(given));
   if (size < 1e-4) return given.toExponential(1);
   return String(Number(given.toPrecision(size >= 100 ? 4 : 3)));
 }
@@ -43,10 +43,10 @@ export function bytes(value) {
 }
 
 /**
- * A length of time, given in seconds.
+ * Formats a duration given in seconds.
  * @param {Numeric} value
  */
-export function length(value) {
+export function duration(value) {
   const seconds = number(value);
   if (!Number.isFinite(seconds)) return '–';
   if (seconds === 0) return '0 s';
@@ -58,32 +58,32 @@ export function length(value) {
   return `${Math.round(seconds / 86_400)} days`;
 }
 
-/** What is longer ago is known by its date. */
+/** Older timestamps are shown as dates. */
 const YEAR = 365 * 86_400;
 
 /**
- * How long ago a moment was, given in microseconds since 1970.
+ * Formats a timestamp, in microseconds since the epoch, as relative time.
  * @param {Numeric} micros
  */
 export function ago(micros) {
   const seconds = Date.now() / 1e3 - number(micros) / 1e6;
-  if (seconds > YEAR) return moment(micros).slice(0, 10);
-  if (seconds < -5) return `in ${length(-seconds)}`;
-  return seconds < 5 ? 'just now' : `${length(Math.round(seconds))} ago`;
+  if (seconds > YEAR) return timestamp(micros).slice(0, 10);
+  if (seconds < -5) return `in ${duration(-seconds)}`;
+  return seconds < 5 ? 'just now' : `${duration(Math.round(seconds))} ago`;
 }
 
 /**
- * A moment in UTC, as the command line prints it.
+ * Formats a timestamp in UTC.
  * @param {Numeric} micros
  */
-export const moment = (micros) => new Date(number(micros) / 1e3).toISOString().replace('T', ' ').slice(0, 19);
+export const timestamp = (micros) => new Date(number(micros) / 1e3).toISOString().replace('T', ' ').slice(0, 19);
 
 /**
  * @param {number} amount
  * @param {string} one
  * @param {string} [many]
  */
-export const several = (amount, one, many = `${one}s`) => `${count(amount)} ${amount === 1 ? one : many}`;
+export const plural = (amount, one, many = `${one}s`) => `${count(amount)} ${amount === 1 ? one : many}`;
 
 /**
  * The name of an enum's value as a word: `JOB_STATE_RUNNING` without its prefix is `running`.
