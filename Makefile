@@ -3,11 +3,13 @@
 TARGET_DIR := $(or $(CARGO_TARGET_DIR),target)
 COVEY := $(TARGET_DIR)/debug/covey
 RELEASE := $(TARGET_DIR)/release/covey
-export PATH := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH):$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/covey/helm/bin
+CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/covey
+export PATH := $(CACHE)/nextest/bin:$(or $(CARGO_HOME),$(HOME)/.cargo)/bin:$(PATH):$(CACHE)/helm/bin
 
 WORKSPACE := --workspace --locked
+FORMATS_TEST := cargo test --locked --package covey-formats --test integration
 
-# The number of simulated worlds of `make sim`, and the first seed.
+# The number of simulation runs of `make sim`, and the first seed.
 SEEDS ?= 1000
 FIRST ?= 1
 
@@ -16,25 +18,43 @@ help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(MAKEFILE_LIST) | expand -t 24
 
 .PHONY: demo
-demo: release ## build Covey and run the flights example on three nodes of this machine
+demo: release ## build Covey and run the flights example on a local three-node cluster
 	@$(RELEASE) demo
 
+# The test tools and the Python environment are installed while Cargo compiles.
 .PHONY: test
-test: python-environment ## run every test, and list those that lack a prerequisite as skipped
-	@COVEY_PARITY_PYTHON=$(PYTHON)/environment/bin/python deploy/test.sh $(WORKSPACE) --no-fail-fast
-	@$(MAKE) --no-print-directory python-check
+test: nextest ## run unit, cluster, compatibility and Python tests, and a short fault injection run
+	@$(MAKE) --no-print-directory python-environment & \
+		cargo test $(WORKSPACE) --tests --no-run; built=$$?; wait $$! && exit $$built
+	@status=0; \
+		cargo test $(WORKSPACE) --doc --no-fail-fast || status=1; \
+		COVEY_PARITY_PYTHON=$(PYTHON)/environment/bin/python deploy/test.sh $(WORKSPACE) || status=1; \
+		$(MAKE) --no-print-directory python-check || status=1; \
+		exit $$status
+
+.PHONY: test-unit
+test-unit: nextest ## run only the unit tests, which need no network or Python
+	@cargo nextest run $(WORKSPACE) --lib --bins
+
+.PHONY: test-long
+test-long: ## run the minimal build check, simulation, parity matrix, fuzzing and soak test
+	@$(MAKE) --no-print-directory --keep-going --jobs 1 check-minimal sim parity fuzz jepsen-long
+
+.PHONY: check-minimal
+check-minimal: prerequisites ## check that the server compiles without its optional features
+	@cargo check --locked --package covey --no-default-features
 
 .PHONY: check
-check: prerequisites ## check style, docs, licences and deploy files; writes nothing
+check: prerequisites ## check formatting, lints, docs, licenses and deployment files
 	@cargo fmt --all --check
 	@cargo clippy $(WORKSPACE) --all-targets -- -D warnings
 	@RUSTDOCFLAGS="-D warnings" cargo doc $(WORKSPACE) --no-deps
-	@cargo test $(WORKSPACE) --test tidy
+	@cargo test --locked --package covey-tidy
 	@if cargo deny --version >/dev/null 2>&1; then cargo deny check licenses bans sources; fi
 	@for script in .ci/run deploy/*.sh; do bash -n "$$script" || exit 1; done
 
 .PHONY: fix
-fix: prerequisites ## format, and apply what clippy can mend by itself
+fix: prerequisites ## format the code and apply Clippy's automatic fixes
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	@cargo fmt --all
 
@@ -56,54 +76,54 @@ JEPSEN_COMMIT = $(shell git rev-parse --short=8 HEAD)$(shell git diff --quiet HE
 JEPSEN_RESULTS = --results jepsen-tests/results.json --commit $(JEPSEN_COMMIT)
 
 .PHONY: jepsen
-jepsen: build ## break a real cluster in every way for ten minutes, and check what clients were told
+jepsen: build ## inject faults into a real cluster for ten minutes and check the client histories
 	@deploy/prerequisites.sh --jepsen
 	@$(JEPSEN) run --seconds 600 --disk $(JEPSEN_DISK) --output $(JEPSEN_OUTPUT) $(JEPSEN_RESULTS)
 
 .PHONY: jepsen-long
-jepsen-long: build ## the same in runs of five minutes, each with a new seed, for HOURS=1 or more
+jepsen-long: build ## soak test: five-minute fault injection runs with new seeds, for HOURS=1
 	@deploy/prerequisites.sh --jepsen
 	@$(JEPSEN) soak --hours $(or $(HOURS),1) --seconds 300 --disk $(JEPSEN_DISK) --output $(JEPSEN_OUTPUT) \
 		$(JEPSEN_RESULTS)
 
 .PHONY: jepsen-bugs
-jepsen-bugs: prerequisites ## put each planted bug back into real nodes and tell how soon it is found
+jepsen-bugs: prerequisites ## inject known bugs into real nodes and report the time to detect each
 	@deploy/prerequisites.sh --jepsen
 	@cargo build $(WORKSPACE) --features covey/planted-bugs
 	@$(JEPSEN) bugs --seconds 40 --disk $(JEPSEN_DISK) --output $(JEPSEN_OUTPUT)
 
 .PHONY: sim
-sim: build ## run SEEDS simulated worlds from seed FIRST on, with faults, against every promise
+sim: build ## run SEEDS deterministic simulations from seed FIRST and check all invariants
 	@$(TARGET_DIR)/debug/covey-sim many --first $(FIRST) --seeds $(SEEDS)
 
 .PHONY: sim-bugs
-sim-bugs: prerequisites ## put each planted bug back and tell how many seeds it takes to find it
+sim-bugs: prerequisites ## inject known bugs into the simulation and report the seeds needed to detect each
 	@cargo build $(WORKSPACE) --bin covey-sim --features covey-sim/planted-bugs
 	@$(TARGET_DIR)/debug/covey-sim bugs --seeds $(SEEDS)
 
-# Python and its libraries are kept, in the versions of formats/tests/parity/requirements.txt; models are trained anew.
+# Python and its libraries are cached, in the versions of formats/tests/parity/requirements.txt; models are retrained on every run.
 PARITY = $(abspath $(TARGET_DIR))/parity
 PARITY_WANTED = formats/tests/parity/requirements.txt
 
 .PHONY: parity
-parity: prerequisites ## train models with XGBoost, LightGBM, CatBoost and scikit-learn, and compare every answer with theirs
-	@deploy/prerequisites.sh --jepsen
+parity: prerequisites ## compare predictions with XGBoost, LightGBM, CatBoost and scikit-learn
+	@deploy/prerequisites.sh --python
 	@cmp -s $(PARITY_WANTED) $(PARITY)/installed.txt || { \
 		python3 -m venv --clear $(PARITY)/environment && \
 		$(PARITY)/environment/bin/python -m pip install --quiet --disable-pip-version-check -r $(PARITY_WANTED) && \
 		cp $(PARITY_WANTED) $(PARITY)/installed.txt; }
 	@PYTHONDONTWRITEBYTECODE=1 $(PARITY)/environment/bin/python formats/tests/parity/all_models.py $(PARITY)/models
-	@COVEY_PARITY_DIR=$(PARITY)/models cargo test $(WORKSPACE) --test parity every_model -- --nocapture
-	@COVEY_PARITY_PYTHON=$(PARITY)/environment/bin/python cargo test $(WORKSPACE) --test exported themselves -- --ignored --nocapture
+	@COVEY_PARITY_DIR=$(PARITY)/models $(FORMATS_TEST) parity::every_model -- --nocapture
+	@COVEY_PARITY_PYTHON=$(PARITY)/environment/bin/python $(FORMATS_TEST) exported:: -- --ignored --nocapture
 
-# The Python package takes the program along. Its tools are kept beside the build; the tests use the wheel as users install it.
+# The wheel bundles the server binary. Python tools are cached in the target directory; the tests use the wheel as users install it.
 PYTHON = $(abspath $(TARGET_DIR))/python
 PYTHON_WANTED = python/tests/requirements.txt
 PIP = $(PYTHON)/environment/bin/python -m pip --quiet --disable-pip-version-check
 
 .PHONY: wheel
 wheel: release ## build the Python package with the server inside, for this platform, in python/dist
-	@deploy/prerequisites.sh --jepsen
+	@deploy/prerequisites.sh --python
 	@test -e $(PYTHON)/environment || python3 -m venv $(PYTHON)/environment
 	@strip -o $(PYTHON)/covey $(RELEASE)
 	@rm -rf python/dist
@@ -111,12 +131,12 @@ wheel: release ## build the Python package with the server inside, for this plat
 	@ls python/dist/*.whl
 
 .PHONY: python-bench
-python-bench: wheel ## measure how fast data frames travel, beside Feast's SDK and Parquet files
+python-bench: wheel ## benchmark DataFrame throughput against Feast's SDK and Parquet files
 	@deploy/prerequisites.sh --bench
 	@$(PIP) install --force-reinstall --no-deps python/dist/*.whl
 	@$(PIP) install python/dist/*.whl pandas
 	@for system in covey parquet; do $(PYTHON)/environment/bin/python python/benchmarks/frames.py $$system || exit 1; done
-	@$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/covey/peers/feast/bin/python python/benchmarks/frames.py feast --rows 50000 --vectors 10000
+	@$(CACHE)/peers/feast/bin/python python/benchmarks/frames.py feast --rows 50000 --vectors 10000
 
 .PHONY: python-test
 python-test: build ## test the Python package with a real node
@@ -141,15 +161,15 @@ python-check: python-environment
 	@cd python && for tool in "ruff check" "ruff format --check" mypy pytest; do \
 		$(PYTHON)/environment/bin/python -m $$tool || exit 1; done
 
-# What is found is written to the tmp folder of the build, one file for each kind.
+# Failing inputs are written to tmp/ in the target directory, one file per kind of failure.
 SECONDS ?= 60
 
 .PHONY: fuzz
-fuzz: prerequisites ## change model files at random for SECONDS=60 a format, and read them
-	@COVEY_FUZZ_SECONDS=$(SECONDS) cargo test $(WORKSPACE) --test hostile fuzz:: -- --nocapture --test-threads=1
+fuzz: prerequisites ## fuzz the model readers for SECONDS=60 per format
+	@COVEY_FUZZ_SECONDS=$(SECONDS) $(FORMATS_TEST) hostile::fuzz:: -- --nocapture --test-threads=1
 
 .PHONY: deb
-deb: release ## build the Debian package in the folder of the build
+deb: release ## build the Debian package in the target directory
 	@deploy/package.sh $(RELEASE) $(TARGET_DIR)
 
 .PHONY: dist
@@ -162,7 +182,7 @@ dist: wheel ## build the wheel, the Debian package and a tarball from one compil
 	@cd dist && sha256sum covey* >SHA256SUMS && cat SHA256SUMS
 
 .PHONY: containers
-containers: ## build the image and try three nodes, where docker or podman is there
+containers: ## build the image and test a three-node cluster; needs Docker or Podman
 	@deploy/try-containers.sh
 
 .PHONY: build
@@ -174,5 +194,9 @@ release: prerequisites ## build the optimized covey binary that the demo, benchm
 	@cargo build --release --locked --package covey
 
 .PHONY: prerequisites
-prerequisites: ## install what the build needs (as root), or name it and stop
+prerequisites: ## install build dependencies (as root), or list the missing ones
 	@deploy/prerequisites.sh
+
+.PHONY: nextest
+nextest:
+	@deploy/prerequisites.sh --nextest

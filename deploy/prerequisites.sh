@@ -1,9 +1,12 @@
 #!/usr/bin/env bash
 # Checks that Covey can be built on this machine. As root, it installs what is missing; as any other user, it names the missing
 # packages and how to get Rust, and fails. If nothing is missing, it changes nothing.
-# With --bench it also checks for etcd and Redis, with which Covey is compared, and for libfaketime, which changes the clock, and
-# installs the other servers and libraries with which Covey is compared; with --jepsen for what the tests need: the tools that inject faults into networks and
-# clocks, Python for the clients of other servers, Chromium for the web UI, and Helm if micromamba can install it.
+#
+# One option adds further prerequisites:
+#   --python   Python's venv module
+#   --nextest  cargo-nextest
+#   --jepsen   network and clock fault injection tools, venv, Chromium, and Helm if micromamba can install it
+#   --bench    etcd, Redis, libfaketime and the other benchmark baselines
 set -euo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
@@ -11,6 +14,7 @@ rust_wanted="$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$here/Cargo.toml")"
 rustup_url="https://static.rust-lang.org/rustup/rustup-init.sh"
 export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
 helm_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/helm"
+nextest_prefix="${XDG_CACHE_HOME:-$HOME/.cache}/covey/nextest"
 
 has() { command -v "$1" >/dev/null 2>&1; }
 
@@ -47,6 +51,7 @@ rust_is_ready() {
 missing_packages() {
     if ! { has gcc && has g++ && has make; }; then echo build-essential; fi
     has_libclang || echo libclang-dev
+    if [ "$against" = --python ]; then has_venv || echo python3-venv; fi
     if [ "$against" = --bench ]; then
         has etcd || echo etcd-server
         has redis-server || echo redis-server
@@ -69,7 +74,7 @@ missing_packages() {
 }
 
 # ccache is optional: it keeps the compiled RocksDB when the target directory is deleted. So is Chromium: without it, the
-# tests of the page are left out.
+# web UI tests are skipped.
 wanted_packages() {
     missing_packages
     has ccache || echo ccache
@@ -114,6 +119,21 @@ install_helm() {
             return 0
     fi
     say "The Helm chart tests are skipped without Helm."
+}
+
+# Debian 12 has no nextest package. The Makefile adds this prefix to the PATH.
+install_nextest() {
+    local wanted found
+    wanted="$(sed -n 's/^nextest-version = "\(.*\)"$/\1/p' "$here/.config/nextest.toml")"
+    found="$(PATH="$nextest_prefix/bin:$PATH" cargo nextest --version 2>/dev/null | sed -n '1s/^[^ ]* \([^ ]*\).*/\1/p' || true)"
+    if at_least "${found:-0}" "$wanted"; then return 0; fi
+    say "installing cargo-nextest $wanted in $nextest_prefix"
+    if has micromamba; then
+        micromamba create --quiet --yes --prefix "$nextest_prefix" --override-channels --channel conda-forge "cargo-nextest=$wanted" </dev/null >&2 &&
+            return 0
+    fi
+    # An unoptimized build compiles faster, and the runner mostly waits.
+    cargo install --locked --debug --force --root "$nextest_prefix" "cargo-nextest@$wanted" </dev/null
 }
 
 # Other servers, from PyPI. Each has an environment of its own, because they need different versions of the same libraries. Covey is
@@ -164,6 +184,7 @@ main() {
     fi
     if lacks_browser; then say "The web UI tests are skipped without Chromium. As root: apt-get install -y chromium"; fi
     if [ "$against" = --jepsen ]; then install_helm; fi
+    if [ "$against" = --nextest ]; then install_nextest; fi
     if [ "$against" = --bench ]; then
         install_peer mlserver
         install_peer feast

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs `cargo test` with the given Cargo options, including every test whose prerequisite this machine has.
+# Runs `cargo nextest` with the given Cargo options, including every test whose prerequisite this machine has.
 #
 # The test harness cannot skip a test at run time. Such a test is therefore marked `#[ignore = "needs NAME"]` and fails if it runs
 # without its prerequisite. This script runs it if `has_NAME` succeeds, and otherwise reports it as skipped.
@@ -22,6 +22,8 @@ has_releases() { [ "$(uname -m)" = x86_64 ] && compgen -G '../shared/compat/*/co
 
 has_releases_and_faketime() { has_releases && compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1'; }
 
+has_server_binary() { [ -x "$(cargo metadata --no-deps --format-version 1 | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')/debug/covey" ]; }
+
 # Prints the name and the reason of each ignored test.
 ignored_tests() {
     find . -name target -prune -o -name '*.rs' -exec awk -F '"' '
@@ -29,16 +31,19 @@ ignored_tests() {
         reason && match($0, /fn [a-z0-9_]+\(/) { print substr($0, RSTART + 3, RLENGTH - 4), reason; reason = "" }' {} + | sort
 }
 
-filters=() report=""
+filter="all()" report=""
 while read -r name kind prerequisite; do
     if [ "$kind" = needs ]; then
         if "has_$prerequisite" </dev/null >/dev/null 2>&1; then continue; fi
         report+="skipped: $name (needs $prerequisite)"$'\n'
     fi
-    filters+=(--skip "$name")
+    filter+=" & not test(/(^|::)$name\$/)"
 done < <(ignored_tests)
 
+# Cluster tests often wait, so one more test than cores keeps the CPUs busy.
+export NEXTEST_TEST_THREADS="${NEXTEST_TEST_THREADS:-$(($(nproc) + 1))}"
+
 status=0
-cargo test "$@" -- --include-ignored "${filters[@]}" || status=$?
+cargo nextest run --run-ignored all --filterset "$filter" "$@" || status=$?
 printf '%s' "$report"
 exit "$status"

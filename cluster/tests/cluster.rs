@@ -1,8 +1,5 @@
 //! Whole clusters in one process: real stores, real connections on the loopback.
 
-// Clippy takes only functions marked as tests for tests; what they call is test code too.
-#![allow(clippy::unwrap_used)]
-
 mod churn;
 mod elections;
 mod faults;

@@ -1,14 +1,10 @@
 //! Damaged and hostile CatBoost files are refused in clear words, soon and without much memory.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "hostile/budget.rs"]
-mod budget;
-
-use budget::refusal;
 use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame};
 use proptest::prelude::*;
+
+use crate::hostile::budget::refusal;
 
 /// A model of two inputs, a number and a category, with one tree of two levels.
 const GOOD: &str = r#"{

@@ -3,8 +3,6 @@
 //! The models, rows and values come from `parity/explained_models.py`. A small set is in the repository; `COVEY_PARITY_DIR` names the
 //! folder of another one.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{env, fs};

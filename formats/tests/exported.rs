@@ -3,8 +3,6 @@
 //! The files are read back here, by readers that answer as the libraries do. With `COVEY_PARITY_PYTHON`, which `make test` sets, ONNX
 //! Runtime and LightGBM themselves answer, too (`exported/answers.py`).
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;

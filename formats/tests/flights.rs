@@ -1,10 +1,5 @@
 //! The models of the flights example answer here as XGBoost and LightGBM answer.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 use std::fs;
 use std::path::Path;
 

@@ -3,11 +3,9 @@
 //! `fuzz` changes the committed models at random, for a second a format or as long as `make fuzz SECONDS=600` says; `damage` has
 //! what happens to files, and `bombs` those whose few bytes promise much.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 mod binary;
 mod bombs;
-mod budget;
+pub(crate) mod budget;
 mod damage;
 mod document;
 mod fuzz;

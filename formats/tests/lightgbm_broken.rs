@@ -1,14 +1,10 @@
 //! Damaged and hostile LightGBM files are refused in clear words, soon and without much memory.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "hostile/budget.rs"]
-mod budget;
-
-use budget::refusal;
 use covey_formats::{ImportError, ImportedModel, InputKind};
 use covey_ml::{Column, Frame};
 use proptest::prelude::*;
+
+use crate::hostile::budget::refusal;
 
 /// A model of two columns: `x <= 0.5`, then a category of 1 or 33, then a linear leaf.
 const GOOD: &str = "\

@@ -1,17 +1,14 @@
 //! Broken and hostile ONNX files are refused clearly, at once, and without filling the memory.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "../hostile/budget.rs"]
-mod budget;
 mod costs;
 mod layers;
 mod message;
 mod trees;
 
-use budget::refusal;
 use covey_formats::{ImportError, ImportedModel};
 use message::{AttributeProto, GraphProto, file, floats, ints, matrix, node};
+
+use crate::hostile::budget::refusal;
 
 /// Asserts that a file is refused in words that have these parts.
 fn refused(file: &[u8], parts: &[&str]) {

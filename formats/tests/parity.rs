@@ -3,8 +3,6 @@
 //! The scripts of this folder train models and write them with rows and the library's answers. A small set is in the repository, so
 //! that the test needs no Python; `make parity` writes a large one and prints the table that `docs/benchmarks/model-import.md` shows.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 mod catboost;
 mod lightgbm;
 mod onnx;
@@ -21,7 +19,7 @@ use steps::Largest;
 const FOLDER: &str = "COVEY_PARITY_DIR";
 
 /// A model beside its library.
-struct Compared {
+pub(crate) struct Compared {
     name: String,
     rows: usize,
     /// How far the margins differ, if the library tells them.

@@ -1,18 +1,14 @@
 //! Small XGBoost files by hand: those of versions newer than the one in the parity tests, and damaged and hostile ones, which are
 //! refused in words, at once and in little memory.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "hostile/budget.rs"]
-mod budget;
-
 use std::fs;
 use std::path::Path;
 
-use budget::refusal;
 use covey_formats::{ImportError, ImportedModel};
 use covey_ml::{Column, Frame};
 use proptest::prelude::*;
+
+use crate::hostile::budget::refusal;
 
 /// A model with one split.
 const MODEL: &str = r#"{"learner":{"attributes":{},"feature_names":[],"feature_types":[],

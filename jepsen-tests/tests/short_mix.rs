@@ -1,11 +1,6 @@
 //! Injects faults for two minutes into three real nodes under all workloads. As root it uses network namespaces and disks that
 //! lose power, otherwise loopback and the faults that are possible there.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 use std::path::Path;
 use std::process::Command;
 

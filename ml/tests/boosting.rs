@@ -1,16 +1,9 @@
 //! Trees grown from histograms: the same bits whoever does the work, and models that are worth having.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "boosting/edges.rs"]
 mod edges;
-#[path = "boosting/effects.rs"]
 mod effects;
-#[path = "boosting/peers.rs"]
 mod peers;
-#[path = "boosting/pools.rs"]
 mod pools;
-#[path = "boosting/stored.rs"]
 mod stored;
 
 use covey_ml::boosting::coordinator::{Coordinator, Round};

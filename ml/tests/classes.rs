@@ -1,7 +1,5 @@
 //! Classes with names and clusters: as scikit-learn finds them (`golden/classes.py`), from any number of workers.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::collections::BTreeMap;
 
 use covey_ml::model::Answers;

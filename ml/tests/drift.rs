@@ -2,8 +2,6 @@
 //!
 //! G1 to G4 are numeric samples given by formula, C1 and C2 categorical ones given by counts.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use covey_ml::drift::{binning, distance, proportion, sample};
 
 #[track_caller]

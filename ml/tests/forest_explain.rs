@@ -1,7 +1,5 @@
 //! SHAP values of forests against their definition: what an input adds, averaged over all orders in which the inputs become known.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use covey_ml::forest::explain::Explainer;
 use covey_ml::forest::tree::{Leaf, Node, Rule, Split, Tree, cover};
 use covey_ml::forest::{Forest, Precision};

@@ -1,7 +1,5 @@
 //! The compiled form of a forest against the plain one, bit for bit, over generated forests and rows.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use covey_ml::forest::categories::{CATEGORY_MAX, Categories};
 use covey_ml::forest::kernel::Kernel;
 use covey_ml::forest::transform::Transform;

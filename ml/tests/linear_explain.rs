@@ -1,8 +1,6 @@
 //! SHAP values of linear models against their definition: how the margin changes, on average, when a feature's value is replaced by
 //! those of the training rows.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use covey_ml::{
     Algorithm, Column, ColumnValues, Error, FeatureSpec, Frame, Model, Trained, TrainingSpec, train,
 };

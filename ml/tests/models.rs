@@ -1,10 +1,6 @@
 //! Trained models against scikit-learn (`golden/generate.py`), and the artifact as bytes.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
-#[path = "models/bytes.rs"]
 mod bytes;
-#[path = "models/edges.rs"]
 mod edges;
 
 use covey_ml::model::parameters::Parameters;

@@ -1,7 +1,5 @@
 //! Reference profiles, window counts and the verdict on them.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::collections::BTreeSet;
 
 use covey_ml::profile::counts::FeatureCounts;

@@ -1,7 +1,5 @@
 //! Quality metrics and distributions against values from scikit-learn and SciPy (`golden/generate.py`).
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use covey_ml::drift::{kolmogorov, proportion, sample};
 use covey_ml::metrics::{self, calibration};
 use serde_json::Value;

@@ -1,7 +1,5 @@
 //! Settings are found on rows that come after those they learn from, and the same ones every time.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::collections::BTreeMap;
 
 use covey_ml::search::Search;

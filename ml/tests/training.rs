@@ -1,7 +1,5 @@
 //! The laws of distributed training: grouping, resuming and refusing.
 
-#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
-
 use std::collections::BTreeMap;
 
 use covey_ml::boosting::shard::Shard;

@@ -1,15 +1,5 @@
 //! What standard tools find at a node's client port: health checks, gRPC reflection, metrics, and request ids.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "support/http.rs"]
-mod http;
-#[path = "support/nodes.rs"]
-mod nodes;
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -17,6 +7,8 @@ use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::http;
+use covey_testkit::nodes::{Node, Nodes, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -25,8 +17,6 @@ use tonic::{Code, Request};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
-
-use nodes::{Node, Nodes, until};
 
 fn asked(service: &str) -> HealthCheckRequest {
     HealthCheckRequest {

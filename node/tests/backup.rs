@@ -1,17 +1,7 @@
 //! A cluster of which nothing is left comes back from its backup, or lives on in its mirror.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[allow(dead_code, reason = "the feature store's own tests use the rest")]
-#[path = "../features/definitions.rs"]
-mod definitions;
 mod mirror;
 mod moments;
-#[path = "../support/nodes.rs"]
-mod nodes;
 mod writer;
 
 use std::fs;
@@ -21,10 +11,10 @@ use std::process::{Command, Output};
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::spine::{Kind, ViewSpine};
+use covey_testkit::nodes::{Node, Nodes, until};
 use tonic::transport::Channel;
 
-use definitions::{HOUR, NOON, catalog, flag, integer, moment, push, table, text, winds};
-use nodes::{Node, Nodes, until};
+use crate::features::definitions::{HOUR, NOON, catalog, flag, integer, moment, push, table, text, winds};
 
 /// Airports that together lie in every group.
 const AIRPORTS: usize = 24;

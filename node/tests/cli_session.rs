@@ -1,12 +1,5 @@
 //! A user's session on the command line with a real node, from definitions to predictions. All output is JSON.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "../support/nodes.rs"]
-mod nodes;
 mod operations;
 mod surprises;
 
@@ -14,9 +7,8 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use covey_testkit::nodes::Nodes;
 use serde_json::Value;
-
-use nodes::Nodes;
 
 const DEFINITIONS: &str = "\
 kind: Namespace

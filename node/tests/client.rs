@@ -1,17 +1,8 @@
 //! The client library with real nodes: it continues when a node is gone, and a write that it sends twice is applied once.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "support/nodes.rs"]
-mod nodes;
-
 use covey_client::{Client, TableBuilder, code_of, v1};
+use covey_testkit::nodes::Nodes;
 use tonic::Code;
-
-use nodes::Nodes;
 
 const NODES: usize = 3;
 /// 2024-03-01T08:30:00Z.

@@ -1,31 +1,22 @@
 //! Other programs that speak the Open Inference Protocol: the unmodified Python clients of Triton and KServe against a real node, each
 //! in a process of its own, and servers that a node runs as models, as programs and in containers.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[allow(dead_code, reason = "the tests of serving use the rest")]
-#[path = "../serving/cluster.rs"]
-mod cluster;
 mod containers;
 mod external;
 mod python;
-#[allow(dead_code, reason = "the tests of serving use the rest")]
-#[path = "../serving/world.rs"]
-mod world;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
-use cluster::Cluster;
 use covey_proto::v1;
 use python::Python;
 use serde_json::json;
-use world::{Trip, trips};
+
+use crate::serving::cluster::Cluster;
+use crate::serving::world;
+use crate::serving::world::{Trip, trips};
 
 const SCRIPTS: [&str; 4] = [
     "triton_grpc.py",

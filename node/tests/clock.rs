@@ -1,20 +1,11 @@
 //! A cluster of real nodes in which one has a wrong clock. That node accepts no writes, and the others are not affected.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "support/nodes.rs"]
-mod nodes;
-
 use std::process::Command;
 
 use covey_proto::v1;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::nodes::{Node, Nodes, until};
 use tonic::{Code, Status};
-
-use nodes::{Node, Nodes, until};
 
 /// The number of data groups in these tests.
 const GROUPS: u64 = 4;

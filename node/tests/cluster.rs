@@ -1,20 +1,11 @@
 //! A cluster of real processes that is created, joined, killed, grown and shrunk, as an operator would do it.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "support/nodes.rs"]
-mod nodes;
-
 use covey_proto::v1;
 use covey_proto::v1::admin_client::AdminClient;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::nodes::{Node, Nodes, until};
 use tonic::Code;
-
-use nodes::{Node, Nodes, until};
 
 /// The number of data groups in these tests, without the control group.
 const GROUPS: u64 = 4;

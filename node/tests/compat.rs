@@ -6,15 +6,10 @@
 //! all folders, so the next release adds two folders and no test. The lists are written on the release's commit with
 //!
 //! ```text
-//! COVEY_RECORD_RELEASE=<commit> cargo test --workspace --test compat release_is_recorded -- --include-ignored
+//! COVEY_RECORD_RELEASE=<commit> cargo test -p covey --test integration release_is_recorded -- --include-ignored
 //! ```
 //!
 //! The Python package of each release is tested by `python/tests/test_releases.py`.
-
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
 
 mod answers;
 mod archives;
@@ -22,8 +17,6 @@ mod changeover;
 mod command_line;
 mod interface;
 mod load;
-#[path = "../support/nodes.rs"]
-mod nodes;
 mod opening;
 mod programs;
 mod record;

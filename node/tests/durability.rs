@@ -1,30 +1,18 @@
 //! Three nodes, of which one dies during writes: every acknowledged row must be stored exactly once.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[allow(dead_code, reason = "the feature store's own tests use the rest")]
-#[path = "features/definitions.rs"]
-mod definitions;
-#[path = "durability/full_disk.rs"]
 mod full_disk;
-#[path = "support/nodes.rs"]
-mod nodes;
-#[path = "durability/receiver.rs"]
-mod receiver;
+pub(crate) mod receiver;
 
 use std::time::Duration;
 
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::features_client::FeaturesClient;
+use covey_testkit::nodes::{Node, Nodes, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use definitions::{NOON, catalog, integer, push, table, text, winds};
-use nodes::{Node, Nodes, until};
+use crate::features::definitions::{NOON, catalog, integer, push, table, text, winds};
 
 /// The number of airports; enough that every group has some.
 const AIRPORTS: usize = 16;

@@ -1,13 +1,5 @@
 //! Nodes that encrypt what they store, among others that do not.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "support/nodes.rs"]
-mod nodes;
-
 use std::fs;
 use std::future::ready;
 use std::ops::Range;
@@ -16,10 +8,9 @@ use std::process::Command;
 
 use covey_proto::v1;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::nodes::{Node, Nodes, until};
 use serde_json::Value;
 use tonic::Code;
-
-use nodes::{Node, Nodes, until};
 
 const SECRET: &str = "only for those who have the key";
 /// Few, so that a node that was away gets a snapshot.

@@ -1,13 +1,9 @@
 //! The feature store of a real node, used through the public API only.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on ends there")]
-
-mod definitions;
+pub(crate) mod definitions;
 mod erasure;
 mod hot;
 mod loads;
-#[path = "../support/nodes.rs"]
-mod nodes;
 mod retention;
 mod roles;
 mod served;

@@ -2,11 +2,6 @@
 //!
 //! `inputs/` has small files as written by pandas, R, SQL databases, Spark and spreadsheets.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 mod batch;
 mod cases;
 mod forms;
@@ -16,6 +11,3 @@ mod models;
 mod programs;
 mod spines;
 mod terminal;
-
-#[path = "../support/nodes.rs"]
-mod nodes;

@@ -1,17 +1,9 @@
 //! A node that is started with the name of a cluster initialises that cluster if its directory is empty, as under Compose and
 //! systemd. Otherwise it keeps its data.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "support/nodes.rs"]
-mod nodes;
-
 use std::process::{Child, Stdio};
 
-use nodes::{Node, until};
+use covey_testkit::nodes::{Node, until};
 
 /// A process that ends with the test.
 struct Running(Child);

@@ -1,11 +1,6 @@
 //! Training jobs on the command line: cancelled jobs, columns of ids, weeks without failures, and objects that are deleted while
 //! they are in use.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 mod alias;
 mod boosted;
 mod calm_weeks;
@@ -14,8 +9,6 @@ mod champion;
 mod classes;
 mod dry_run;
 mod merchant_ids;
-#[path = "../support/nodes.rs"]
-mod nodes;
 mod operating;
 mod serving_node;
 mod terminal;

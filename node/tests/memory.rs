@@ -3,11 +3,7 @@
 //!
 //! The assertions use the kernel's memory peak of the process, which works for every user and in every container.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on ends there")]
 #![cfg(target_os = "linux")]
-
-#[path = "../support/nodes.rs"]
-mod nodes;
 
 mod requests;
 
@@ -16,8 +12,8 @@ use std::time::Duration;
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::nodes::{Nodes, until};
 use futures::future::join_all;
-use nodes::{Nodes, until};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 

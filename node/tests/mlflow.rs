@@ -1,22 +1,13 @@
 //! MLflow's clients of the releases 2 and 3, unmodified, against a real node: they log runs, register models, and the models are served.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 mod failover;
-#[path = "../support/leader.rs"]
-mod leader;
-#[path = "../support/nodes.rs"]
-mod nodes;
 mod python;
 
 use std::path::Path;
 use std::process::{Command, Output};
 
 use covey_client::{Client, TableBuilder, v1};
-use nodes::Nodes;
+use covey_testkit::nodes::Nodes;
 use python::{Python, Release};
 use serde::Deserialize;
 

@@ -1,15 +1,6 @@
 //! Replicas of real nodes are moved: by hand, after the death of a node, and with a power failure at every step.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 mod artifacts;
-#[path = "../support/http.rs"]
-mod http;
-#[path = "../support/nodes.rs"]
-mod nodes;
 mod power_cut;
 mod replication;
 
@@ -19,10 +10,9 @@ use std::future::Future;
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::nodes::{Node, Nodes, until};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
-
-use nodes::{Node, Nodes, until};
 
 async fn create_model(node: &Node, name: &str) -> Result<(), Status> {
     let request = v1::CreateModelRequest {

@@ -1,13 +1,5 @@
 //! All machines of a stopped cluster get new addresses, as after a move to another network.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "support/nodes.rs"]
-mod nodes;
-
 use std::collections::BTreeSet;
 
 use covey_cluster::{Identity, Stamp};
@@ -16,10 +8,9 @@ use covey_proto::node::v1::node_peer_client::NodePeerClient;
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_state::NodeId;
+use covey_testkit::nodes::{Nodes, until};
 use tonic::Code;
 use tonic::transport::Endpoint;
-
-use nodes::{Nodes, until};
 
 const NODES: usize = 3;
 

@@ -1,13 +1,5 @@
 //! A node with a damaged write-ahead log discards its data and copies it from the others, but only when they do not need it.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "support/nodes.rs"]
-mod nodes;
-
 use std::fs;
 use std::future::ready;
 use std::path::{Path, PathBuf};
@@ -15,8 +7,7 @@ use std::process::Command;
 
 use covey_proto::v1;
 use covey_proto::v1::registry_client::RegistryClient;
-
-use nodes::{Node, Nodes, until};
+use covey_testkit::nodes::{Node, Nodes, until};
 
 /// Enough models that the middle of the log has their entries.
 const MODELS: usize = 200;

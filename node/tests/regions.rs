@@ -1,30 +1,17 @@
 //! Three regions that are 40 to 120 ms apart: a namespace survives the failures that it declares, leadership fails over within
 //! its policy, and reads near the user are answered within the region.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "features/definitions.rs"]
-#[allow(dead_code, reason = "another test uses the rest")]
-mod definitions;
-#[path = "support/distance.rs"]
-mod distance;
-#[path = "support/nodes.rs"]
-mod nodes;
-
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::features_client::FeaturesClient;
+use covey_testkit::distance::Map;
+use covey_testkit::nodes::{Node, Nodes, until};
 use tonic::Code;
 
-use definitions::{HOUR, NOON, catalog, float, integer, push, table, text, winds};
-use distance::Map;
-use nodes::{Node, Nodes, until};
+use crate::features::definitions::{HOUR, NOON, catalog, float, integer, push, table, text, winds};
 
 /// The number of data groups of the namespace `default`, without the control group.
 const GROUPS: u64 = 2;

@@ -1,31 +1,22 @@
 //! Serving, drift and pipelines from a client's point of view, with several real nodes of the built binary.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 mod alerts;
 mod batch;
-mod cluster;
+pub(crate) mod cluster;
 mod cost;
 mod declared;
 mod drift;
 mod ensembles;
 mod explained;
 mod fallback;
-#[path = "../support/http.rs"]
-mod http;
 mod models;
 mod plain;
 mod predictions;
-#[path = "../durability/receiver.rs"]
-mod receiver;
 mod repository;
 mod rollouts;
 mod scaling;
 mod traces;
-mod world;
+pub(crate) mod world;
 
 // The receiver of alerts waits by the `until` of this name.
 use cluster as nodes;

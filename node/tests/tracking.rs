@@ -1,15 +1,6 @@
 //! Experiments and runs on three nodes: a leader that dies while points are logged loses and doubles none, and the command line shows
 //! what was logged. A training job is a run, too.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "../support/leader.rs"]
-mod leader;
-#[path = "../support/nodes.rs"]
-mod nodes;
 mod work;
 
 use std::collections::BTreeMap;
@@ -17,10 +8,9 @@ use std::process::{Command, Output};
 
 use covey_client::{Client, code_of, v1};
 use covey_state::slot::group_of_name;
+use covey_testkit::leader::leader_of;
+use covey_testkit::nodes::Nodes;
 use serde_json::Value;
-
-use leader::leader_of;
-use nodes::Nodes;
 
 const NODES: usize = 3;
 const GROUPS: u64 = 4;

@@ -1,23 +1,16 @@
 //! Training on real nodes. One node and three nodes must produce the same model, even if the node of the coordinator is killed
 //! during the job. The registry must refuse invalid requests, and artifacts must be returned as they were stored.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 mod boosted;
 mod classes;
 mod commands;
 mod dated;
 mod lesson;
-#[path = "../support/nodes.rs"]
-mod nodes;
 mod search;
 
 use covey_proto::v1;
+use covey_testkit::nodes::{Nodes, until};
 use lesson::Lesson;
-use nodes::{Nodes, until};
 use tonic::Code;
 
 /// Limit of attempts to kill the node of the coordinator in the middle of a job.

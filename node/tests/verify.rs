@@ -1,13 +1,5 @@
 //! `covey verify` on real nodes: it compares replicas, reports differences, and rebuilds damaged replicas.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
-#[path = "support/nodes.rs"]
-mod nodes;
-
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
@@ -20,10 +12,9 @@ use covey_proto::v1::admin_client::AdminClient;
 use covey_proto::v1::registry_client::RegistryClient;
 use covey_state::{Change, GroupId, Key, NodeId, Record};
 use covey_storage::{StateDb, StateDbConfig};
+use covey_testkit::nodes::{Node, Nodes, until};
 use serde_json::Value;
 use tonic::transport::Endpoint;
-
-use nodes::{Node, Nodes, until};
 
 const G1: GroupId = GroupId::new(1);
 /// Enough models that each kind of records fills several blocks of a file.

@@ -1,11 +1,6 @@
 //! Requests exactly as the Python clients of Triton and KServe build them, which `record_triton.py` and `record_kserve.py` have
 //! written.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 use std::path::Path;
 use std::time::Duration;
 

@@ -1,10 +1,5 @@
 //! Tests that the first worlds hold, and that a seed always makes the same world.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 use std::process::Command;
 
 /// The worlds that every `make test` runs, however long they take on a machine; `make sim` runs as many as one likes.

@@ -1,11 +1,8 @@
 //! The guarantees of the stores, on real files.
 
-// Clippy takes only functions marked as tests for tests; what they call is test code too.
-#![allow(clippy::unwrap_used)]
-
 mod artifacts;
 mod corruption;
-mod data_dir;
+pub(crate) mod data_dir;
 mod encryption;
 mod flipped_tail;
 mod hot;
@@ -18,7 +15,7 @@ mod log_damage;
 mod log_rewrite;
 mod log_sizes;
 mod raftdb;
-mod sample;
+pub(crate) mod sample;
 mod scour;
 mod side_by_side;
 mod statedb;

@@ -1,10 +1,5 @@
 //! Real connections on loopback: both sides check each other, and new certificates are used without a restart.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

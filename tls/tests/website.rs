@@ -1,10 +1,5 @@
 //! Documents of a server on loopback, and all that it can do wrong.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
-)]
-
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, GROUP, config, deadline, eventually};
+use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
 
 const SEED: u64 = 7;
 const STEPS: usize = 12;

@@ -9,9 +9,9 @@ use covey_cluster::{HostConfig, Peer};
 use covey_state::GroupId;
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, GROUP, config, deadline, eventually};
-use crate::proxy::{Proxy, Way};
-use crate::snapshots::write_many;
+use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
+use crate::cluster::proxy::{Proxy, Way};
+use crate::cluster::snapshots::write_many;
 
 /// A second group, in which little is written.
 const SMALL: GroupId = GroupId::new(2);
@@ -87,7 +87,7 @@ struct Calm {
 
 impl Calm {
     fn of(cluster: &Cluster) -> Self {
-        let term = |node: &crate::harness::TestNode| node.host().group(SMALL).unwrap().term;
+        let term = |node: &crate::cluster::harness::TestNode| node.host().group(SMALL).unwrap().term;
         Self {
             terms: cluster.nodes.iter().map(term).collect(),
             connections: cluster.nodes[0].count("covey_raft_connections_total"),

@@ -1,6 +1,6 @@
 //! Leadership: handed over on purpose, and lost.
 
-use crate::harness::{Cluster, GROUP, config, deadline, eventually};
+use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_handed_over_from_any_node() {

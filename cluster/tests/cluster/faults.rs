@@ -7,7 +7,7 @@ use covey_cluster::{Consistency, Error, Role};
 use covey_state::{GroupId, NodeId};
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, GROUP, config, deadline, eventually};
+use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fault_stops_one_group_on_one_node_and_the_rest_go_on() {
@@ -81,7 +81,7 @@ async fn a_learner_at_the_address_of_a_stranger_never_gets_an_entry() {
     let soon = Instant::now() + Duration::from_secs(2);
     let promoted = ours.nodes[0]
         .host()
-        .change_voters(GROUP, crate::harness::ids([1, 2]), true, soon)
+        .change_voters(GROUP, crate::cluster::harness::ids([1, 2]), true, soon)
         .await
         .unwrap_err();
     assert!(matches!(promoted, Error::Deadline { .. }), "{promoted}");

@@ -19,7 +19,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use uuid::Uuid;
 
-use crate::numbers::Numbers;
+use crate::cluster::numbers::Numbers;
 
 pub(crate) const GROUP: GroupId = GroupId::new(1);
 
@@ -191,7 +191,7 @@ impl TestNode {
     pub(crate) async fn start(&mut self) {
         self.incarnation += 1;
         let address = if self.peer.peer_addr.is_empty() {
-            "127.0.0.1:0"
+            &covey_testkit::nodes::free_address()
         } else {
             &self.peer.peer_addr
         };

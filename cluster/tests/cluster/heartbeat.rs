@@ -5,7 +5,7 @@ use std::time::Duration;
 use covey_cluster::{HostConfig, Role};
 use covey_state::GroupId;
 
-use crate::harness::{Cluster, TestNode, config, eventually};
+use crate::cluster::harness::{Cluster, TestNode, config, eventually};
 
 const GROUPS: u64 = 64;
 

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::harness::{Cluster, GROUP, config, deadline, eventually, ids};
+use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually, ids};
 
 /// Tell the child where to work and at which point it dies; absent in the parent.
 const DIRECTORY: &str = "COVEY_KILL_DIRECTORY";
@@ -52,7 +52,7 @@ fn run(directory: &Path, point: &str) -> u64 {
         .args([
             "--ignored",
             "--exact",
-            "kills::child_that_is_killed_at_a_step_of_a_snapshot",
+            "cluster::kills::child_that_is_killed_at_a_step_of_a_snapshot",
             "--nocapture",
         ])
         .env(DIRECTORY, directory)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use covey_cluster::{Consistency, HostConfig};
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, GROUP, TestNode, config, eventually};
+use crate::cluster::harness::{Cluster, GROUP, TestNode, config, eventually};
 
 /// Long leases, so that the machine's own pauses do not end them.
 fn leases() -> HostConfig {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use covey_cluster::{HostConfig, Peer};
 
-use crate::harness::{Cluster, GROUP, TestNode, config, deadline, eventually};
-use crate::proxy::Proxy;
-use crate::snapshots::{MANY, write_many};
-use crate::verify::{equal, files_below, level, quiet, rebuild, verify};
+use crate::cluster::harness::{Cluster, GROUP, TestNode, config, deadline, eventually};
+use crate::cluster::proxy::Proxy;
+use crate::cluster::snapshots::{MANY, write_many};
+use crate::cluster::verify::{equal, files_below, level, quiet, rebuild, verify};
 
 /// Bytes that a log may hold in these tests, and bytes of an entry.
 const LOG: u64 = 4 << 20;

@@ -3,7 +3,7 @@
 use covey_cluster::{Error, Role, Wipe};
 use covey_state::NodeId;
 
-use crate::harness::{Cluster, GROUP, config, deadline, eventually, ids};
+use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually, ids};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_joins_as_a_learner_becomes_a_voter_and_leaves_again() {

@@ -8,7 +8,7 @@ use covey_proto::peer::v1::envelope::Body;
 use covey_proto::peer::v1::peer_service_client::PeerServiceClient;
 use covey_proto::peer::v1::{Envelope, Frame, ProposeRequest};
 
-use crate::harness::{Cluster, GROUP, config, deadline, eventually};
+use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
 
 /// Sends many writes to one node at one time; returns how many were acknowledged and how many refused for the moment.
 async fn offer(cluster: &Cluster, at: usize, writes: u64, bytes: usize) -> (u64, u64) {

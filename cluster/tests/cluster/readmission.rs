@@ -4,7 +4,7 @@ use bytes::Bytes;
 use covey_cluster::{Consistency, Error, HostConfig, Probation, Role, Wipe};
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, GROUP, TestNode, config, deadline, eventually, ids};
+use crate::cluster::harness::{Cluster, GROUP, TestNode, config, deadline, eventually, ids};
 
 /// Entries that were written while the node that comes back was the only voter.
 const OLD_ENTRIES: u64 = 300;

@@ -6,7 +6,7 @@ use covey_cluster::{Consistency, Error};
 use covey_state::GroupId;
 use futures::FutureExt as _;
 
-use crate::harness::{Cluster, GROUP, config, deadline, eventually};
+use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_linearizable_read_on_a_follower_sees_the_last_write() {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use covey_cluster::{Consistency, Peer};
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, GROUP, config, deadline};
-use crate::proxy::Proxy;
+use crate::cluster::harness::{Cluster, GROUP, config, deadline};
+use crate::cluster::proxy::Proxy;
 
 const DELAY: Duration = Duration::from_millis(300);
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use covey_cluster::{HostConfig, Peer};
 
-use crate::harness::{Cluster, GROUP, TestNode, config, deadline, eventually, ids};
-use crate::proxy::Proxy;
+use crate::cluster::harness::{Cluster, GROUP, TestNode, config, deadline, eventually, ids};
+use crate::cluster::proxy::Proxy;
 
 /// More entries than any log keeps.
 pub(crate) const MANY: u64 = 300;

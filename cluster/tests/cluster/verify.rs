@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use covey_cluster::{Error, Finding, HostConfig, Probation, Role, Verification, Wipe};
 use covey_state::{Change, Key, NodeId, Record};
 
-use crate::harness::{Cluster, GROUP, TestNode, config, deadline, eventually, ids};
+use crate::cluster::harness::{Cluster, GROUP, TestNode, config, deadline, eventually, ids};
 
 /// Enough for more than one range, and for the differences between them to be somewhere in the middle.
 const MANY: u64 = 5_000;

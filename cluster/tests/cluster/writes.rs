@@ -7,8 +7,8 @@ use covey_cluster::{Error, SlotMap, slot_of};
 use covey_state::GroupId;
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, GROUP, config, deadline, eventually};
-use crate::numbers::{HOLD, TOMORROW};
+use crate::cluster::harness::{Cluster, GROUP, config, deadline, eventually};
+use crate::cluster::numbers::{HOLD, TOMORROW};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_from_any_node_is_applied_on_every_node_in_one_order() {

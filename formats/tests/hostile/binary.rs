@@ -1,7 +1,7 @@
 //! UBJSON and protobuf as parts.
 
-use crate::document::{Bond, Part};
-use crate::random::Random;
+use crate::hostile::document::{Bond, Part};
+use crate::hostile::random::Random;
 
 const OBJECT: Bond = Bond::Joined("{", "", "}");
 const ARRAY: Bond = Bond::Joined("[", "", "]");

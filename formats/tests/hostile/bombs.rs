@@ -5,8 +5,8 @@ use std::fs;
 use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame};
 
-use crate::document::Part;
-use crate::{binary, budget, samples};
+use crate::hostile::document::Part;
+use crate::hostile::{binary, budget, samples};
 
 /// The parts of the first group that has such bytes among them.
 fn group<'a>(part: &'a mut Part, end: &[u8]) -> Option<&'a mut Vec<Part>> {

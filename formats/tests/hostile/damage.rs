@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use covey_formats::{ImportError, ImportedModel};
 
-use crate::random::Random;
-use crate::{binary, budget, fuzz, json, samples};
+use crate::hostile::random::Random;
+use crate::hostile::{binary, budget, fuzz, json, samples};
 
 /// All committed models.
 fn all() -> impl Iterator<Item = (PathBuf, Vec<u8>)> {

@@ -1,6 +1,6 @@
 //! A document as a tree of parts, so that it can be changed and still be a document.
 
-use crate::random::Random;
+use crate::hostile::random::Random;
 
 /// How often a part is put into itself, at the most.
 const NESTED_MAX: usize = 100;

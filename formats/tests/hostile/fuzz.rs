@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use covey_formats::{Format, ImportedModel, InputKind};
 use covey_ml::{Column, Frame};
 
-use crate::document::{Odd, Part};
-use crate::random::Random;
-use crate::{binary, budget, json, samples};
+use crate::hostile::document::{Odd, Part};
+use crate::hostile::random::Random;
+use crate::hostile::{binary, budget, json, samples};
 
 /// How long each format is tried, in seconds; 1 if it is not set.
 const SECONDS: &str = "COVEY_FUZZ_SECONDS";

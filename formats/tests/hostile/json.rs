@@ -1,7 +1,7 @@
 //! JSON as parts, and the text of LightGBM.
 
-use crate::document::{Bond, Part};
-use crate::random::Random;
+use crate::hostile::document::{Bond, Part};
+use crate::hostile::random::Random;
 
 const OBJECT: Bond = Bond::Joined("{", ",", "}");
 const ARRAY: Bond = Bond::Joined("[", ",", "]");

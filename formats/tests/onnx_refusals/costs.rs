@@ -1,10 +1,12 @@
 //! Graphs that would take much more time or memory than their file.
 
-use crate::message::{AttributeProto, GraphProto, TensorProto, file, floats, ints, matrix, node};
-use crate::refused;
+use crate::onnx_refusals::message::{
+    AttributeProto, GraphProto, TensorProto, file, floats, ints, matrix, node,
+};
+use crate::onnx_refusals::refused;
 
 /// A constant of that shape, as an input of the other operators.
-fn large(shape: &[i64]) -> (crate::message::NodeProto, TensorProto) {
+fn large(shape: &[i64]) -> (crate::onnx_refusals::message::NodeProto, TensorProto) {
     (
         node("ConstantOfShape", &["size"], "large"),
         ints("size", shape.to_vec()),

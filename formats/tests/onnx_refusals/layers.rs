@@ -1,7 +1,7 @@
 //! Layers that `tract` would answer wrongly, or at any cost.
 
-use crate::message::{AttributeProto, TensorProto, file, floats, ints, node};
-use crate::refused;
+use crate::onnx_refusals::message::{AttributeProto, TensorProto, file, floats, ints, node};
+use crate::onnx_refusals::refused;
 
 fn named(name: &str) -> AttributeProto {
     AttributeProto {

@@ -2,7 +2,7 @@
 
     python all_models.py FOLDER
 
-`make parity` calls it and then compares: COVEY_PARITY_DIR=FOLDER cargo test -p covey-formats --test parity
+`make parity` calls it and then compares: COVEY_PARITY_DIR=FOLDER cargo test -p covey-formats --test integration parity::
 """
 
 import argparse

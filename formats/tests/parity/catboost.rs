@@ -7,8 +7,8 @@ use covey_formats::{Format, ImportedModel};
 use covey_ml::{Column, Frame};
 use serde::Deserialize;
 
-use crate::steps::{Largest, same};
-use crate::{Compared, files};
+use crate::parity::steps::{Largest, same};
+use crate::parity::{Compared, files};
 
 /// Rows for a model, with what the library answers. Numbers that are not finite are missing.
 #[derive(Deserialize)]

@@ -3,7 +3,7 @@
 Run it, then compare:
 
     python explained_models.py /tmp/explained
-    COVEY_PARITY_DIR=/tmp/explained cargo test -p covey-formats --test explained -- --nocapture
+    COVEY_PARITY_DIR=/tmp/explained cargo test -p covey-formats --test integration explained:: -- --nocapture
 
 `--small` writes the few small models of the repository. For each model there is its file and `NAME.explained.json` with the
 columns, the margins of a row and the values: for each margin one per input, and the expected margin at the end. Numbers are words of

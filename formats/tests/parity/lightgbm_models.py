@@ -3,7 +3,7 @@
 Run it with LightGBM 2.0.12 or later, then compare:
 
     python lightgbm_models.py models/lightgbm-4.7.0
-    COVEY_PARITY_DIR=$PWD/models cargo test -p covey-formats --test parity -- --nocapture
+    COVEY_PARITY_DIR=$PWD/models cargo test -p covey-formats --test integration parity:: -- --nocapture
 
 `--small` writes the few small models of the repository. For each model there is `NAME.txt`, as `save_model` writes it, and
 `NAME.rows.json` with the columns, the raw scores and the answers. Numbers are words of one text, so that NaN and the infinities

@@ -7,8 +7,8 @@ use covey_formats::{Format, ImportedModel, InputKind};
 use covey_ml::{Column, Frame};
 use serde_json::Value;
 
-use crate::steps::Largest;
-use crate::{Compared, files};
+use crate::parity::steps::Largest;
+use crate::parity::{Compared, files};
 
 fn number(value: &Value) -> f64 {
     let text = value.as_str().map(str::to_lowercase);

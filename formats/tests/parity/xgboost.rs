@@ -7,8 +7,8 @@ use covey_formats::{Format, ImportedModel, InputKind, Meaning};
 use covey_ml::{Column, Frame};
 use serde::Deserialize;
 
-use crate::steps::Largest;
-use crate::{Compared, files};
+use crate::parity::steps::Largest;
+use crate::parity::{Compared, files};
 
 /// Rows for a model, with what the library answers.
 #[derive(Deserialize)]

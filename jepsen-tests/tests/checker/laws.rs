@@ -8,7 +8,7 @@ use covey_jepsen::model::{
     AppendList, CasRegister, Counter, CounterAnswer, CounterCall, RegisterAnswer, RegisterCall,
 };
 
-use crate::generated::{self, Shape};
+use crate::checker::generated::{self, Shape};
 
 #[test]
 fn what_right_objects_answered_is_linearizable() {

@@ -6,7 +6,7 @@ use covey_jepsen::model::{AppendList, CasRegister, ListAnswer, ListCall, Registe
 use serde_json::{Value, json};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
-use crate::generated::{self, ListHistory, RegisterHistory, Shape};
+use crate::checker::generated::{self, ListHistory, RegisterHistory, Shape};
 
 /// The register as a specification for `stateright`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use covey_jepsen::model::{AppendList, CasRegister, ListAnswer, ListCall, Registe
 use rand::Rng;
 use rand::seq::SliceRandom;
 
-use crate::generated::{self, ListHistory, RegisterHistory, Shape};
+use crate::checker::generated::{self, ListHistory, RegisterHistory, Shape};
 
 const SEEDS: u64 = 200;
 /// The smallest number of histories in which there must be something to corrupt.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Model, TrainingSpec, metrics, train};
 
-use crate::chance;
+use crate::boosting::chance;
 
 const MERCHANTS: u64 = 2_000;
 const ROWS: u64 = 20_000;

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use covey_client::{Client, Files, Identity, TableBuilder, v1};
+use covey_testkit::nodes::until;
 use serde_json::Value as Json;
 
-use crate::machines::Machines;
-use crate::nodes::until;
+use crate::access::machines::Machines;
 
 const MANUAL: &str = include_str!("../../../docs/security/setup.md");
 /// What stands before and behind the commands.

@@ -4,9 +4,8 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use covey_client::{Client, Files, Identity, v1};
+use covey_testkit::nodes::{Nodes, until};
 use tonic::Code;
-
-use crate::nodes::{Nodes, until};
 
 /// Runs a command on files, without a cluster.
 pub(crate) fn covey(arguments: &[&str]) -> Output {

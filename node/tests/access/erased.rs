@@ -4,9 +4,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use crate::forgotten::holds;
-use crate::nodes::{Nodes, until};
-use crate::operator::User;
+use covey_testkit::nodes::{Nodes, until};
+
+use crate::access::forgotten::holds;
+use crate::access::operator::User;
 
 /// Compression keeps a text whole that it has not met before.
 const ERASED: [&str; 3] = ["Zk3vQx9TqLw8RbY1", "hV4nXe8LoA2yKc6S", "W9rBf5MtG1zUj7Dq"];

@@ -6,9 +6,9 @@ use covey_client::{Client, v1};
 use serde_json::json;
 use tonic::{Code, Status};
 
-use crate::payments::{Account, declared, trained};
-use crate::people::run;
-use crate::world::client;
+use crate::access::payments::{Account, declared, trained};
+use crate::access::people::run;
+use crate::access::world::client;
 
 pub(crate) async fn download(who: &Client, file: &v1::Artifact) -> Result<Vec<u8>, Status> {
     let request = v1::DownloadArtifactRequest {

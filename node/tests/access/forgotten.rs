@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, RecordBatch, StringArray};
 use covey_client::{Client, TableBuilder, v1};
+use covey_testkit::nodes::{Nodes, until};
 
-use crate::nodes::{Nodes, until};
-use crate::people::run;
+use crate::access::people::run;
 
 /// The file of a batch prediction has this name of somebody whom no view knows. Compression keeps a text whole that it has not met before.
 const SOMEBODY: &str = "Zk3vQx9TqLw8RbY1";

@@ -7,11 +7,11 @@ use std::process::Command;
 use covey_client::{Client, v1};
 use covey_proto::metadata::REQUEST_ID;
 use covey_state::access::Secret;
+use covey_testkit::nodes::{Node, Nodes, until};
 use covey_tls::Invitation;
 use tonic::{Code, Request};
 
-use crate::encrypted::{Certificates, covey};
-use crate::nodes::{Node, Nodes, until};
+use crate::access::encrypted::{Certificates, covey};
 
 /// A cluster of one node with a certificate, which asks nobody for a token.
 async fn founded(certificates: &Certificates) -> (Nodes, Client) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use covey_client::{Client, TableBuilder, code_of, v1};
+use covey_testkit::nodes::{Nodes, until};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::body::Body;
@@ -10,9 +11,8 @@ use tonic::codegen::Service as _;
 use tonic::codegen::http::Request;
 use tonic::{Code, Status};
 
-use crate::nodes::{Nodes, until};
-use crate::people::declare;
-use crate::world::{good_token, guarded};
+use crate::access::people::declare;
+use crate::access::world::{good_token, guarded};
 
 /// A client that reports the first refusal, on a connection of its own.
 fn impatient(nodes: &Nodes, token: &str) -> Client {

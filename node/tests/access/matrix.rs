@@ -14,6 +14,7 @@ use covey_client::{Client, Identity, v1};
 use covey_proto::access::{Call, Needs, calls};
 use covey_proto::json;
 use covey_state::access::{Method, NODE, Principal, Rules, built_in};
+use covey_testkit::nodes::{Nodes, until};
 use covey_tls::{Connector, Holder};
 use hyper_util::client::legacy::connect::HttpConnector;
 use tonic::body::Body;
@@ -21,10 +22,9 @@ use tonic::codegen::Service as _;
 use tonic::codegen::http::Request;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::encrypted::{Certificates, covey};
-use crate::nodes::{Nodes, until};
-use crate::statements::Provider;
-use crate::world::{good_token, token, until_token_is};
+use crate::access::encrypted::{Certificates, covey};
+use crate::access::statements::Provider;
+use crate::access::world::{good_token, token, until_token_is};
 
 /// An empty gRPC message.
 const EMPTY: &[u8] = &[0; 5];

@@ -1,12 +1,12 @@
 //! PII that a model was trained on stays hidden in its files and reports, and an erasure names the model.
 
 use covey_client::{TableBuilder, v1};
+use covey_testkit::http::Answer;
+use covey_testkit::nodes::until;
 use serde_json::Value as Json;
 
-use crate::files::{assert_denied, download};
-use crate::http::Answer;
-use crate::nodes::until;
-use crate::payments::{Account, trained};
+use crate::access::files::{assert_denied, download};
+use crate::access::payments::{Account, trained};
 
 /// Every PII value ends with this.
 const PII: &str = "@example.org";

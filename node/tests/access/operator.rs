@@ -9,14 +9,14 @@ use base64::engine::general_purpose::STANDARD;
 use covey_client::v1;
 use covey_state::{Change, GroupId, Key, Record, StateReader as _};
 use covey_storage::{StateDb, StateDbConfig};
+use covey_testkit::nodes::{Nodes, until};
 use serde_json::Value as Json;
 use tonic::Code;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::codegen::http::Request;
 
-use crate::nodes::{Nodes, until};
-use crate::world::{client, good_token, guarded};
+use crate::access::world::{client, good_token, guarded};
 
 const ROLE: &str = "\
 kind: Role

@@ -3,11 +3,11 @@
 use std::fs;
 
 use covey_client::{Client, v1};
+use covey_testkit::http::{self, Answer};
+use covey_testkit::nodes::{Nodes, until};
 
-use crate::http::{self, Answer};
-use crate::nodes::{Nodes, until};
-use crate::operator::User;
-use crate::world::{client, good_token, guarded};
+use crate::access::operator::User;
+use crate::access::world::{client, good_token, guarded};
 
 const DEFINITIONS: &str = "\
 kind: Entity

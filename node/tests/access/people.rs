@@ -1,9 +1,9 @@
 //! People with an income, which is personal data; a model that was trained on it, and what it has predicted.
 
 use covey_client::{Client, TableBuilder, v1};
+use covey_testkit::nodes::{Nodes, until};
 
-use crate::nodes::{Nodes, until};
-use crate::world::guarded;
+use crate::access::world::guarded;
 
 const DAY: i64 = 86_400_000_000;
 const BEGIN: i64 = 20_000 * DAY;

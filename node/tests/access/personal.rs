@@ -4,13 +4,13 @@ use bytes::Bytes;
 use covey_client::{Client, TableBuilder, v1};
 use covey_proto::access::{ANSWERS, Personal};
 use covey_proto::flight;
+use covey_testkit::nodes::until;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use tonic::Code;
 
-use crate::forgotten;
-use crate::nodes::until;
-use crate::people::{INCOME, TRADE, build, prediction, prepared, scores, view};
-use crate::world::{client, good_token};
+use crate::access::forgotten;
+use crate::access::people::{INCOME, TRADE, build, prediction, prepared, scores, view};
+use crate::access::world::{client, good_token};
 
 /// Whether a table has a value in the column with personal data; it always has the column itself.
 fn tells(table: Option<v1::Table>, name: &str) -> bool {

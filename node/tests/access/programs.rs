@@ -4,10 +4,10 @@ use std::path::Path;
 use std::process::Command;
 
 use covey_client::{Client, v1};
+use covey_testkit::nodes::{Nodes, until};
 use tonic::{Code, Status};
 
-use crate::nodes::{Nodes, until};
-use crate::world::{client, good_token, guarded_with};
+use crate::access::world::{client, good_token, guarded_with};
 
 const ALLOW: &str = "--allow-job-commands";
 const COVEY: &str = env!("CARGO_BIN_EXE_covey");

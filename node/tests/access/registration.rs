@@ -3,7 +3,7 @@
 use covey_client::v1;
 use tonic::Code;
 
-use crate::world::{client, good_token, guarded};
+use crate::access::world::{client, good_token, guarded};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_registers_a_version_with_features_that_it_may_not_read() {

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use covey_client::v1;
+use covey_testkit::nodes::until;
 use covey_tls::{Callers, accept};
 use futures::StreamExt as _;
 use ring::rand::SystemRandom;
@@ -16,9 +17,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tonic::Code;
 
-use crate::encrypted::Certificates;
-use crate::nodes::until;
-use crate::world::{client, guarded_with};
+use crate::access::encrypted::Certificates;
+use crate::access::world::{client, guarded_with};
 
 /// An identity provider, with its keys in a file.
 pub(crate) struct Provider {

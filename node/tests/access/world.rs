@@ -4,8 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_client::{Client, v1};
 use covey_state::access::Secret;
-
-use crate::nodes::{Nodes, until};
+use covey_testkit::nodes::{Nodes, until};
 
 /// How long the tokens of the tests live.
 const LIFE: Duration = Duration::from_secs(3_600);

@@ -2,12 +2,12 @@
 
 use covey_files::moment_of_text;
 use covey_proto::v1::features_client::FeaturesClient;
+use covey_testkit::nodes::{Node, Nodes, until};
 use tokio::process::{Child, Command};
 
-use crate::definitions::{NOON, integer, moment, push, table, text};
-use crate::nodes::{Node, Nodes, until};
-use crate::writer::{Writer, row};
-use crate::{covey, fill, json, printed, succeeds, tells};
+use crate::backup::writer::{Writer, row};
+use crate::backup::{covey, fill, json, printed, succeeds, tells};
+use crate::features::definitions::{NOON, integer, moment, push, table, text};
 
 /// A value that is erased.
 const SECRET: &str = "Q7ZK4W9XJ2";

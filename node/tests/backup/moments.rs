@@ -4,10 +4,10 @@ use std::path::Path;
 
 use covey_files::{moment_of_text, moment_text};
 use covey_proto::v1::features_client::FeaturesClient;
+use covey_testkit::nodes::{Nodes, until};
 
-use crate::nodes::{Nodes, until};
-use crate::writer::Writer;
-use crate::{fill, json, printed, restore, succeeds};
+use crate::backup::writer::Writer;
+use crate::backup::{fill, json, printed, restore, succeeds};
 
 /// Restores a cluster of one node.
 async fn restored(backups: &Path, options: &[&str]) -> Nodes {
@@ -38,7 +38,7 @@ async fn no_row_from_before_the_cut_or_a_chosen_moment_is_missing_and_none_from_
     let chosen = jiff::Timestamp::now().as_microsecond();
     writer.go_on().await;
     until("there is a second backup", || async {
-        crate::covey(&create).status.success().then_some(())
+        crate::backup::covey(&create).status.success().then_some(())
     })
     .await;
     writer.go_on().await;

@@ -4,10 +4,10 @@ use std::sync::{Arc, Mutex};
 
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
+use covey_testkit::nodes::{Node, until};
 use tokio::task::JoinHandle;
 
-use crate::definitions::{NOON, integer, push, table, text, winds};
-use crate::nodes::{Node, until};
+use crate::features::definitions::{NOON, integer, push, table, text, winds};
 
 /// The writer, which goes on until a row is refused or it is dropped.
 pub(crate) struct Writer {

@@ -2,10 +2,10 @@
 
 use std::fmt::Write as _;
 
+use covey_testkit::nodes::until;
 use serde_json::Value;
 
-use crate::nodes::until;
-use crate::{Session, build_and_train, declare_and_push};
+use crate::cli_session::{Session, build_and_train, declare_and_push};
 
 const OPERATIONS: &str = "\
 kind: Deployment

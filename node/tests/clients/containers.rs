@@ -5,10 +5,10 @@ use std::process::{Command, Stdio};
 
 use covey_proto::v1;
 
-use crate::cluster::{Cluster, until};
-use crate::external::{ENDS, PROGRAM, ask, import, program, replica, succeeded};
-use crate::python::Python;
-use crate::world::{self, trips};
+use crate::clients::external::{ENDS, PROGRAM, ask, import, program, replica, succeeded};
+use crate::clients::python::Python;
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{self, trips};
 
 /// Writes the image.
 const IMAGE: &str = "container_image.py";

@@ -5,9 +5,9 @@ use std::process::{Command, Output};
 
 use covey_proto::v1;
 
-use crate::cluster::{Cluster, until};
-use crate::python::Python;
-use crate::world::{self, Trip, trips};
+use crate::clients::python::Python;
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{self, Trip, trips};
 
 /// The program, which says what it answers.
 pub(crate) const PROGRAM: &str = "external_model.py";

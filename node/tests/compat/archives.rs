@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use covey_testkit::nodes::{Node, until};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::answers::assert_kept;
-use crate::nodes::{Node, until};
-use crate::release::{self, Questions, Release};
-use crate::terminal::Terminal;
+use crate::compat::answers::assert_kept;
+use crate::compat::release::{self, Questions, Release};
+use crate::compat::terminal::Terminal;
 
 const BACKUP: &str = "backup.tar.zst";
 const ENCRYPTED: &str = "encrypted.tar.zst";

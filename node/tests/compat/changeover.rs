@@ -4,12 +4,13 @@
 use std::path::Path;
 use std::time::Instant;
 
-use crate::answers::{Answer, assert_kept};
-use crate::load::{Fleet, Load};
-use crate::nodes::{Nodes, until};
-use crate::release::{self, Questions, Release};
-use crate::terminal::Terminal;
-use crate::world;
+use covey_testkit::nodes::{Nodes, until};
+
+use crate::compat::answers::{Answer, assert_kept};
+use crate::compat::load::{Fleet, Load};
+use crate::compat::release::{self, Questions, Release};
+use crate::compat::terminal::Terminal;
+use crate::compat::world;
 
 /// The number of nodes.
 const NODES: usize = 3;

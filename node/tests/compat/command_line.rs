@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::record::{self, COMMAND_LINE, Record};
+use crate::compat::record::{self, COMMAND_LINE, Record};
 
 /// Marks a required argument.
 const NEEDED: char = '!';

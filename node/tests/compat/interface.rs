@@ -9,7 +9,7 @@ use prost_types::{
     ServiceDescriptorProto,
 };
 
-use crate::record::{self, INTERFACE, Record};
+use crate::compat::record::{self, INTERFACE, Record};
 
 /// The interface of the built binary.
 pub(crate) fn built() -> Record {

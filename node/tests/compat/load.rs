@@ -16,13 +16,13 @@ use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::serving_client::ServingClient;
 use covey_proto::v1::value::Kind;
+use covey_testkit::nodes::{Node, Nodes};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, interval};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use crate::nodes::{Node, Nodes};
-use crate::world::{MACHINES, READINGS};
+use crate::compat::world::{MACHINES, READINGS};
 
 /// The number of clients that write, each for its own machine, and of clients that request predictions.
 const WRITERS: u64 = 6;

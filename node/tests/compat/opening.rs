@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::answers::{Answer, assert_kept};
-use crate::nodes::{Node, until};
-use crate::release::{self, Questions, Release};
-use crate::terminal::Terminal;
-use crate::world;
+use covey_testkit::nodes::{Node, until};
+
+use crate::compat::answers::{Answer, assert_kept};
+use crate::compat::release::{self, Questions, Release};
+use crate::compat::terminal::Terminal;
+use crate::compat::world;
 
 /// A node on a copy of a release's data directory, and the two binaries that run it in turn.
 struct Copy<'a> {

@@ -6,11 +6,11 @@ use std::path::Path;
 use covey_proto::metadata::REQUEST_ID;
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
+use covey_testkit::nodes::{Nodes, until};
 use serde_json::{Value, json};
 
-use crate::nodes::{Nodes, until};
-use crate::release;
-use crate::terminal::Terminal;
+use crate::compat::release;
+use crate::compat::terminal::Terminal;
 
 const DEFINITIONS: &str = "\
 kind: Entity

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use crate::{command_line, interface, release};
+use crate::compat::{command_line, interface, release};
 
 /// The folder of the lists, relative to the package.
 const FOLDER: &str = "tests/compat/released";
@@ -49,7 +49,7 @@ fn write(path: &Path, record: &Record) {
 
 fn advice(commit: &str) -> String {
     format!(
-        "on that commit, run `{RECORD}={commit} cargo test --workspace --test compat release_is_recorded -- --include-ignored`"
+        "on that commit, run `{RECORD}={commit} cargo test -p covey --test integration release_is_recorded -- --include-ignored`"
     )
 }
 

@@ -6,9 +6,9 @@ use std::process::{Command, Stdio};
 
 use jiff::Timestamp;
 
-use crate::answers::{self, Answer};
-use crate::record;
-use crate::terminal::Terminal;
+use crate::compat::answers::{self, Answer};
+use crate::compat::record;
+use crate::compat::terminal::Terminal;
 
 /// The directory of the releases, relative to the package.
 const FOLDER: &str = "../../shared/compat";

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use covey_testkit::nodes::Node;
 use serde_json::Value;
 
-use crate::answers::Answer;
-use crate::nodes::Node;
+use crate::compat::answers::Answer;
 
 /// A binary, and the node that its commands use.
 pub(crate) struct Terminal {

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use covey_proto::v1;
 use covey_proto::v1::serving_client::ServingClient;
+use covey_testkit::nodes::{Node, until};
 
-use crate::answers::Answer;
-use crate::nodes::{Node, until};
-use crate::terminal::Terminal;
+use crate::compat::answers::Answer;
+use crate::compat::terminal::Terminal;
 
 /// The name of the deployment, and that of the view with its features.
 pub(crate) const MACHINES: &str = "machines";

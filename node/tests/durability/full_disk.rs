@@ -8,12 +8,12 @@ use std::time::Duration;
 use covey_proto::v1;
 use covey_proto::v1::alerting_client::AlertingClient;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::nodes::{Node, Nodes, until};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::leader_of;
-use super::nodes::{Node, Nodes, until};
 use super::receiver::{self, Receiver};
 
 /// A small file system in memory, which goes when it is dropped.

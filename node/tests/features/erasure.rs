@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use covey_proto::v1;
 use tonic::Code;
 
-use crate::definitions::{HOUR, NOON, flag, float, integer, moment, null, push, table, text, winds};
-use crate::training_sets::{build, flights, training_set};
-use crate::{column, dead_letters, read, ready, refusal};
+use crate::features::definitions::{
+    HOUR, NOON, flag, float, integer, moment, null, push, table, text, winds,
+};
+use crate::features::training_sets::{build, flights, training_set};
+use crate::features::{column, dead_letters, read, ready, refusal};
 
 /// The files below a directory that have these bytes in them.
 fn files_with(bytes: &[u8], directory: &Path) -> Vec<PathBuf> {
@@ -127,7 +129,7 @@ async fn no_file_of_the_node_holds_an_erased_value() {
     let reply = features.erase_entities(request).await.unwrap().into_inner();
     assert!(reply.nodes[0].obstacle.is_empty(), "{:?}", reply.nodes);
     // RocksDB deletes replaced files in the background.
-    crate::nodes::until("files without the value", || async {
+    covey_testkit::nodes::until("files without the value", || async {
         files_with(secret.as_bytes(), server.data())
             .is_empty()
             .then_some(())

@@ -1,7 +1,7 @@
 //! Windows of an entity that is read again and again.
 
-use crate::definitions::{float, integer, push, winds};
-use crate::{column, read, ready};
+use crate::features::definitions::{float, integer, push, winds};
+use crate::features::{column, read, ready};
 
 #[tokio::test]
 async fn the_same_read_again_counts_rows_that_came_on_time_and_rows_that_came_late() {

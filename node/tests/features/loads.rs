@@ -2,14 +2,14 @@
 
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
+use covey_testkit::nodes::Nodes;
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::definitions::{NOON, catalog, float, integer, null, push, table, text, winds};
-use crate::erasure::erase;
-use crate::nodes::Nodes;
-use crate::training_sets::{build, flights, training_set};
-use crate::{Features, column, read, ready, refusal};
+use crate::features::definitions::{NOON, catalog, float, integer, null, push, table, text, winds};
+use crate::features::erasure::erase;
+use crate::features::training_sets::{build, flights, training_set};
+use crate::features::{Features, column, read, ready, refusal};
 
 const AIRPORTS: [&str; 3] = ["JFK", "LGA", "EWR"];
 

@@ -5,9 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use covey_proto::v1;
 use covey_proto::v1::spine::Kind;
 
-use crate::definitions::{HOUR, NOON, catalog, push, table, text, weather, winds};
-use crate::server::Server;
-use crate::training_sets::{build, flights, training_set};
+use crate::features::definitions::{HOUR, NOON, catalog, push, table, text, weather, winds};
+use crate::features::server::Server;
+use crate::features::training_sets::{build, flights, training_set};
 
 /// The retention, counted from now, that reaches back to this many hours before noon.
 fn back_to(hours: i64) -> i64 {
@@ -44,7 +44,7 @@ async fn what_a_view_keeps_no_longer_is_refused_and_not_told_as_missing() {
             service: "delays".to_owned(),
             entities: Some(table([
                 ("origin", vec![text("JFK")]),
-                ("hour", vec![crate::definitions::integer(1)]),
+                ("hour", vec![crate::features::definitions::integer(1)]),
             ])),
             as_of_micros: vec![NOON + hours * HOUR],
             consistency: None,

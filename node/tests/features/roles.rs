@@ -12,12 +12,12 @@ use covey_proto::v1::monitoring_client::MonitoringClient;
 use covey_proto::v1::serving_client::ServingClient;
 use covey_proto::v1::spine::{Kind, ServedSpine, ViewSpine};
 use covey_proto::v1::training_client::TrainingClient;
+use covey_testkit::nodes::until;
 
-use crate::Features;
-use crate::definitions::{HOUR, NOON, column, entity, flag, float, moment, push, table, text};
-use crate::nodes::until;
-use crate::server::Server;
-use crate::training_sets::{build, download};
+use crate::features::Features;
+use crate::features::definitions::{HOUR, NOON, column, entity, flag, float, moment, push, table, text};
+use crate::features::server::Server;
+use crate::features::training_sets::{build, download};
 
 const FEATURES: [&str; 2] = [
     "buyer__payments__amount_sum_1h",
@@ -102,14 +102,18 @@ async fn a_view_is_read_for_buyer_and_seller_online_and_in_training_sets() {
         service: "risk".to_owned(),
         entities: Some(entities),
         as_of_micros: vec![at],
-        consistency: Some(crate::linearizable()),
+        consistency: Some(crate::features::linearizable()),
         packed: false,
     };
     let reply = features.get_online_features(asked(table(parties()))).await;
     let reply = reply.unwrap().into_inner();
     let expected = [[1.0, 20.0], [300.0, 1.0]];
     for (name, expected) in FEATURES.into_iter().zip(expected) {
-        assert_eq!(crate::column(&reply, name), expected.map(float), "{name}");
+        assert_eq!(
+            crate::features::column(&reply, name),
+            expected.map(float),
+            "{name}"
+        );
     }
     let [buyers, _] = parties();
     let refused = features

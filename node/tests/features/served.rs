@@ -10,17 +10,17 @@ use arrow_schema::DataType;
 use covey_proto::v1;
 use covey_proto::v1::spine::{Kind, ViewSpine};
 use covey_proto::v1::value::Kind as Held;
+use covey_testkit::nodes::{Nodes, until};
 
 use covey_proto::v1::registry_client::RegistryClient;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use crate::Features;
-use crate::definitions::{
+use crate::features::Features;
+use crate::features::definitions::{
     HOUR, NOON, aggregate, catalog, flag, float, integer, moment, null, push, table, text, winds,
 };
-use crate::nodes::{Nodes, until};
-use crate::training_sets::{asked, build, download, training_set};
+use crate::features::training_sets::{asked, build, download, training_set};
 
 const MINUTE: i64 = HOUR / 60;
 const FEATURES: [&str; 8] = [
@@ -105,7 +105,7 @@ impl Fleet {
     /// The features of an airport as the online store returns them.
     async fn serve(&self, origin: &str, at: i64) -> Vec<Option<f64>> {
         let request = v1::GetOnlineFeaturesRequest {
-            consistency: Some(crate::linearizable()),
+            consistency: Some(crate::features::linearizable()),
             ..asked(origin, at)
         };
         let reply = self
@@ -114,7 +114,7 @@ impl Fleet {
                 async move { features.get_online_features(request).await }
             })
             .await;
-        let number = |name: &&str| match crate::column(&reply, name)[0].kind {
+        let number = |name: &&str| match crate::features::column(&reply, name)[0].kind {
             Some(Held::Float64Value(number)) => Some(number),
             Some(Held::Int64Value(number)) => Some(number as f64),
             None => None,

@@ -6,10 +6,9 @@ use std::process::{Child, Command, Stdio};
 
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::registry_client::RegistryClient;
+use covey_testkit::nodes::free_address;
 use tempfile::TempDir;
 use tonic::transport::Channel;
-
-use crate::nodes::free_address;
 
 /// The running node. Dropping the value ends the process and deletes its data.
 pub(crate) struct Server {

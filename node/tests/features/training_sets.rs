@@ -6,8 +6,8 @@ use covey_proto::v1::spine::{Kind, ViewSpine};
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::definitions::{HOUR, NOON, flag, integer, moment, null, push, table, text, winds};
-use crate::{Features, column, ready};
+use crate::features::definitions::{HOUR, NOON, flag, integer, moment, null, push, table, text, winds};
+use crate::features::{Features, column, ready};
 
 /// Flights from JFK and LGA around noon, the last one without an outcome.
 pub(crate) fn flights() -> v1::Table {

@@ -1,8 +1,8 @@
 //! `covey feature push --replace`: a file takes the place of a view's rows as a whole, and the former ones leave the disk.
 
+use covey_testkit::nodes::until;
 use serde_json::json;
 
-use super::nodes::until;
 use super::terminal::Terminal;
 
 const SHOPS: &str = "\

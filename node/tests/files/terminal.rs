@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use covey_testkit::nodes::Nodes;
 use serde_json::Value;
-
-use super::nodes::Nodes;
 
 /// Limit of attempts for a command that has to wait for something; each attempt takes a while.
 const TRIES: usize = 200;

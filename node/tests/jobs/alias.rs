@@ -1,7 +1,7 @@
 //! An alias is deleted while a deployment serves it.
 
-use crate::merchant_ids::with_orders;
-use crate::terminal::Terminal;
+use crate::jobs::merchant_ids::with_orders;
+use crate::jobs::terminal::Terminal;
 
 pub(crate) async fn deployed() -> Terminal {
     let terminal = with_orders().await;

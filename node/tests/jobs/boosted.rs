@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::merchant_ids::with_orders;
-use crate::terminal::Terminal;
+use crate::jobs::merchant_ids::with_orders;
+use crate::jobs::terminal::Terminal;
 
 /// An order at a merchant whose orders are returned if they are expensive.
 const ROW: &str = "merchant=m900 device=d1 postcode=p1";

@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
-use crate::terminal::Terminal;
+use crate::jobs::terminal::Terminal;
 
 const DEFINITIONS: &str = "\
 kind: Entity

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use covey_testkit::nodes::until;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::merchant_ids::with_orders;
-use crate::nodes::until;
-use crate::terminal::Terminal;
+use crate::jobs::merchant_ids::with_orders;
+use crate::jobs::terminal::Terminal;
 
 /// Jobs that take many minutes with [`SLOW`].
 const BOOSTED: &str =

@@ -1,6 +1,6 @@
 //! A pipeline whose champion was trained elsewhere.
 
-use crate::calm_weeks::{start, with_checks};
+use crate::jobs::calm_weeks::{start, with_checks};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_champion_from_another_library_is_judged_beside_a_new_model() {

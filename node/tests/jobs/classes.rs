@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::terminal::Terminal;
+use crate::jobs::terminal::Terminal;
 
 const DEFINITIONS: &str = "\
 kind: Entity

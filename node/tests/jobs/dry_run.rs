@@ -1,6 +1,6 @@
 //! The cluster judges a dry run, and `--prune` removes what the files do not define.
 
-use crate::merchant_ids::with_orders;
+use crate::jobs::merchant_ids::with_orders;
 
 /// Each of these refers to the one before it, and none is there yet.
 const NEW: &str = "\

@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
+use covey_testkit::nodes::Nodes;
 use serde_json::Value;
 
-use crate::alias::{ASK, deployed};
-use crate::merchant_ids::with_orders;
-use crate::nodes::Nodes;
+use crate::jobs::alias::{ASK, deployed};
+use crate::jobs::merchant_ids::with_orders;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_does_not_ask_for_the_file_of_an_erased_training_set_and_its_model_answers_with_the_same_bits()

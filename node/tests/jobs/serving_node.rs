@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::merchant_ids::with_orders;
+use crate::jobs::merchant_ids::with_orders;
 
 const SERVICE: &str = "kind: FeatureService\nname: amounts\nviews: [{view: orders, features: [amount]}]\n";
 

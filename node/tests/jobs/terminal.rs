@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use covey_testkit::nodes::{Node, Nodes, until};
 use serde_json::Value;
-
-use crate::nodes::{Node, Nodes, until};
 
 /// A cluster of a single node, and a folder for files.
 pub(crate) struct Terminal {

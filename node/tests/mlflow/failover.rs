@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use covey_client::{Client, v1};
 use covey_state::slot::group_of_name;
+use covey_testkit::leader::leader_of;
+use covey_testkit::nodes::{Nodes, until};
 
-use crate::leader::leader_of;
-use crate::nodes::{Nodes, until};
-use crate::python::{Python, Release};
-use crate::script;
+use crate::mlflow::python::{Python, Release};
+use crate::mlflow::script;
 
 const NODES: usize = 3;
 const GROUPS: u64 = 4;

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use covey_state::Digest;
+use covey_testkit::http;
+use covey_testkit::nodes::{Node, Nodes, until};
 use serde_json::Value as Json;
 use tempfile::TempDir;
-
-use crate::http;
-use crate::nodes::{Node, Nodes, until};
 
 const MODEL: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -112,8 +111,8 @@ async fn unreplicated_pair() -> (Nodes, User) {
     let user = User::seed(cluster.node(0));
     cluster.join();
     cluster.settled(2).await;
-    if !crate::settled(cluster.node(0), 1).await.0.contains("n1") {
-        crate::taken(|| crate::move_replica(cluster.node(0).channel(), 1, "n2", "n1")).await;
+    if !crate::moves::settled(cluster.node(0), 1).await.0.contains("n1") {
+        crate::moves::taken(|| crate::moves::move_replica(cluster.node(0).channel(), 1, "n2", "n1")).await;
         cluster.settled(2).await;
     }
     (cluster, user)
@@ -191,7 +190,7 @@ async fn a_version_is_registered_only_when_the_voters_of_its_group_store_its_fil
     let (mut cluster, user) = unreplicated_pair().await;
     cluster.join();
     cluster.settled(3).await;
-    let (_, voter) = crate::settled(cluster.node(0), 1).await;
+    let (_, voter) = crate::moves::settled(cluster.node(0), 1).await;
     let position = voter[1..].parse::<usize>().unwrap() - 1;
     let (voter, other) = (cluster.node(position), cluster.node((position + 1) % 3));
     fs::remove_dir(staging(voter)).unwrap();
@@ -209,7 +208,7 @@ async fn a_version_is_registered_only_when_the_voters_of_its_group_store_its_fil
 async fn missing_and_corrupt_copies_are_repaired() {
     let cluster = Nodes::start(3, 1).await;
     until("every node is a voter", || async {
-        (crate::settled(cluster.node(0), 1).await.0.len() == 3).then_some(())
+        (crate::moves::settled(cluster.node(0), 1).await.0.len() == 3).then_some(())
     })
     .await;
     let user = User::seed(cluster.node(0));

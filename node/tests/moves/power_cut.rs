@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
+use covey_testkit::nodes::{Node, Nodes, until};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::nodes::{Node, Nodes, until};
-use crate::{models, move_replica, show, write};
+use crate::moves::{models, move_replica, show, write};
 
 /// The failure points before and after each step of a move.
 const STEPS: [&str; 14] = [

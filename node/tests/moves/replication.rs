@@ -3,10 +3,10 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
+use covey_testkit::nodes::{Node, Nodes, until};
 use tokio::process::Command;
 
-use crate::nodes::{Node, Nodes, until};
-use crate::{models, settled, write};
+use crate::moves::{models, settled, write};
 
 /// The exit code of a command and all that it prints. It is repeated while leaders change.
 async fn covey(node: &Node, words: &str) -> (i32, String) {

@@ -1,6 +1,6 @@
 //! Labels that arrive before their predictions are known, and labels that arrive twice.
 
-use crate::shop::{Shop, user_of};
+use crate::served::shop::{Shop, user_of};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_label_that_comes_before_its_prediction_waits_and_one_that_comes_twice_is_not_without() {

@@ -1,6 +1,6 @@
 //! A feature that becomes missing counts as drifted; a feature that was always missing does not.
 
-use crate::shop::{Shop, user_of};
+use crate::served::shop::{Shop, user_of};
 
 const MONITOR: &str = "\
 kind: Monitor

@@ -8,7 +8,7 @@ use arrow_array::{Array, RecordBatch};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use serde_json::Value;
 
-use crate::shop::{Shop, monthly, user_of};
+use crate::served::shop::{Shop, monthly, user_of};
 
 /// Reads a Parquet file with few rows.
 fn read(path: &str) -> RecordBatch {

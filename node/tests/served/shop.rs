@@ -5,9 +5,8 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+use covey_testkit::nodes::{Nodes, until};
 use serde_json::Value;
-
-use crate::nodes::{Nodes, until};
 
 const CATALOG: &str = "\
 kind: Entity

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::shop::{Shop, user_of};
+use crate::served::shop::{Shop, user_of};
 
 /// The pipeline needs no rows that are missing here, so a run would be visible at once.
 const WATCHING: &str = "\

@@ -7,10 +7,10 @@ use covey_proto::v1::alerting_client::AlertingClient;
 use covey_proto::v1::cluster_client::ClusterClient;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, until};
-use crate::receiver::{self, Letter, Receiver};
-use crate::world::{self, DAY, Trip, inputs, keys, trips};
-use crate::{learn, request};
+use crate::durability::receiver::{self, Letter, Receiver};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{self, DAY, Trip, inputs, keys, trips};
+use crate::serving::{learn, request};
 
 const LIVE: &str = "deployment/live";
 const VIEW: &str = "view/trips";

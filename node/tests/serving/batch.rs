@@ -14,9 +14,9 @@ use covey_proto::v1::value::Kind;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use tonic::Code;
 
-use crate::cluster::{Cluster, EVERY_NODE, until};
-use crate::world::{self, BEGIN, DAY, Trip, inputs, keys, trips};
-use crate::{learn, learnt, request};
+use crate::serving::cluster::{Cluster, EVERY_NODE, until};
+use crate::serving::world::{self, BEGIN, DAY, Trip, inputs, keys, trips};
+use crate::serving::{learn, learnt, request};
 
 /// Enough rows for twelve pieces.
 const ROWS: usize = 12 * 1_024;
@@ -311,7 +311,7 @@ async fn a_training_set_is_predicted_for_as_of_the_times_of_its_examples() {
     let key = |row: &usize| Kind::StringValue(trip.value(*row).to_owned());
     let online = v1::PredictRequest {
         as_of_micros: some.iter().map(|row| asked.value(*row)).collect(),
-        ..crate::request(
+        ..crate::serving::request(
             v1::Table {
                 columns: vec![world::column("trip", &some, key)],
                 ..v1::Table::default()

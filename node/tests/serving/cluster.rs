@@ -1,8 +1,5 @@
 //! A cluster of the built binary on loopback, and its clients. Each node has a separate data folder and two ports.
 
-#[path = "../support/ports.rs"]
-mod ports;
-
 use std::fs::File;
 use std::future::Future;
 use std::path::PathBuf;
@@ -15,6 +12,7 @@ use covey_proto::v1::monitoring_client::MonitoringClient;
 use covey_proto::v1::registry_client::RegistryClient;
 use covey_proto::v1::serving_client::ServingClient;
 use covey_proto::v1::training_client::TrainingClient;
+use covey_testkit::ports;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tonic::transport::{Channel, Endpoint};

@@ -6,9 +6,9 @@ use covey_proto::v1;
 use serde_json::Value as Json;
 use tokio::process::Command;
 
-use crate::cluster::{Cluster, until};
-use crate::world::{self, keys, trips};
-use crate::{learnt, request};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{self, keys, trips};
+use crate::serving::{learnt, request};
 
 const MANUAL: &str = include_str!("../../../docs/operations/cost.md");
 

@@ -2,8 +2,8 @@
 
 use covey_proto::v1;
 
-use crate::cluster::Cluster;
-use crate::world::{self, keys, trips};
+use crate::serving::cluster::Cluster;
+use crate::serving::world::{self, keys, trips};
 
 const NODES: usize = 3;
 

@@ -2,9 +2,9 @@
 
 use covey_proto::v1;
 
-use crate::cluster::{Cluster, until};
-use crate::world::{self, BEGIN, DAY, Trip, keys, trips};
-use crate::{learnt, request};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{self, BEGIN, DAY, Trip, keys, trips};
+use crate::serving::{learnt, request};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drift_is_counted_once_and_leads_to_a_better_champion() {

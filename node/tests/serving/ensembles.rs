@@ -13,9 +13,9 @@ use covey_proto::v1::ensemble::{
 use covey_proto::v1::value::Kind;
 use tonic::Code;
 
-use crate::cluster::{Cluster, until};
-use crate::world::{self, Trip, keys, trips};
-use crate::{learnt, request};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{self, Trip, keys, trips};
+use crate::serving::{learnt, request};
 
 /// A second model, which answers otherwise than `delay`.
 pub(crate) async fn learn_other(cluster: &Cluster) {

@@ -11,9 +11,9 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 use tonic::Code;
 
-use crate::cluster::{Cluster, until};
-use crate::world::{self, inputs, keys, trips};
-use crate::{learnt, request};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{self, inputs, keys, trips};
+use crate::serving::{learnt, request};
 
 /// A model with a category, and the rows and values of its library.
 const SAMPLE: &str = "../formats/tests/data/explained/lightgbm-categories";

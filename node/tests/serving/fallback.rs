@@ -6,10 +6,10 @@ use covey_proto::v1;
 use covey_proto::v1::ensemble::{Fallback, fallback::Answer};
 use tonic::Code;
 
-use crate::cluster::{Cluster, until};
-use crate::ensembles::{deploy, spec};
-use crate::world::{BEGIN, DAY, inputs, keys, trips};
-use crate::{learn, request};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::ensembles::{deploy, spec};
+use crate::serving::world::{BEGIN, DAY, inputs, keys, trips};
+use crate::serving::{learn, request};
 
 const HOUR: i64 = DAY / 24;
 

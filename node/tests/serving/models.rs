@@ -11,9 +11,9 @@ use futures::future::join_all;
 use tokio::process::Command;
 use tonic::{Code, Request};
 
-use crate::cluster::{Cluster, until};
-use crate::world::{self, Trip, inputs, trips};
-use crate::{learn, learnt, request};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{self, Trip, inputs, trips};
+use crate::serving::{learn, learnt, request};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_model_that_panics_fails_one_request_and_its_replica_goes_on() {

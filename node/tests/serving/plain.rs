@@ -3,16 +3,16 @@
 use std::io::{Read as _, Write as _};
 
 use covey_proto::v1;
+use covey_testkit::http::{call, send};
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use prost::Message as _;
 use serde_json::{Value as Json, json};
 
-use crate::cluster::Cluster;
-use crate::http::{call, send};
-use crate::world::{BEGIN, keys, trips};
-use crate::{learnt, request};
+use crate::serving::cluster::Cluster;
+use crate::serving::world::{BEGIN, keys, trips};
+use crate::serving::{learnt, request};
 
 const PREDICT: &str = "covey.v1.Serving/Predict";
 

@@ -8,9 +8,9 @@ use covey_proto::v1;
 use covey_proto::v1::value::Kind;
 use tonic::Code;
 
-use crate::cluster::{Cluster, until};
-use crate::world::{self, BEGIN, DAY, inputs, keys, trips};
-use crate::{learn, learnt, request};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{self, BEGIN, DAY, inputs, keys, trips};
+use crate::serving::{learn, learnt, request};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn predictions_survive_a_switch_of_versions_and_the_loss_of_a_node() {

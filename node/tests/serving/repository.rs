@@ -6,10 +6,10 @@ use covey_proto::inference::RepositoryModelLoadRequest;
 use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceClient;
 use covey_proto::v1;
 
-use crate::cluster::Cluster;
-use crate::ensembles::{average, declare, learn_other, spec};
-use crate::world::{keys, trips};
-use crate::{learn, request};
+use crate::serving::cluster::Cluster;
+use crate::serving::ensembles::{average, declare, learn_other, spec};
+use crate::serving::world::{keys, trips};
+use crate::serving::{learn, request};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deployment_of_several_models_is_loaded_when_all_of_them_are() {

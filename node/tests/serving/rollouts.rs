@@ -8,9 +8,9 @@ use covey_proto::v1::cluster_client::ClusterClient;
 use covey_proto::v1::rollout::{Limits, Step};
 use tokio::process::Command;
 
-use crate::cluster::{Cluster, until};
-use crate::world::{self, Trip, keys, trips};
-use crate::{alerts, learnt, request};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{self, Trip, keys, trips};
+use crate::serving::{alerts, learnt, request};
 
 /// A shadow and a canary of a second each; the answers of both versions may differ by 0.05.
 fn stepwise() -> v1::Rollout {

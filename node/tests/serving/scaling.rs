@@ -6,10 +6,10 @@ use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
 use futures::future::join_all;
 
-use crate::cluster::{Cluster, until};
-use crate::models::metric;
-use crate::world::{inputs, trips};
-use crate::{learn, request};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::models::metric;
+use crate::serving::world::{inputs, trips};
+use crate::serving::{learn, request};
 
 async fn wanted(cluster: &Cluster) -> Option<v1::Scaled> {
     let name = "live".to_owned();

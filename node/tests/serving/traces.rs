@@ -14,9 +14,9 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
 use tonic::{Request, Response, Status};
 
-use crate::cluster::{Cluster, until};
-use crate::world::{inputs, trips};
-use crate::{learn, request};
+use crate::serving::cluster::{Cluster, until};
+use crate::serving::world::{inputs, trips};
+use crate::serving::{learn, request};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CLIENT: &str = "00f067aa0ba902b7";

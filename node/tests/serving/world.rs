@@ -3,7 +3,7 @@
 use covey_proto::v1;
 use covey_proto::v1::value::Kind;
 
-use crate::cluster::{Cluster, until};
+use crate::serving::cluster::{Cluster, until};
 
 /// A day, in microseconds.
 pub(crate) const DAY: i64 = 86_400_000_000;

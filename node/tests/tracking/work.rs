@@ -2,10 +2,10 @@
 
 use std::fmt::Write;
 
+use covey_testkit::nodes::{Nodes, until};
 use serde_json::Value;
 
-use crate::nodes::{Nodes, until};
-use crate::{covey, json};
+use crate::tracking::{covey, json};
 
 const DEFINITIONS: &str = "\
 kind: Entity

@@ -1,10 +1,10 @@
 //! Trees that all nodes grow together: the same model from any number of nodes, and whichever of them is lost meanwhile.
 
 use covey_proto::v1;
+use covey_testkit::nodes::{Nodes, until};
 
-use crate::TRIES;
-use crate::lesson::Lesson;
-use crate::nodes::{Nodes, until};
+use crate::training::TRIES;
+use crate::training::lesson::Lesson;
 
 /// Enough trees to lose a node while they grow, with [`SLOW`] on any machine.
 const TREES: f64 = 60.0;

@@ -2,9 +2,9 @@
 
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
+use covey_testkit::nodes::Nodes;
 
-use crate::lesson::Lesson;
-use crate::nodes::Nodes;
+use crate::training::lesson::Lesson;
 
 const CLASSES: [&str; 3] = ["cancelled", "delayed", "on time"];
 

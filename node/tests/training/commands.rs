@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::lesson::Lesson;
-use crate::nodes::Nodes;
+use covey_testkit::nodes::Nodes;
+
+use crate::training::lesson::Lesson;
 
 /// What a command prints if it succeeds, or says if it fails.
 fn covey(nodes: &Nodes, line: &str) -> Result<String, String> {

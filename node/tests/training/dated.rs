@@ -5,10 +5,10 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
+use covey_testkit::nodes::Nodes;
 use parquet::arrow::ArrowWriter;
 
-use crate::lesson::{BEGIN, DAY, Lesson};
-use crate::nodes::Nodes;
+use crate::training::lesson::{BEGIN, DAY, Lesson};
 
 /// Enough for two partitions.
 const EXAMPLES: i64 = 20_000;

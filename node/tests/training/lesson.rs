@@ -5,10 +5,9 @@ use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::registry_client::RegistryClient;
 use covey_proto::v1::training_client::TrainingClient;
 use covey_proto::v1::value::Kind;
+use covey_testkit::nodes::{Nodes, until};
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
-
-use crate::nodes::{Nodes, until};
 
 pub(crate) const DAY: i64 = 86_400_000_000;
 pub(crate) const BEGIN: i64 = 20_000 * DAY;

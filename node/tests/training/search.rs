@@ -1,11 +1,11 @@
 //! The search for good settings: the same outcome on any number of nodes, also when its coordinator is lost.
 
 use covey_proto::v1;
+use covey_testkit::nodes::{Nodes, until};
 
-use crate::TRIES;
-use crate::boosted::coordinator;
-use crate::lesson::Lesson;
-use crate::nodes::{Nodes, until};
+use crate::training::TRIES;
+use crate::training::boosted::coordinator;
+use crate::training::lesson::Lesson;
 
 /// Steps after which a search is under way: it has begun, and tried something.
 const STEPS_BEFORE: u64 = 2;

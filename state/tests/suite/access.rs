@@ -9,9 +9,9 @@ use covey_state::access::{
 use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, Key, Record, Request, Timestamp};
 
-use crate::generated::access::{binding, role, token};
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::generated::access::{binding, role, token};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 fn world(changes: impl IntoIterator<Item = AccessCommand>) -> World {
     let changes = changes.into_iter().map(Command::Access);

@@ -6,7 +6,7 @@ use covey_state::alerting::{AlertBook, AlertCommand, AlertRule, RAISED_MAX, Urge
 use covey_state::window::MINUTE;
 use covey_state::{Command, Key, Record, Timestamp};
 
-use crate::world::World;
+use crate::suite::world::World;
 
 fn rule() -> AlertRule {
     AlertRule {

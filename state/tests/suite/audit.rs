@@ -6,9 +6,9 @@ use covey_state::invariants::violations;
 use covey_state::window::DAY;
 use covey_state::{Change, Command, Digest, Key, Record, Request, Timestamp};
 
-use crate::generated::access::{observed, origin};
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::generated::access::{observed, origin};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 /// Carries out a command that belongs into the trail.
 fn tell(world: &mut World, at: Timestamp, command: Command) {

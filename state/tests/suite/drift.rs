@@ -9,8 +9,8 @@ use covey_state::registry::VersionId;
 use covey_state::window::HOUR;
 use covey_state::{Command, Key, Record, Timestamp};
 
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 /// A flush of one prediction.
 fn predicted(sequence: u64, prediction: LoggedPrediction) -> Command {

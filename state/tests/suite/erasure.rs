@@ -12,8 +12,8 @@ use covey_state::served::{RECORD_KEPT_MICROS, ServedBatch};
 use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, Key, Record, Timestamp, Value};
 
-use crate::world::{START, World, is_envelope};
-use crate::{samples, served};
+use crate::suite::world::{START, World, is_envelope};
+use crate::suite::{samples, served};
 
 fn deployment() -> String {
     "fraud-live".to_owned()

@@ -13,8 +13,8 @@ use covey_state::row::IncomingRow;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
 use covey_state::{Command, DataType, Timestamp, Value};
 
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 const FUNCTIONS: [Function; 8] = [
     Function::Count,

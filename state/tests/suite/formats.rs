@@ -13,8 +13,8 @@ use covey_state::{ClusterVersion, Command, Record, Request, Value};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
 
-use crate::generated;
-use crate::world::World;
+use crate::suite::generated;
+use crate::suite::world::World;
 
 const FILE: &str = "tests/golden/formats.txt";
 

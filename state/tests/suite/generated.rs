@@ -23,8 +23,8 @@ use covey_state::topology::{NodeState, Placement};
 use covey_state::window::{DAY, Function, HOUR, MINUTE};
 use covey_state::{ClusterVersion, Command, Request, RequestId, Timestamp, Value};
 
-use crate::world::START;
-use crate::{samples, served};
+use crate::suite::world::START;
+use crate::suite::{samples, served};
 
 /// The next entry of a log.
 #[derive(Debug, Clone)]
@@ -134,9 +134,9 @@ fn command() -> impl Strategy<Value = Command> {
         3 => drift(),
         2 => pipelines::command(),
         3 => access::access(),
-        1 => crate::alerts::changes(),
-        1 => crate::loads::steps(),
-        1 => crate::sources::changes(),
+        1 => crate::suite::alerts::changes(),
+        1 => crate::suite::loads::steps(),
+        1 => crate::suite::sources::changes(),
         1 => access::observations(),
         2 => erasure::erasure(),
         4 => tracking::tracking(),
@@ -184,7 +184,7 @@ fn topology() -> impl Strategy<Value = Command> {
         1 => prop_oneof![
             (1u32..4).prop_map(Command::SetReplicationFactor),
             Just(Command::Fence(false)),
-            Just(crate::protection::step(ProtectionStep::Protect)),
+            Just(crate::suite::protection::step(ProtectionStep::Protect)),
         ],
         2 => (1u64..5).prop_map(|number| Command::RegisterNode(samples::node(number))),
         1 => (1u64..5, 1u64..5).prop_map(|(id, spec)| Command::UpdateNode(NodeId::new(id), samples::node(spec))),

@@ -20,9 +20,9 @@ use covey_state::topology::{NodeState, Placement};
 use covey_state::window::{DAY, Function, HOUR};
 use covey_state::{Change, Command, Value};
 
-use crate::difference::differences;
-use crate::samples;
-use crate::world::{START, World, is_envelope};
+use crate::suite::difference::differences;
+use crate::suite::samples;
+use crate::suite::world::{START, World, is_envelope};
 
 /// A story that is being recorded: the world and the trace so far.
 #[derive(Default)]

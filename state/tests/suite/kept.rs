@@ -8,8 +8,8 @@ use covey_state::pipeline::Stage;
 use covey_state::window::DAY;
 use covey_state::{Command, Key, Record, Request, Timestamp, Value};
 
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 /// Moves the group's clock, and applies a few entries so that expired records are deleted.
 fn wait_until(world: &mut World, at: Timestamp) {

@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use covey_state::invariants::violations;
 use covey_state::{Change, Decision, Key, MemoryState, Record, Rejection, Request, plan};
 
-use crate::generated;
-use crate::world::World;
+use crate::suite::generated;
+use crate::suite::world::World;
 
 /// The bytes of a snapshot. They distinguish values that `==` does not, such as refused rows that hold NaN.
 fn snapshot(map: &MemoryState) -> Vec<u8> {

@@ -12,8 +12,8 @@ use covey_state::load::LoadCommand::{Abandon, Begin, Clear, Close, Forget, Switc
 use covey_state::load::RETIRED_MAX;
 use covey_state::{Command, Key, Record, ViewId};
 
-use crate::samples::{self, VIEW};
-use crate::world::World;
+use crate::suite::samples::{self, VIEW};
+use crate::suite::world::World;
 
 const LOAD: ViewId = ViewId::new(2);
 

@@ -6,8 +6,8 @@ use covey_state::second_life::without_fence;
 use covey_state::{Change, Command};
 use proptest::prelude::*;
 
-use crate::world::World;
-use crate::{generated, samples};
+use crate::suite::world::World;
+use crate::suite::{generated, samples};
 
 proptest! {
     #[test]

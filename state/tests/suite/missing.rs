@@ -8,8 +8,8 @@ use covey_state::answer::Answer;
 use covey_state::row::IncomingRow;
 use covey_state::{ClusterVersion, Command, Key, Record, Request, RequestId};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 /// A row by its card, second and amount; few of each, so that many rows are equal.
 type Fact = (u8, i64, u8);

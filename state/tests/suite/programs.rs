@@ -8,8 +8,8 @@ use covey_state::job::JobSpec;
 use covey_state::program::{LEASE_MICROS, LOG_BYTES_MAX, Network, Program, Resources};
 use covey_state::{Command, Key, Record, Request};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 fn id() -> String {
     "job-1".to_owned()

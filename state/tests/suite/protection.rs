@@ -5,8 +5,8 @@ use covey_state::audit::Origin;
 use covey_state::registry::{ProtectionCommand, ProtectionStep};
 use covey_state::{Command, Key, Record, Request};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 pub(crate) fn step(step: ProtectionStep) -> Command {
     let (model, alias) = ("fraud".to_owned(), "champion".to_owned());

@@ -4,8 +4,8 @@ use covey_state::Position;
 use covey_state::rehearsal::Rehearsal;
 use proptest::prelude::*;
 
-use crate::generated;
-use crate::world::World;
+use crate::suite::generated;
+use crate::suite::world::World;
 
 proptest! {
     #[test]

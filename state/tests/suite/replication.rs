@@ -3,8 +3,8 @@
 use covey_state::namespace::Policy;
 use covey_state::{Command, Key, Record};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 fn with_nodes(count: u64) -> World {
     let joins = (2..=count).map(|number| Command::RegisterNode(samples::node(number)));

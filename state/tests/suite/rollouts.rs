@@ -7,8 +7,8 @@ use covey_state::rollout::{
 use covey_state::window::SECOND;
 use covey_state::{Command, Key, Record};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 /// A shadow for two seconds, then a canary until somebody promotes it.
 pub(crate) fn plan() -> Rollout {

@@ -21,7 +21,7 @@ use covey_state::topology::NodeSpec;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
 use covey_state::{Command, DataType, Timestamp, Value};
 
-use crate::world::START;
+use crate::suite::world::START;
 pub(crate) use jobs::{batch_job, submit_job};
 
 pub(crate) const VIEW: ViewId = ViewId::new(1);

@@ -7,8 +7,8 @@ use covey_state::second_life::begin_again;
 use covey_state::topology::{Cluster, Node, NodeState, Placement};
 use covey_state::{Command, GroupId, Key, MemoryState, NodeId};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 fn placement(map: &World, group: u64) -> Placement {
     let record = map.get(&Key::Placement(GroupId::new(group)));

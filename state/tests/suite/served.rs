@@ -8,8 +8,8 @@ use covey_state::served::{RECORD_KEPT_MICROS, ServedBatch, ServedColumn, ServedR
 use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, DataType, Key, Record, Rejection, Request, Timestamp, Value};
 
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 /// Predictions with these numbers for ids, all made at once.
 pub(crate) fn rows(ids: impl IntoIterator<Item = u8>, at: Timestamp) -> ServedRows {

@@ -3,8 +3,8 @@
 use covey_state::topology::{NodeSpec, NodeState, Placement};
 use covey_state::{Command, GroupId, NodeId};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 #[test]
 fn a_node_that_only_serves_gets_no_replica_counts_for_no_factor_and_may_always_leave() {

@@ -7,7 +7,7 @@ use covey_state::source::{Mark, Offsets, Reached, Source, SourceCommand, SourceR
 use covey_state::window::MINUTE;
 use covey_state::{Command, Key, Record};
 
-use crate::world::World;
+use crate::suite::world::World;
 
 fn put(name: &str, from: &str) -> Command {
     Command::Source(SourceCommand::Put(Source {

@@ -7,9 +7,9 @@ use covey_state::row::IncomingRow;
 use covey_state::window::DAY;
 use covey_state::{Command, Key, Record, Request, Timestamp};
 
-use crate::generated::access::origin;
-use crate::samples::{self, payment};
-use crate::world::{START, World};
+use crate::suite::generated::access::origin;
+use crate::suite::samples::{self, payment};
+use crate::suite::world::{START, World};
 
 /// A group with the view of payments, which keeps its rows for so long.
 fn world(retention_micros: Option<i64>) -> World {

@@ -14,9 +14,9 @@ use covey_state::window::DAY;
 use covey_state::{Command, Fault, Key, MemoryState, Record, Rejection, Request, StateReader, Timestamp};
 use proptest::prelude::*;
 
-use crate::generated::tracking::spec;
-use crate::samples;
-use crate::world::{START, World, is_envelope};
+use crate::suite::generated::tracking::spec;
+use crate::suite::samples;
+use crate::suite::world::{START, World, is_envelope};
 
 /// A change of a run.
 pub(crate) fn change(run: &str, change: RunChange) -> Command {

@@ -16,8 +16,8 @@ use covey_state::row::RowVersion;
 use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE};
 use covey_state::{ClusterVersion, Command, DataType, Key, Record, Request, Row, Timestamp, Value};
 
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 const FUNCTIONS: [Function; 6] = [
     Function::Count,

@@ -6,7 +6,8 @@ use covey_storage::{ArtifactStore, Error, RaftDb, RaftDbConfig, StateDb, StateDb
 use fail::FailScenario;
 use tempfile::TempDir;
 
-use crate::sample::{apply, contents, done, durably, log_entries, puts};
+use crate::faults::isolation::passed_in_subprocess;
+use crate::storage::sample::{apply, contents, done, durably, log_entries, puts};
 
 const POINTS: [&str; 4] = [
     "raftdb::before_write",
@@ -17,6 +18,9 @@ const POINTS: [&str; 4] = [
 
 #[test]
 fn after_a_failed_write_or_sync_the_log_stops_for_good() {
+    if passed_in_subprocess() {
+        return;
+    }
     for point in POINTS {
         let scenario = FailScenario::setup();
         let directory = TempDir::new().unwrap();
@@ -62,6 +66,9 @@ fn after_a_failed_write_or_sync_the_log_stops_for_good() {
 
 #[test]
 fn jobs_that_waited_behind_a_failure_fail_with_it() {
+    if passed_in_subprocess() {
+        return;
+    }
     let scenario = FailScenario::setup();
     let directory = TempDir::new().unwrap();
     let db = RaftDb::open(directory.path(), RaftDbConfig::default()).unwrap();
@@ -97,6 +104,9 @@ fn jobs_that_waited_behind_a_failure_fail_with_it() {
 
 #[test]
 fn a_disk_that_is_behind_shows_in_the_backlog_and_at_last_in_a_refusal() {
+    if passed_in_subprocess() {
+        return;
+    }
     let scenario = FailScenario::setup();
     let directory = TempDir::new().unwrap();
     let config = RaftDbConfig {
@@ -140,6 +150,9 @@ fn a_disk_that_is_behind_shows_in_the_backlog_and_at_last_in_a_refusal() {
 
 #[test]
 fn a_state_batch_that_fails_before_its_write_leaves_nothing() {
+    if passed_in_subprocess() {
+        return;
+    }
     let scenario = FailScenario::setup();
     let directory = TempDir::new().unwrap();
     let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
@@ -162,6 +175,9 @@ fn a_state_batch_that_fails_before_its_write_leaves_nothing() {
 
 #[test]
 fn an_artifact_that_was_never_finished_is_not_there_and_is_swept() {
+    if passed_in_subprocess() {
+        return;
+    }
     let scenario = FailScenario::setup();
     let directory = TempDir::new().unwrap();
     let store = ArtifactStore::open(directory.path()).unwrap();
@@ -184,6 +200,9 @@ fn an_artifact_that_was_never_finished_is_not_there_and_is_swept() {
 
 #[test]
 fn a_chunk_that_another_writer_has_renamed_and_not_synced_does_not_count_as_stored() {
+    if passed_in_subprocess() {
+        return;
+    }
     let scenario = FailScenario::setup();
     let directory = TempDir::new().unwrap();
     let store = ArtifactStore::open(directory.path()).unwrap();
@@ -202,6 +221,9 @@ fn a_chunk_that_another_writer_has_renamed_and_not_synced_does_not_count_as_stor
 
 #[test]
 fn a_purge_that_overtakes_a_read_is_an_error_and_not_a_gap() {
+    if passed_in_subprocess() {
+        return;
+    }
     let scenario = FailScenario::setup();
     let directory = TempDir::new().unwrap();
     // Nothing durable stays in memory.

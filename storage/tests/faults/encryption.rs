@@ -3,10 +3,14 @@
 use covey_storage::{Encryption, Error};
 use fail::FailScenario;
 
-use crate::data_dir::{DataDir, key};
+use crate::faults::isolation::passed_in_subprocess;
+use crate::storage::data_dir::{DataDir, key};
 
 #[test]
 fn encrypting_a_directory_that_is_cut_off_at_any_step_loses_nothing_and_is_done_by_the_next_start() {
+    if passed_in_subprocess() {
+        return;
+    }
     for (point, passed_first, is_decided) in [
         ("encryption::copied_one_store", 0, false),
         ("encryption::copied_one_store", 3, false),

@@ -6,7 +6,8 @@ use covey_storage::{Error, SnapshotManifest, StateDb, StateDbConfig};
 use fail::FailScenario;
 use tempfile::TempDir;
 
-use crate::sample::{apply, contents, puts, storage_error};
+use crate::faults::isolation::passed_in_subprocess;
+use crate::storage::sample::{apply, contents, puts, storage_error};
 
 const ID: GroupId = GroupId::new(5);
 const NEIGHBOUR: GroupId = GroupId::new(6);
@@ -76,6 +77,9 @@ fn staged_directories(directory: &TempDir) -> usize {
 
 #[test]
 fn an_install_interrupted_at_any_step_leaves_a_whole_group() {
+    if passed_in_subprocess() {
+        return;
+    }
     for (point, expected) in STEPS {
         let scenario = FailScenario::setup();
         let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
@@ -101,6 +105,9 @@ fn an_install_interrupted_at_any_step_leaves_a_whole_group() {
 
 #[test]
 fn finishing_an_install_may_be_interrupted_too() {
+    if passed_in_subprocess() {
+        return;
+    }
     for (point, _) in &STEPS[3..7] {
         let scenario = FailScenario::setup();
         let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
@@ -122,6 +129,9 @@ fn finishing_an_install_may_be_interrupted_too() {
 
 #[test]
 fn a_damaged_file_of_an_interrupted_install_costs_its_group_and_not_the_node() {
+    if passed_in_subprocess() {
+        return;
+    }
     let scenario = FailScenario::setup();
     let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let manifest = exported(&files);
@@ -147,6 +157,9 @@ fn a_damaged_file_of_an_interrupted_install_costs_its_group_and_not_the_node() {
 
 #[test]
 fn no_other_group_waits_while_a_snapshot_is_taken_in() {
+    if passed_in_subprocess() {
+        return;
+    }
     for (point, _) in &STEPS[2..7] {
         let scenario = FailScenario::setup();
         let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
@@ -195,6 +208,9 @@ fn assert_whole_new(db: &StateDb, point: &str) {
 
 #[test]
 fn a_group_in_the_midst_of_a_failed_install_answers_nothing_until_it_is_whole() {
+    if passed_in_subprocess() {
+        return;
+    }
     let scenario = FailScenario::setup();
     let (directory, files) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let manifest = exported(&files);

@@ -12,8 +12,8 @@ use covey_state::GroupId;
 use covey_storage::{Encryption, Keyring, RaftDb, RaftDbConfig, SnapshotManifest, StateDb, StateDbConfig};
 use tempfile::TempDir;
 
-use crate::data_dir::key;
-use crate::sample::{apply, contents, durably, log_entries, puts};
+use crate::storage::data_dir::key;
+use crate::storage::sample::{apply, contents, durably, log_entries, puts};
 
 /// They tell the child what to do, in which directory, and at which point to die; absent in the parent.
 const TASK: &str = "COVEY_KILL_TASK";
@@ -71,7 +71,7 @@ fn run(task: &str, directory: &Path, point: &str) -> BTreeMap<String, u64> {
         .args([
             "--ignored",
             "--exact",
-            "kill::child_that_is_killed_at_a_durable_step",
+            "faults::kill::child_that_is_killed_at_a_durable_step",
             "--nocapture",
         ])
         .env(TASK, task)

@@ -7,7 +7,8 @@ use covey_storage::{Error, LogEntry, RaftDb, RaftDbConfig, StateDb, StateDbConfi
 use fail::FailScenario;
 use tempfile::TempDir;
 
-use crate::sample::{apply, contents, durably, puts};
+use crate::faults::isolation::passed_in_subprocess;
+use crate::storage::sample::{apply, contents, durably, puts};
 
 const GROUPS: [GroupId; 2] = [GroupId::new(5), GroupId::new(6)];
 const STEPS: [&str; 3] = ["rewrite::made", "rewrite::moved_aside", "rewrite::moved"];
@@ -18,6 +19,9 @@ fn open(directory: &TempDir) -> Result<StateDb, Error> {
 
 #[test]
 fn a_rewrite_that_is_cut_off_at_any_step_loses_nothing_and_is_done_by_the_next_start() {
+    if passed_in_subprocess() {
+        return;
+    }
     for point in STEPS {
         let directory = TempDir::new().unwrap();
         let expected = {
@@ -49,6 +53,9 @@ fn a_rewrite_that_is_cut_off_at_any_step_loses_nothing_and_is_done_by_the_next_s
 
 #[test]
 fn a_rewrite_of_the_logs_that_is_cut_off_at_any_step_loses_nothing_and_is_done_by_the_next_start() {
+    if passed_in_subprocess() {
+        return;
+    }
     for point in STEPS {
         let home = TempDir::new().unwrap();
         let open = || RaftDb::open(&home.path().join("raft"), RaftDbConfig::default());

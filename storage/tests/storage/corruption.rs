@@ -9,7 +9,7 @@ use covey_storage::{ArtifactStore, Position, Split, StateDb, StateDbConfig};
 use rocksdb::{DB, Options};
 use tempfile::TempDir;
 
-use crate::sample::{apply, contents, noise, row, storage_error};
+use crate::storage::sample::{apply, contents, noise, row, storage_error};
 
 const ID: GroupId = GroupId::new(2);
 const NEIGHBOUR: GroupId = GroupId::new(3);
@@ -132,7 +132,7 @@ fn a_flipped_bit_in_the_markers_of_the_groups_is_named_when_the_state_is_opened(
         let db = open_state(&directory);
         apply(
             &db.group(ID),
-            crate::sample::puts(1, 3),
+            crate::storage::sample::puts(1, 3),
             "a marker that stands in one place",
         );
     }
@@ -171,7 +171,11 @@ fn a_damaged_block_of_an_erased_group_is_gone_after_a_rewrite_and_everything_els
     write_large_rows(&directory);
     {
         let db = open_state(&directory);
-        apply(&db.group(NEIGHBOUR), crate::sample::puts(1, 9), "neighbour");
+        apply(
+            &db.group(NEIGHBOUR),
+            crate::storage::sample::puts(1, 9),
+            "neighbour",
+        );
     }
     drop(open_state(&directory));
     let Value::String(text) = &large_row(3).values[0] else {
@@ -214,7 +218,7 @@ fn a_group_that_is_damaged_when_the_database_is_rewritten_is_left_out_and_the_ot
     write_large_rows(&directory);
     apply(
         &open_state(&directory).group(NEIGHBOUR),
-        crate::sample::puts(1, 9),
+        crate::storage::sample::puts(1, 9),
         "neighbour",
     );
     drop(open_state(&directory));

@@ -10,7 +10,7 @@ use covey_storage::{
 };
 use tempfile::TempDir;
 
-use crate::sample::{apply, contents, durably, log_entries, noise, puts};
+use crate::storage::sample::{apply, contents, durably, log_entries, noise, puts};
 
 const GROUP: GroupId = GroupId::new(4);
 const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];

@@ -9,7 +9,7 @@ use covey_storage::{Encryption, Error, Keyring};
 use proptest::prelude::*;
 use tempfile::TempDir;
 
-use crate::data_dir::{DataDir, files_below, key};
+use crate::storage::data_dir::{DataDir, files_below, key};
 
 fn encrypted() -> (DataDir, Encryption) {
     let home = DataDir::new();
@@ -244,9 +244,9 @@ fn a_flipped_bit_in_a_table_is_named() {
     let group = covey_state::GroupId::new(4);
     let read = home
         .statedb(&encryption)
-        .map(|state| crate::sample::contents(&state.group(group).read()));
+        .map(|state| crate::storage::sample::contents(&state.group(group).read()));
     let error = match read {
-        Ok(read) => crate::sample::storage_error(&read.unwrap_err()).clone(),
+        Ok(read) => crate::storage::sample::storage_error(&read.unwrap_err()).clone(),
         Err(error) => error,
     };
     assert!(error.is_corruption(), "{error}");

@@ -7,7 +7,7 @@ use covey_state::GroupId;
 use covey_storage::{Error, RaftDb, RaftDbConfig};
 use tempfile::TempDir;
 
-use crate::sample::{durably, log_entries};
+use crate::storage::sample::{durably, log_entries};
 
 const ID: GroupId = GroupId::new(1);
 /// Checksum, length and type come before the bytes of a record.

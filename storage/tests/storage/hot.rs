@@ -9,7 +9,7 @@ use covey_storage::{GroupState, GroupView, StateDb, StateDbConfig};
 use proptest::prelude::*;
 use tempfile::TempDir;
 
-use crate::sample::{apply, row};
+use crate::storage::sample::{apply, row};
 
 const VIEW: ViewId = ViewId::new(2);
 const GROUP: GroupId = GroupId::new(1);

@@ -17,7 +17,7 @@ use covey_storage::{GroupState, GroupView, StateDb, StateDbConfig};
 use proptest::prelude::*;
 use tempfile::TempDir;
 
-use crate::sample::apply;
+use crate::storage::sample::apply;
 
 const VIEW: ViewId = ViewId::new(2);
 /// When a tile of five minutes begins. All other times are counted from here.

@@ -9,7 +9,7 @@ use covey_state::window::Hop;
 use covey_state::{Change, Fault, GroupId, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
 use covey_storage::{StateDb, StateDbConfig};
 
-use crate::sample::{apply, row};
+use crate::storage::sample::{apply, row};
 
 const VIEW: ViewId = ViewId::new(2);
 

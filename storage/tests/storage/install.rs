@@ -6,7 +6,7 @@ use covey_state::GroupId;
 use covey_storage::{Error, StateDb, StateDbConfig};
 use tempfile::TempDir;
 
-use crate::sample::{apply, contents, puts};
+use crate::storage::sample::{apply, contents, puts};
 
 const ID: GroupId = GroupId::new(5);
 

@@ -11,7 +11,7 @@ use covey_state::GroupId;
 use covey_storage::{LogEntry, RaftDb, RaftDbConfig};
 use tempfile::TempDir;
 
-use crate::sample::noise;
+use crate::storage::sample::noise;
 
 /// Tells the child where to append; absent in the parent.
 const DIRECTORY: &str = "COVEY_LOG_CRASH_DIRECTORY";
@@ -76,7 +76,7 @@ fn run_and_kill(directory: &Path, lines: usize) -> BTreeMap<u64, u64> {
         .args([
             "--ignored",
             "--exact",
-            "log_crash::child_that_appends_until_it_is_killed",
+            "storage::log_crash::child_that_appends_until_it_is_killed",
             "--nocapture",
         ])
         .env(DIRECTORY, directory)

@@ -6,8 +6,8 @@ use covey_storage::{Error, LogEntry, RaftDb, RaftDbConfig};
 use rocksdb::{DB, Options};
 use tempfile::TempDir;
 
-use crate::corruption::{files_ending, flip_value, flip_where};
-use crate::sample::{durably, noise};
+use crate::storage::corruption::{files_ending, flip_value, flip_where};
+use crate::storage::sample::{durably, noise};
 
 const ID: GroupId = GroupId::new(2);
 const NEIGHBOUR: GroupId = GroupId::new(3);

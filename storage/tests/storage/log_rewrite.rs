@@ -8,8 +8,8 @@ use covey_state::GroupId;
 use covey_storage::{LogEntry, RaftDb, RaftDbConfig};
 use tempfile::TempDir;
 
-use crate::corruption::{files_ending, flip_where};
-use crate::sample::{durably, noise};
+use crate::storage::corruption::{files_ending, flip_where};
+use crate::storage::sample::{durably, noise};
 
 const ID: GroupId = GroupId::new(2);
 const NEIGHBOUR: GroupId = GroupId::new(3);

@@ -5,7 +5,7 @@ use covey_state::GroupId;
 use covey_storage::{LogEntry, RaftDb, RaftDbConfig};
 use tempfile::TempDir;
 
-use crate::sample::{durably, noise};
+use crate::storage::sample::{durably, noise};
 
 #[test]
 fn a_log_tells_where_to_cut_it_before_and_after_it_was_closed() {

@@ -7,7 +7,7 @@ use covey_state::GroupId;
 use covey_storage::{Error, GroupLog, LogEntry, RaftDb, RaftDbConfig};
 use tempfile::TempDir;
 
-use crate::sample::{done, durably, log_entries};
+use crate::storage::sample::{done, durably, log_entries};
 
 fn open(directory: &TempDir) -> RaftDb {
     RaftDb::open(directory.path(), RaftDbConfig::default()).unwrap()

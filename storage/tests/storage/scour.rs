@@ -10,7 +10,7 @@ use covey_state::{Change, GroupId, Key, Row, Value, ViewId};
 use covey_storage::{LogEntry, RaftDb, RaftDbConfig, StateDb, StateDbConfig};
 use tempfile::TempDir;
 
-use crate::sample::{apply, contents, durably, row};
+use crate::storage::sample::{apply, contents, durably, row};
 
 const SECRET: &str = "Zk3vQx9TqLw8RbY1";
 const OTHER: &str = "mP7dHs2JcUf5GnE4";

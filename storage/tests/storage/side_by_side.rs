@@ -6,7 +6,7 @@ use covey_state::{Change, GroupId, Key, MemoryState, Record};
 use covey_storage::{GroupState, StateDb, StateDbConfig};
 use tempfile::TempDir;
 
-use crate::sample::{apply, contents, puts};
+use crate::storage::sample::{apply, contents, puts};
 
 const GROUPS: u64 = 8;
 const BATCHES: u64 = 300;

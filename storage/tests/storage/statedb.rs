@@ -10,7 +10,7 @@ use covey_storage::{Error, GroupView, StateDb, StateDbConfig, StateSnapshot};
 use proptest::prelude::*;
 use tempfile::TempDir;
 
-use crate::sample::{apply, contents, puts, row};
+use crate::storage::sample::{apply, contents, puts, row};
 
 fn open(directory: &TempDir) -> StateDb {
     StateDb::open(directory.path(), StateDbConfig::default()).unwrap()

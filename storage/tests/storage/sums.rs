@@ -6,7 +6,7 @@ use covey_state::{Change, GroupId, Key, Record, ViewId};
 use covey_storage::{GroupState, GroupView, Place, Position, RangeSum, Split, StateDb, StateDbConfig};
 use tempfile::TempDir;
 
-use crate::sample::{apply, puts, row};
+use crate::storage::sample::{apply, puts, row};
 
 const ID: GroupId = GroupId::new(4);
 const ENTITIES: i64 = 50;

@@ -8,8 +8,8 @@ use covey_state::{Change, GroupId, Key, Record, StateReader};
 use covey_storage::{Encryption, RaftDb, RaftDbConfig, StateDb, StateDbConfig};
 use tempfile::TempDir;
 
-use crate::data_dir::{DataDir, key};
-use crate::sample::{apply, contents, durably, log_entries};
+use crate::storage::data_dir::{DataDir, key};
+use crate::storage::sample::{apply, contents, durably, log_entries};
 
 const ID: GroupId = GroupId::new(1);
 const JOBS: u64 = 20;
@@ -68,7 +68,7 @@ fn a_torn_record_at_the_end_of_the_log_is_dropped_as_a_whole() {
 
 /// The state after a number of batches, which each touch three tables.
 fn changes(batch: u64) -> Vec<Change> {
-    let mut changes = crate::sample::puts(batch, 2);
+    let mut changes = crate::storage::sample::puts(batch, 2);
     changes.push(Change::Put(Key::Job("counter".to_owned()), Record::Number(batch)));
     changes
 }

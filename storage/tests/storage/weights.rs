@@ -4,7 +4,7 @@ use covey_state::entity::EntityKey;
 use covey_state::{Change, GroupId, Key, Record, ViewId};
 use covey_storage::{StateDb, StateDbConfig};
 
-use crate::sample::{apply, row};
+use crate::storage::sample::{apply, row};
 
 #[test]
 fn samples_of_files_weigh_views_nearly_as_all_of_their_rows_do() {

@@ -2,7 +2,6 @@
 //! according to the region of the caller.
 //!
 //! On loopback all callers have the same address, so the relay identifies the caller by the process that owns the connection.
-//! Include this file with `#[path = "support/distance.rs"] mod distance;`.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -23,7 +22,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// The region of each process, and the latencies between the regions.
 #[derive(Clone, Default)]
-pub(crate) struct Map {
+pub struct Map {
     processes: Arc<Mutex<BTreeMap<u32, &'static str>>>,
     /// The latency from one region to another. Each pair of regions is in alphabetical order.
     ways: BTreeMap<(&'static str, &'static str), Duration>,
@@ -31,7 +30,7 @@ pub(crate) struct Map {
 
 impl Map {
     /// A map of regions, with the round-trip time in milliseconds between each two of them.
-    pub(crate) fn new(round_trips: &[(&'static str, &'static str, u64)]) -> Self {
+    pub fn new(round_trips: &[(&'static str, &'static str, u64)]) -> Self {
         let way = |(one, two, millis): &(&'static str, &'static str, u64)| {
             ((*one.min(two), *one.max(two)), Duration::from_millis(*millis) / 2)
         };
@@ -42,12 +41,12 @@ impl Map {
     }
 
     /// Assigns a process to a region.
-    pub(crate) fn put(&self, process: u32, region: &'static str) {
+    pub fn put(&self, process: u32, region: &'static str) {
         self.processes.lock().unwrap().insert(process, region);
     }
 
     /// Starts a relay to `peer`, which is in `region`, and returns the address of the relay.
-    pub(crate) async fn relay(&self, peer: String, region: &'static str) -> String {
+    pub async fn relay(&self, peer: String, region: &'static str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let map = self.clone();

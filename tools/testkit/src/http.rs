@@ -1,8 +1,4 @@
 //! Requests over HTTP/1.1 as any program makes them, without a library that could know more than they do.
-//!
-//! Include it with `#[path = "../support/http.rs"] mod http;`.
-
-#![allow(dead_code, reason = "every test uses its own part")]
 
 use serde_json::Value as Json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -10,30 +6,32 @@ use tokio::net::TcpStream;
 
 /// What a node has answered.
 #[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) status: u16,
+pub struct Answer {
+    /// The HTTP status code.
+    pub status: u16,
     /// The headers, in lower case.
     head: String,
-    pub(crate) body: Vec<u8>,
+    /// The response body.
+    pub body: Vec<u8>,
 }
 
 impl Answer {
     /// The value of a header; empty if there is none.
-    pub(crate) fn header(&self, name: &str) -> &str {
+    pub fn header(&self, name: &str) -> &str {
         let values = self.head.lines().filter_map(|line| line.split_once(": "));
         let mut values = values.filter(|(known, _)| *known == name);
         values.next().map_or("", |(_, value)| value)
     }
 
     /// The body, which must be JSON.
-    pub(crate) fn json(&self) -> Json {
+    pub fn json(&self) -> Json {
         assert_eq!(self.header("content-type"), "application/json", "{self:?}");
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 }
 
 /// Sends a request such as `POST /path` with these headers, one in each line.
-pub(crate) async fn send(address: &str, request: &str, headers: &str, body: &[u8]) -> Answer {
+pub async fn send(address: &str, request: &str, headers: &str, body: &[u8]) -> Answer {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let length = body.len();
     let headers = headers.trim().lines().map(|line| format!("{}\r\n", line.trim()));
@@ -59,7 +57,7 @@ pub(crate) async fn send(address: &str, request: &str, headers: &str, body: &[u8
 }
 
 /// Makes a call of the API with JSON.
-pub(crate) async fn call(address: &str, method: &str, json: &Json) -> Answer {
+pub async fn call(address: &str, method: &str, json: &Json) -> Answer {
     let headers = "Content-Type: application/json";
     send(
         address,

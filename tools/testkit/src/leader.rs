@@ -5,7 +5,7 @@ use covey_client::{Client, v1};
 use crate::nodes::{Nodes, until};
 
 /// The position of the node that leads a group.
-pub(crate) async fn leader_of(cluster: &Nodes, client: &Client, group: u64) -> usize {
+pub async fn leader_of(cluster: &Nodes, client: &Client, group: u64) -> usize {
     let leader = until("the group to have a leader", || async {
         let request = v1::ListGroupsRequest { all_nodes: true };
         let replicas = client.cluster().list_groups(request).await.ok()?;

@@ -1,12 +1,5 @@
 //! Real node processes on loopback for tests: starts the built binary, waits for conditions, and kills the processes when
 //! dropped.
-//!
-//! Include it with `#[path = "support/nodes.rs"] mod nodes;`.
-
-#![allow(dead_code, reason = "every test uses its own part")]
-
-#[path = "ports.rs"]
-mod ports;
 
 use std::fs::File;
 use std::future::Future;
@@ -20,6 +13,8 @@ use tempfile::TempDir;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tonic::transport::{Channel, Endpoint};
 
+use crate::{binary, ports};
+
 /// Time limit for any condition, on a slow and busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
 /// How often a condition is checked.
@@ -31,7 +26,7 @@ const ASK_LIMIT: Duration = Duration::from_secs(5);
 const LOG_FILTER: &str = "info,covey_cluster::service::exchange=debug,openraft=warn";
 
 /// A node with its data directory; its process may or may not be running.
-pub(crate) struct Node {
+pub struct Node {
     /// The program to run: the built binary by default.
     covey: PathBuf,
     dir: PathBuf,
@@ -47,10 +42,10 @@ pub(crate) struct Node {
 
 impl Node {
     /// A node with a new data directory below `root`, and with two unused ports.
-    pub(crate) fn new(root: &Path, number: usize) -> Self {
+    pub fn new(root: &Path, number: usize) -> Self {
         let dir = root.join(format!("node-{number}"));
         Self {
-            covey: env!("CARGO_BIN_EXE_covey").into(),
+            covey: binary::covey(),
             dir,
             api: free_address(),
             peer: free_address(),
@@ -62,61 +57,61 @@ impl Node {
     }
 
     /// The same node with additional arguments.
-    pub(crate) fn with(mut self, arguments: &[&str]) -> Self {
+    pub fn with(mut self, arguments: &[&str]) -> Self {
         self.arguments
             .extend(arguments.iter().map(|&argument| argument.to_owned()));
         self
     }
 
     /// Injects faults from the next start on, for instance `move::admitted=1*return`.
-    pub(crate) fn break_at(&mut self, faults: &str) {
+    pub fn break_at(&mut self, faults: &str) {
         self.faults = faults.to_owned();
     }
 
     /// Runs the node with another binary from the next start on.
-    pub(crate) fn run_by(&mut self, covey: &Path) {
+    pub fn run_by(&mut self, covey: &Path) {
         covey.clone_into(&mut self.covey);
     }
 
     /// Gives the node new addresses from the next start on. Returns the former ones.
-    pub(crate) fn move_away(&mut self) -> (String, String) {
+    pub fn move_away(&mut self) -> (String, String) {
         self.move_to((free_address(), free_address()))
     }
 
     /// Gives the node these addresses, for clients and for peers, from the next start on. Returns the former ones.
-    pub(crate) fn move_to(&mut self, (api, peer): (String, String)) -> (String, String) {
+    pub fn move_to(&mut self, (api, peer): (String, String)) -> (String, String) {
         let api = std::mem::replace(&mut self.api, api);
         (api, std::mem::replace(&mut self.peer, peer))
     }
 
     /// The address for peers.
-    pub(crate) fn peer(&self) -> &str {
+    pub fn peer(&self) -> &str {
         &self.peer
     }
 
     /// The process id, if the process was started.
-    pub(crate) fn process(&self) -> Option<u32> {
+    pub fn process(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
     /// Whether the process was started and has not ended on its own.
-    pub(crate) fn runs(&mut self) -> bool {
+    pub fn runs(&mut self) -> bool {
         let child = self.child.as_mut();
         child.is_some_and(|child| child.try_wait().unwrap().is_none())
     }
 
     /// The address for clients.
-    pub(crate) fn api(&self) -> &str {
+    pub fn api(&self) -> &str {
         &self.api
     }
 
     /// Its data directory.
-    pub(crate) fn dir(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// `covey SUBCOMMAND` for this node.
-    pub(crate) fn command(&self, subcommand: &str) -> Command {
+    pub fn command(&self, subcommand: &str) -> Command {
         let mut command = Command::new(&self.covey);
         command.arg(subcommand).arg("--data-dir").arg(&self.dir);
         if subcommand == "start" {
@@ -129,12 +124,12 @@ impl Node {
     }
 
     /// Initialises a new cluster with this node as its first member.
-    pub(crate) fn init(&self, groups: u64) {
+    pub fn init(&self, groups: u64) {
         self.init_with(groups, 3);
     }
 
     /// The same with another replication factor.
-    pub(crate) fn init_with(&self, groups: u64, factor: u32) {
+    pub fn init_with(&self, groups: u64, factor: u32) {
         let output = self
             .command("init")
             .args([
@@ -153,12 +148,12 @@ impl Node {
     }
 
     /// Sets additional options for the next starts.
-    pub(crate) fn settle_on(&mut self, options: &[&str]) {
+    pub fn settle_on(&mut self, options: &[&str]) {
         self.options = options.iter().map(|option| (*option).to_owned()).collect();
     }
 
     /// Starts the process. With `join`, it joins the cluster through the node at that address.
-    pub(crate) fn start(&mut self, join: Option<&str>) {
+    pub fn start(&mut self, join: Option<&str>) {
         let log = File::options()
             .create(true)
             .append(true)
@@ -178,7 +173,7 @@ impl Node {
     }
 
     /// Kills the process with SIGKILL, so that it cannot clean up, as in a power failure.
-    pub(crate) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().unwrap();
             child.wait().unwrap();
@@ -186,7 +181,7 @@ impl Node {
     }
 
     /// Sends SIGTERM and waits for the process to end. Returns whether it exited successfully.
-    pub(crate) async fn stop(&mut self) -> bool {
+    pub async fn stop(&mut self) -> bool {
         let mut child = self.child.take().expect("a node that runs");
         let killed = Command::new("kill").arg(child.id().to_string()).status().unwrap();
         assert!(killed.success());
@@ -196,7 +191,7 @@ impl Node {
     }
 
     /// Waits until the process ends on its own. Returns whether it exited successfully.
-    pub(crate) async fn ended(&mut self) -> bool {
+    pub async fn ended(&mut self) -> bool {
         let mut child = self.child.take().expect("a node that runs");
         until("the node ends", || std::future::ready(child.try_wait().unwrap()))
             .await
@@ -204,12 +199,12 @@ impl Node {
     }
 
     /// The content of the node's log.
-    pub(crate) fn log(&self) -> String {
+    pub fn log(&self) -> String {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
     /// A channel to the client port, which connects with its first request.
-    pub(crate) fn channel(&self) -> Channel {
+    pub fn channel(&self) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.api)).unwrap();
         endpoint
             .connect_timeout(ASK_LIMIT)
@@ -218,7 +213,7 @@ impl Node {
     }
 
     /// The state of the cluster as this node reports it; `None` if it does not answer.
-    pub(crate) async fn status(&self) -> Option<v1::ClusterStatus> {
+    pub async fn status(&self) -> Option<v1::ClusterStatus> {
         let mut client = ClusterClient::new(self.channel());
         let asked = timeout(ASK_LIMIT, client.get_status(v1::GetStatusRequest {})).await;
         asked.ok()?.ok().map(tonic::Response::into_inner)
@@ -243,7 +238,7 @@ impl Drop for Node {
 }
 
 /// A cluster of node processes, with a temporary directory.
-pub(crate) struct Nodes {
+pub struct Nodes {
     // The nodes must be dropped first, because a node prints its log from the directory if a test has failed.
     nodes: Vec<Node>,
     root: TempDir,
@@ -251,12 +246,12 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     /// Starts a cluster of `count` nodes, with replicas of every group on each node.
-    pub(crate) async fn start(count: usize, groups: u64) -> Self {
+    pub async fn start(count: usize, groups: u64) -> Self {
         Self::start_with(count, groups, &[]).await
     }
 
     /// The same with options for every node.
-    pub(crate) async fn start_with(count: usize, groups: u64, options: &[&str]) -> Self {
+    pub async fn start_with(count: usize, groups: u64, options: &[&str]) -> Self {
         let root = tempfile::tempdir().unwrap();
         let mut first = Node::new(root.path(), 1);
         first.init(groups);
@@ -274,7 +269,7 @@ impl Nodes {
     }
 
     /// An empty directory, for a cluster whose nodes are added one by one.
-    pub(crate) fn empty() -> Self {
+    pub fn empty() -> Self {
         Self {
             nodes: Vec::new(),
             root: tempfile::tempdir().unwrap(),
@@ -282,30 +277,30 @@ impl Nodes {
     }
 
     /// The next node, which is not started yet.
-    pub(crate) fn plan(&self) -> Node {
+    pub fn plan(&self) -> Node {
         Node::new(self.root.path(), self.nodes.len() + 1)
     }
 
     /// Initialises a cluster with this node and starts it. Returns its position.
-    pub(crate) fn found(&mut self, node: Node, groups: u64, factor: u32) -> usize {
+    pub fn found(&mut self, node: Node, groups: u64, factor: u32) -> usize {
         node.init_with(groups, factor);
         self.resume(node)
     }
 
     /// Starts a node whose data directory already belongs to a cluster. Returns its position.
-    pub(crate) fn resume(&mut self, mut node: Node) -> usize {
+    pub fn resume(&mut self, mut node: Node) -> usize {
         node.start(None);
         self.nodes.push(node);
         self.nodes.len() - 1
     }
 
     /// Starts one more node, which joins through the first running node. Returns its position.
-    pub(crate) fn join(&mut self) -> usize {
+    pub fn join(&mut self) -> usize {
         self.join_as(self.plan())
     }
 
     /// The same with a prepared node.
-    pub(crate) fn join_as(&mut self, mut node: Node) -> usize {
+    pub fn join_as(&mut self, mut node: Node) -> usize {
         let first = self
             .nodes
             .iter()
@@ -318,17 +313,17 @@ impl Nodes {
     }
 
     /// The node at a position, counted from 0.
-    pub(crate) fn node(&self, position: usize) -> &Node {
+    pub fn node(&self, position: usize) -> &Node {
         &self.nodes[position]
     }
 
     /// The node at a position, for starting or stopping it.
-    pub(crate) fn node_mut(&mut self, position: usize) -> &mut Node {
+    pub fn node_mut(&mut self, position: usize) -> &mut Node {
         &mut self.nodes[position]
     }
 
     /// Restarts every node whose process has ended on its own. Returns how many these were.
-    pub(crate) fn restart_ended(&mut self) -> usize {
+    pub fn restart_ended(&mut self) -> usize {
         let mut restarted = 0;
         for node in &mut self.nodes {
             if node.child.is_some() && !node.runs() {
@@ -340,7 +335,7 @@ impl Nodes {
     }
 
     /// Waits until `count` nodes are active and reachable, every group has a leader, and none is moving.
-    pub(crate) async fn settled(&self, count: usize) -> v1::ClusterStatus {
+    pub async fn settled(&self, count: usize) -> v1::ClusterStatus {
         let settled = |status: &v1::ClusterStatus| {
             let active = status
                 .nodes
@@ -354,7 +349,7 @@ impl Nodes {
     }
 
     /// The state of the cluster as the first running node that answers reports it.
-    pub(crate) async fn status(&self) -> Option<v1::ClusterStatus> {
+    pub async fn status(&self) -> Option<v1::ClusterStatus> {
         for node in self.nodes.iter().filter(|node| node.child.is_some()) {
             if let Some(status) = node.status().await {
                 return Some(status);
@@ -364,8 +359,8 @@ impl Nodes {
     }
 }
 
-/// Polls until `look` returns a value; fails the test after [`LIMIT`].
-pub(crate) async fn until<T, F, L>(what: &str, mut look: F) -> T
+/// Polls until `look` returns a value; fails the test after `LIMIT`.
+pub async fn until<T, F, L>(what: &str, mut look: F) -> T
 where
     F: FnMut() -> L,
     L: Future<Output = Option<T>>,
@@ -386,6 +381,6 @@ where
 }
 
 /// An unused address on this machine that no other call returns.
-pub(crate) fn free_address() -> String {
+pub fn free_address() -> String {
     format!("127.0.0.1:{}", ports::free_port())
 }

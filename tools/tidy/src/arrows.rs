@@ -1,8 +1,9 @@
-//! Checks that crates depend on each other exactly as ARCHITECTURE.md draws it, and that some libraries are used by one crate
+//! Checks that crates depend on each other only as ARCHITECTURE.md draws it, and that some libraries are used by one crate
 //! only.
 //!
 //! The drawing is the code block that begins with "```arrows", with lines such as `cluster -> storage, state`. A crate without a
-//! line depends on no other crate of the workspace.
+//! line depends on no other crate of the workspace. Arrows are transitive: a crate may depend on any crate that it reaches through
+//! them. Only normal dependencies count.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,24 +16,32 @@ const FENCE: &str = "```arrows";
 const PREFIX: &str = "covey-";
 /// The name of the installed package, whose folder is `node/`.
 const PRODUCT: &str = "covey";
+/// Depends on every library, to unify their features.
+const WORKSPACE_HACK: &str = "workspace-hack";
+/// Build and test support, which the graph may omit.
+const OPTIONAL: [&str; 4] = ["librocksdb-sys", "testkit", "tidy", WORKSPACE_HACK];
 
 /// Libraries that only these crates may depend on, so that replacing one changes a single place.
+/// A name that ends in `/` stands for every crate in that directory.
 const CONFINED: [(&str, &[&str]); 9] = [
     ("tract-onnx", &["formats"]),
     ("openraft", &["cluster"]),
     ("rocksdb", &["storage"]),
-    ("ractor", &["node"]),
-    ("axum", &["node"]),
+    ("ractor", &["node/"]),
+    ("axum", &["node/"]),
     ("rustls", &["tls"]),
     ("rcgen", &["tls"]),
     (
         "tonic",
-        &["proto", "cluster", "client", "cli", "node", "sim", "jepsen"],
+        &[
+            "proto", "cluster", "client", "cli/", "node/", "sim", "jepsen", "backup", "bench", "testkit",
+        ],
     ),
     (
         "tokio",
         &[
-            "storage", "sources", "tls", "cluster", "client", "cli", "node", "sim", "jepsen",
+            "storage", "sources", "tls", "cluster", "client", "cli/", "node/", "sim", "jepsen", "backup",
+            "bench", "testkit",
         ],
     ),
 ];
@@ -82,12 +91,14 @@ fn check_drawn(package: &Package, arrows: &Arrows) -> Vec<Violation> {
     let name = short_name(&package.name);
     let nothing = (1, BTreeSet::new());
     let (line, drawn) = arrows.get(name).unwrap_or(&nothing);
-    let ordinary = ours(package, |dependency| dependency.kind.as_deref() != Some("dev"));
-    let all = ours(package, |_| true);
-    let missing_from_drawing = all.difference(drawn).map(|to| {
+    let ordinary = ours(package, |dependency| dependency.kind.is_none());
+    let allowed = reachable(name, |from| {
+        arrows.get(from).map(|(_, to)| to.clone()).unwrap_or_default()
+    });
+    let missing_from_drawing = ordinary.difference(&allowed).map(|to| {
         let advice =
             format!("{name} depends on {to}, an arrow that {DRAWING} does not draw; see docs/internals/adr");
-        Violation::new(&manifest(package), 1, "arrows", advice)
+        Violation::new(&package.manifest_path, 1, "arrows", advice)
     });
     let missing_from_manifest = drawn.difference(&ordinary).map(|to| {
         let advice = format!("{name} -> {to} is drawn, but {name} does not depend on {to}");
@@ -113,14 +124,17 @@ fn check_crates_exist(metadata: &Metadata, arrows: &Arrows) -> Vec<Violation> {
             format!("{name} is drawn, but is no crate of the workspace"),
         )
     });
-    let missing = members.difference(&drawn).map(|name| {
-        Violation::new(
-            DRAWING,
-            1,
-            "arrows",
-            format!("crate {name} is not drawn; add it to the block \"arrows\""),
-        )
-    });
+    let missing = members
+        .difference(&drawn)
+        .filter(|name| !OPTIONAL.contains(name))
+        .map(|name| {
+            Violation::new(
+                DRAWING,
+                1,
+                "arrows",
+                format!("crate {name} is not drawn; add it to the block \"arrows\""),
+            )
+        });
     gone.chain(missing).collect()
 }
 
@@ -131,37 +145,51 @@ fn check_confined(package: &Package) -> Vec<Violation> {
             .dependencies
             .iter()
             .any(|dependency| dependency.name == *library);
-        named && !crates.contains(&name)
+        let is_owner = crates.iter().any(|owner| {
+            *owner == name || (owner.ends_with('/') && package.manifest_path.starts_with(*owner))
+        });
+        named && !is_owner && name != WORKSPACE_HACK
     });
     strays
         .map(|(library, crates)| {
             let advice = format!("{library} belongs to {} alone", crates.join(", "));
-            Violation::new(&manifest(package), 1, "arrows", advice)
+            Violation::new(&package.manifest_path, 1, "arrows", advice)
         })
         .collect()
 }
 
 /// The crates of the workspace among the dependencies for which `wanted` is true.
-fn ours(package: &Package, wanted: impl Fn(&Dependency) -> bool) -> BTreeSet<String> {
+pub(crate) fn ours(package: &Package, wanted: impl Fn(&Dependency) -> bool) -> BTreeSet<String> {
     let picked = package
         .dependencies
         .iter()
         .filter(|dependency| wanted(dependency));
     picked
-        .filter_map(|dependency| dependency.name.strip_prefix(PREFIX))
-        .map(str::to_owned)
+        .filter(|dependency| dependency.name == PRODUCT || dependency.name.starts_with(PREFIX))
+        .map(|dependency| short_name(&dependency.name).to_owned())
         .collect()
 }
 
-fn short_name(package: &str) -> &str {
+/// The name of a package in the graph.
+pub(crate) fn short_name(package: &str) -> &str {
     match package {
         PRODUCT => "node",
         other => other.strip_prefix(PREFIX).unwrap_or(other),
     }
 }
 
-fn manifest(package: &Package) -> String {
-    format!("{}/Cargo.toml", short_name(&package.name))
+/// The crates that `start` reaches through one or more edges.
+pub(crate) fn reachable(start: &str, edges: impl Fn(&str) -> BTreeSet<String>) -> BTreeSet<String> {
+    let mut reached = BTreeSet::new();
+    let mut pending = vec![start.to_owned()];
+    while let Some(from) = pending.pop() {
+        for to in edges(&from) {
+            if reached.insert(to.clone()) {
+                pending.push(to);
+            }
+        }
+    }
+    reached
 }
 
 #[cfg(test)]
@@ -184,6 +212,7 @@ mod tests {
             name: name.to_owned(),
             version: "0.1.0".to_owned(),
             license: None,
+            manifest_path: String::new(),
             dependencies: dependencies.collect(),
         }
     }
@@ -213,6 +242,24 @@ mod tests {
             advice(&found)[0].starts_with("state depends on storage"),
             "{found:?}"
         );
+    }
+
+    #[test]
+    fn transitive_and_dev_dependencies_need_no_arrow() {
+        let text = "```arrows\ncluster -> storage\nstorage -> state\n```\n";
+        let arrows = drawn_arrows(&SourceFile::sample(DRAWING, text));
+        let mut cluster = package("covey-cluster", &["covey-storage", "covey-state", "covey-ml"]);
+        assert_eq!(check_drawn(&cluster, &arrows).len(), 1);
+        cluster.dependencies[2].kind = Some("dev".to_owned());
+        assert_eq!(check_drawn(&cluster, &arrows), []);
+    }
+
+    #[test]
+    fn a_library_confined_to_a_directory_is_allowed_in_nested_crates() {
+        let mut feast = package("covey-feast", &["axum"]);
+        assert_eq!(check_confined(&feast).len(), 1);
+        feast.manifest_path = "node/compat/feast/Cargo.toml".to_owned();
+        assert_eq!(check_confined(&feast), []);
     }
 
     #[test]

@@ -22,16 +22,13 @@ const DASHBOARD: &str = "deploy/grafana-dashboard.json";
 /// All violations in the files of deploy/.
 pub(crate) fn check(tree: &Tree) -> Vec<Violation> {
     let mut violations = Vec::new();
-    let mut calls = Vec::new();
     for path in [UNIT, ENVIRONMENT, CONTAINERFILE, COMPOSE, RULES, DASHBOARD] {
         let Some(file) = tree.file(path) else {
             violations.push(violation(path, 1, "the file is missing"));
             continue;
         };
         violations.extend(check_form(file, tree));
-        calls.extend(calls_in(file));
     }
-    violations.extend(commands::check(&calls));
     violations
 }
 
@@ -74,4 +71,13 @@ fn calls_in(file: &SourceFile) -> Vec<commands::Call> {
 
 fn violation(path: &str, line: usize, advice: impl Into<String>) -> Violation {
     Violation::new(path, line, "deploy", advice)
+}
+
+/// Separate from `check`, so that the other rules run without building the server.
+#[test]
+#[ignore = "needs server_binary"]
+fn deployment_files_use_existing_subcommands_and_flags() {
+    let calls: Vec<_> = Tree::read().files().iter().flat_map(calls_in).collect();
+    assert!(!calls.is_empty());
+    assert_eq!(commands::check(&calls), []);
 }

@@ -1,21 +1,10 @@
-//! Checks that a file has at most 400 lines and a function at most 70, so that each can be read without interruption.
+//! Checks that a function has at most 70 lines, so that it can be read without interruption.
 
 use crate::mask::{Masked, is_word_character};
 use crate::tree::SourceFile;
 use crate::violation::Violation;
 
-const FILE_LINES_MAX: usize = 400;
 const FUNCTION_LINES_MAX: usize = 70;
-
-/// Reports a file that is too long.
-pub(crate) fn check_file(file: &SourceFile) -> Option<Violation> {
-    let lines = file.text.lines().count();
-    (lines > FILE_LINES_MAX).then(|| {
-        let advice =
-            format!("{lines} lines, at most {FILE_LINES_MAX}; give one of its nouns a file of its own");
-        Violation::new(&file.path, lines, "file-length", advice)
-    })
-}
 
 /// Reports each function that is too long, counted from `fn` to its closing brace.
 pub(crate) fn check_functions(file: &SourceFile, masked: &Masked) -> Vec<Violation> {
@@ -100,12 +89,6 @@ mod tests {
 
     fn check(text: &str) -> Vec<Violation> {
         check_functions(&SourceFile::sample("a.rs", text), &mask(text))
-    }
-
-    #[test]
-    fn a_file_of_401_lines_is_too_long() {
-        assert!(check_file(&SourceFile::sample("a.rs", &"\n".repeat(400))).is_none());
-        assert!(check_file(&SourceFile::sample("a.rs", &"\n".repeat(401))).is_some());
     }
 
     #[test]

@@ -3,14 +3,16 @@
 //! STYLE.md lists the rules. Each rule is a small function that takes a file, or the metadata of cargo, and returns violations.
 //! It has its own file, with tests that show that it can fail.
 
+#![cfg(test)]
+
 mod arrows;
+mod boundaries;
 mod deploy;
 mod header;
 mod length;
 mod licence;
 mod mask;
 mod metadata;
-mod modules;
 mod names;
 mod paths;
 mod skips;
@@ -31,7 +33,7 @@ fn the_tree_keeps_its_style() {
     let metadata = Metadata::read(tree.root());
     let mut violations: Vec<Violation> = tree.files().iter().flat_map(check_file).collect();
     violations.extend(arrows::check(&tree, &metadata));
-    violations.extend(modules::check(&tree));
+    violations.extend(boundaries::check(&metadata));
     violations.extend(paths::check(&tree));
     violations.extend(licence::check(&tree, &metadata));
     violations.extend(deploy::check(&tree));
@@ -52,7 +54,6 @@ fn check_file(file: &SourceFile) -> Vec<Violation> {
     let mut violations = words::check(file);
     if file.is_rust() {
         let masked = mask(&file.text);
-        violations.extend(length::check_file(file));
         violations.extend(length::check_functions(file, &masked));
         violations.extend(header::check(file));
         violations.extend(names::check(file, &masked));

@@ -21,6 +21,9 @@ pub(crate) struct Package {
     /// The licence as an SPDX expression.
     pub(crate) license: Option<String>,
     pub(crate) dependencies: Vec<Dependency>,
+    /// Relative to the repository root, for a workspace member.
+    #[serde(default)]
+    pub(crate) manifest_path: String,
 }
 
 /// A dependency as a manifest writes it.
@@ -53,7 +56,14 @@ impl Metadata {
             "cargo metadata: {}",
             String::from_utf8_lossy(&output.stderr)
         );
-        serde_json::from_slice(&output.stdout).expect("cargo metadata prints the JSON it documents")
+        let mut metadata: Self =
+            serde_json::from_slice(&output.stdout).expect("cargo metadata prints the JSON it documents");
+        for package in &mut metadata.packages {
+            if let Ok(relative) = Path::new(&package.manifest_path).strip_prefix(root) {
+                package.manifest_path = relative.display().to_string();
+            }
+        }
+        metadata
     }
 
     /// The crates of the workspace.

@@ -31,7 +31,7 @@ fn first_test_line(file: &SourceFile, masked: &Masked) -> usize {
     let is_test_file = file
         .path
         .split('/')
-        .any(|part| part == "tests" || part == "tests.rs");
+        .any(|part| matches!(part, "tests" | "tests.rs" | "testkit"));
     if is_test_file {
         return 1;
     }

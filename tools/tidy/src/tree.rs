@@ -48,9 +48,9 @@ impl Tree {
     /// Reads the tree in which this test runs. It may differ from the one in which the test was built, because several clones can
     /// share a target folder.
     pub(crate) fn read() -> Self {
-        let root = Path::new("..")
+        let root = Path::new("../..")
             .canonicalize()
-            .expect("the node package lies one level below the top");
+            .expect("this package is two levels below the top");
         let paths = tracked_by_git(&root).unwrap_or_else(|| walk(&root));
         let files = paths
             .into_iter()
@@ -114,7 +114,7 @@ fn walk(root: &Path) -> Vec<String> {
 #[test]
 fn git_and_a_walk_both_find_this_file() {
     let tree = Tree::read();
-    let this = "node/tests/tidy/tree.rs";
+    let this = "tools/tidy/src/tree.rs";
     assert!(tree.file(this).is_some());
     assert!(walk(tree.root()).iter().any(|path| path == this));
 }

@@ -8,7 +8,7 @@ const PROMISES: [&str; 2] = ["TODO", "FIXME"];
 const MACHINE_PATHS: [&str; 3] = ["/work/", "/root/", "/home/"];
 
 /// This file is exempt, because its tests must contain the forbidden words.
-const EXEMPT: &str = "node/tests/tidy/words.rs";
+const EXEMPT: &str = "tools/tidy/src/words.rs";
 
 /// Reports each line with a promise that names no issue, or with a path of a particular machine.
 pub(crate) fn check(file: &SourceFile) -> Vec<Violation> {

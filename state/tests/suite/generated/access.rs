@@ -11,7 +11,7 @@ use covey_state::audit::{Observation, Origin, Outcome};
 use covey_state::window::{DAY, HOUR};
 use covey_state::{Command, Digest, RequestId};
 
-use crate::world::START;
+use crate::suite::world::START;
 
 /// What a node says of a request for a model.
 pub(crate) fn origin(kept_days: i64) -> Origin {

@@ -6,8 +6,8 @@ use covey_state::erasure::{Erasure, ServedPlace};
 use covey_state::window::{DAY, HOUR};
 use proptest::prelude::*;
 
-use crate::samples;
-use crate::world::START;
+use crate::suite::samples;
+use crate::suite::world::START;
 
 /// A command that erases something.
 pub(crate) fn erasure() -> impl Strategy<Value = Command> {

@@ -4,7 +4,7 @@ use covey_state::Command;
 use covey_state::pipeline::Stage;
 use proptest::prelude::*;
 
-use crate::samples;
+use crate::suite::samples;
 
 pub(super) fn command() -> impl Strategy<Value = Command> {
     let stage = prop_oneof![

@@ -8,7 +8,7 @@ use covey_state::deployment::Deployment;
 use covey_state::rollout::{Evidence, Order, RolloutChange};
 use covey_state::scaling::{Aim, Scaling, ScalingChange};
 
-use crate::{rollouts, samples};
+use crate::suite::{rollouts, samples};
 
 pub(super) fn rollouts() -> impl Strategy<Value = Command> {
     let scaling = Scaling {

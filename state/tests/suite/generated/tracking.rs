@@ -11,7 +11,7 @@ use covey_state::{Command, Timestamp};
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use crate::samples;
+use crate::suite::samples;
 
 /// A command to experiments, runs or notes.
 pub(crate) fn tracking() -> impl Strategy<Value = Command> {

@@ -5,8 +5,8 @@ use covey_state::access::{AccessCommand, AccessSettings};
 use covey_state::audit::{AUDIT_KEPT_MICROS, Outcome};
 
 use super::Story;
-use crate::generated::access::{binding, observed, origin, role, token};
-use crate::samples;
+use crate::suite::generated::access::{binding, observed, origin, role, token};
+use crate::suite::samples;
 
 #[test]
 fn a_role_is_given_and_taken_and_nobody_is_locked_out() {

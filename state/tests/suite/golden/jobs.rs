@@ -6,7 +6,7 @@ use covey_state::Command;
 use covey_state::id::NodeId;
 
 use super::Story;
-use crate::samples;
+use crate::suite::samples;
 
 #[test]
 fn a_job_changes_its_coordinator_and_finishes() {

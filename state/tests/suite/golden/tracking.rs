@@ -8,9 +8,9 @@ use covey_state::tracking::{
 use covey_state::{Command, Timestamp};
 
 use super::Story;
-use crate::generated::tracking::spec;
-use crate::samples;
-use crate::tracking::{change, point};
+use crate::suite::generated::tracking::spec;
+use crate::suite::samples;
+use crate::suite::tracking::{change, point};
 
 #[test]
 fn a_run_logs_and_ends_and_goes() {

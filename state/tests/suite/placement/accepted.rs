@@ -12,7 +12,7 @@ use covey_state::topology::{Cluster, NodeState, Pins, Placement};
 use covey_state::{Change, ClusterVersion, Command, Key, Record};
 
 use super::clusters::{Placements, history, node, plain};
-use crate::world::World;
+use crate::suite::world::World;
 
 const FIRST: NodeId = NodeId::new(1);
 

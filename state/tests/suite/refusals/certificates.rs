@@ -4,8 +4,8 @@ use covey_state::Command;
 use covey_state::id::NodeId;
 use covey_state::topology::{NodeSpec, NodeState};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 #[test]
 fn a_certificate_belongs_to_one_node_for_as_long_as_that_is_there() {

@@ -9,8 +9,8 @@ use covey_state::topology::{NodeState, Placement};
 use covey_state::window::{DAY, Function, MINUTE};
 use covey_state::{Command, DataType};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 fn init_with(groups: u64, replication_factor: u32) -> Command {
     let name = "birds".to_owned();

@@ -9,8 +9,8 @@ use covey_state::plan::PIECES_MAX;
 use covey_state::window::HOUR;
 use covey_state::{ClusterVersion, Command, Key, Record, Request, Timestamp};
 
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 fn claim(node: u64) -> Command {
     Command::ClaimJob {

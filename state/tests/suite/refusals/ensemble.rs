@@ -4,8 +4,8 @@ use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::ensemble::{Case, Choice, Ensemble, Fallback, MEMBERS_MAX, Member, Step, Weighted};
 use covey_state::{ClusterVersion, Command, Key, Record, Request, Value};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 /// An ensemble with a step, a model for one value, and a fallback.
 fn ensemble() -> Ensemble {

@@ -6,8 +6,8 @@ use covey_state::request::RETENTION_MICROS;
 use covey_state::window::SECOND;
 use covey_state::{ClusterVersion, Command, Key, Record, Request, RequestId};
 
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 fn unique(number: u128, seconds: i64, command: Command) -> Request {
     let at = START.plus_micros(seconds * SECOND);

@@ -7,8 +7,8 @@ use covey_state::entity::EntityKey;
 use covey_state::row::IncomingRow;
 use covey_state::{Command, Key, Record, Value};
 
-use crate::samples;
-use crate::world::World;
+use crate::suite::samples;
+use crate::suite::world::World;
 
 fn world() -> World {
     World::after([Command::InstallSchema(samples::installed(samples::payments(), 1))])

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use covey_state::Command;
 use covey_state::tracking::{BATCH_MAX, Batch, ExperimentChange, RunChange, TrackingCommand};
 
-use crate::generated::tracking::spec;
-use crate::samples;
-use crate::tracking::{change, point, world_with_runs};
+use crate::suite::generated::tracking::spec;
+use crate::suite::samples;
+use crate::suite::tracking::{change, point, world_with_runs};
 
 #[test]
 fn the_first_experiment_stays_as_it_is() {

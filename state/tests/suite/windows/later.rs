@@ -16,8 +16,8 @@ use covey_state::window::{Aggregate, DAY, Function, HOUR, MINUTE, SECOND};
 use covey_state::{ClusterVersion, Command, DataType, Request, Row, Value};
 
 use super::{as_of, assert_same_bits, every_window, facts, had_come, read, row, rows_of, taken};
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 const FUNCTIONS: [Function; 6] = [
     Function::Variance,

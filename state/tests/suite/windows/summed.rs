@@ -14,8 +14,8 @@ use covey_state::{Fault, Key, Record, Row, StateReader, ViewId};
 use super::later::later_windows;
 use super::swept::crowded;
 use super::{assert_same_bits, every_window, facts, taken};
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 /// A map that does not change, keeps the sums of one entity, and counts its scans.
 struct Keeping {

@@ -10,8 +10,8 @@ use covey_state::{Command, Row, Timestamp, Value};
 
 use super::later::later_windows;
 use super::{Fact, assert_same_bits, every_window, facts, read, taken};
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 /// For each moment the newest row and the aggregates.
 type Swept = Vec<(Option<Row>, Vec<Value>)>;

@@ -14,8 +14,8 @@ use covey_state::{Fault, Key, Record, StateReader, Value};
 use super::later::later_windows;
 use super::swept::crowded;
 use super::{Fact, as_of, every_window, facts, taken};
-use crate::samples;
-use crate::world::{START, World};
+use crate::suite::samples;
+use crate::suite::world::{START, World};
 
 /// A map that counts its scans.
 struct Counting<'a>(&'a World, Cell<usize>);

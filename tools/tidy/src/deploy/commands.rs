@@ -149,10 +149,12 @@ fn refusals(call: &Call, help: Option<&str>) -> Vec<Violation> {
 
 /// The output of `covey <subcommand> --help`; `None` if there is no such subcommand.
 fn help_of(subcommand: &str) -> Option<String> {
-    let output = Command::new(env!("CARGO_BIN_EXE_covey"))
+    let test = std::env::current_exe().expect("the running test has a path");
+    let deps = test.parent().expect("tests are in deps/, next to the binary");
+    let output = Command::new(deps.with_file_name(BINARY))
         .args([subcommand, "--help"])
         .output()
-        .expect("cargo built the binary for this test");
+        .expect("`make test` builds the server first");
     let help = String::from_utf8_lossy(&output.stdout).into_owned();
     (output.status.success() && help.contains("Usage: ")).then_some(help)
 }

@@ -1,0 +1,13 @@
+//! The integration tests of this crate, linked as one binary.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
+
+mod catboost_broken;
+mod explained;
+mod exported;
+mod flights;
+mod hostile;
+mod lightgbm_broken;
+mod onnx_refusals;
+mod parity;
+mod xgboost_broken;
