@@ -7,10 +7,10 @@ use covey_client::{Builder, Client, ConnectError, Files, Identity};
 use covey_state::Length;
 use tokio::time::{Instant, sleep};
 use tonic::Request;
+use covey_cli_core::error::{CliError, chain};
+use covey_cli_core::output::Output;
 
 use crate::contexts::{Context, Contexts, unknown};
-use crate::error::{CliError, chain};
-use crate::output::Output;
 
 /// How long a node on this machine is waited for that does not listen yet: it may have been started a moment ago.
 const STARTING: Duration = Duration::from_secs(2);

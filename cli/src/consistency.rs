@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use covey_proto::v1;
 use covey_proto::v1::consistency::{AtLeast, Kind, Linearizable, Local};
-
-use crate::verbs::group::group_number;
 use covey_state::Length;
 
+use crate::verbs::group::group_number;
+
 /// Parses the option `--consistency`.
-pub(super) fn consistency(text: &str) -> Result<v1::Consistency, String> {
+pub(crate) fn consistency(text: &str) -> Result<v1::Consistency, String> {
     let (name, rest) = text.split_once('=').unwrap_or((text, ""));
     let kind = match (name, rest) {
         ("linearizable", "") => Kind::Linearizable(Linearizable {}),
@@ -42,13 +42,13 @@ fn position(text: &str) -> Result<v1::LogPosition, String> {
 }
 
 /// Log positions by group, in the notation that `at-least` accepts.
-pub(super) fn places(positions: &BTreeMap<u64, u64>) -> String {
+pub(crate) fn places(positions: &BTreeMap<u64, u64>) -> String {
     let places = positions.iter().map(|(group, index)| format!("g{group}:{index}"));
     places.collect::<Vec<_>>().join(",")
 }
 
 /// The staleness of an answer, in words. It is unknown if the replica has not heard from a leader since it started.
-pub(super) fn staleness(point: &v1::ReadPoint) -> String {
+pub(crate) fn staleness(point: &v1::ReadPoint) -> String {
     match point.staleness_micros {
         u64::MAX => "unknown, as no leader was heard from yet".to_owned(),
         micros => format!("{} ms", micros / 1_000),

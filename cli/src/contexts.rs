@@ -11,8 +11,7 @@ use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-
-use crate::error::CliError;
+use covey_cli_core::error::CliError;
 
 /// The rights that nobody but the owner may have.
 const OF_OTHERS: u32 = 0o077;

@@ -21,8 +21,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
 
-use super::error::CliError;
 use crate::verbs::model::Import;
 use crate::verbs::predict::BatchPrediction;
 
@@ -263,7 +263,7 @@ fn object(document: &source::Document, folder: &Path) -> Result<Object, source::
 }
 
 /// Refuses two definitions of the same kind and name.
-pub(super) fn refuse_repeated(objects: &[Object]) -> Result<(), CliError> {
+pub(crate) fn refuse_repeated(objects: &[Object]) -> Result<(), CliError> {
     let mut seen = BTreeSet::new();
     for object in objects {
         if !seen.insert((object.kind(), object.name())) {

@@ -5,20 +5,12 @@
 //! and progress to standard error; every error ends with what to do next.
 
 pub mod access;
-pub mod backup;
-pub mod error;
-pub mod output;
 
-mod bench;
 mod cell;
-mod clock;
 mod consistency;
 mod contexts;
 mod curve;
 mod definition;
-mod demo;
-mod progress;
 mod verbs;
-mod waiting;
 
 pub use verbs::Verb;

@@ -42,9 +42,9 @@ pub(crate) mod verify;
 pub(crate) mod version;
 
 use clap::Subcommand;
+use covey_cli_core::error::CliError;
 
 use crate::access::Access;
-use crate::error::CliError;
 
 /// What a client of a cluster can ask for, and what runs nodes of its own to show or measure something.
 #[derive(Debug, Subcommand)]

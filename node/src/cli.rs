@@ -16,8 +16,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use covey_cli::access::Access;
-use covey_cli::error::CliError;
-use covey_cli::output::remark;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
 /// The smallest number of worker threads; with at least two, one long poll does not block all tasks.
 const WORKERS_MIN: usize = 2;
@@ -141,9 +141,9 @@ async fn dispatch(cli: Cli) -> Result<(), CliError> {
 #[cfg(test)]
 mod tests {
     use clap::Arg;
+    use covey_runtime::config::KeySource;
 
     use super::*;
-    use crate::config::KeySource;
 
     #[test]
     fn the_definition_of_the_command_line_is_sound() {

@@ -1,10 +1,5 @@
 //! The binary `covey`: parses the command line, runs the command, and exits with a meaningful code.
 
-#![allow(
-    unreachable_pub,
-    reason = "nothing outside links a binary, so `pub` says what other modules may use"
-)]
-
 /// The system's allocator is slower: with many small writes, a node spent a tenth of its time in it.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -28,64 +23,8 @@ fn bound_arenas() {
     }
 }
 
-mod access;
-mod alerts;
-mod api;
-mod artifacts;
-mod backup;
-mod batch;
-mod byte_count;
-mod caller;
-mod cli;
-mod clock;
-mod config;
-mod context;
-mod control;
-mod cost;
-mod declared;
-mod disk;
-mod doctor;
-mod drift;
-mod durability;
-mod erasure;
-mod error;
-mod export;
-mod external;
-mod features;
-mod group_client;
-mod identity;
-mod import;
-mod issuer;
-mod kv_node;
-mod liveness;
-mod membership;
-mod memory;
-mod metrics;
-mod node_peer;
-mod peers;
-mod pipeline_trigger;
-mod pipelines;
 #[cfg(feature = "planted-bugs")]
 mod planted;
-mod programs;
-mod recent_log;
-mod registry;
-mod rehearsal;
-mod rows;
-mod run;
-mod running_jobs;
-mod scorer;
-mod served;
-mod service_plan;
-mod serving;
-mod sources;
-mod stored_rows;
-mod supervisor;
-mod trace;
-mod tracking;
-mod training;
-mod upgrade;
-mod verify;
 
 use std::process::ExitCode;
 
@@ -99,5 +38,5 @@ fn main() -> ExitCode {
         eprintln!("error: {error}");
         return ExitCode::FAILURE;
     }
-    cli::main()
+    covey::main()
 }

@@ -21,10 +21,8 @@ use anyhow::bail;
 use covey_state::{ClusterVersion, NodeId};
 use tokio::signal::unix::{SignalKind, signal};
 use uuid::Uuid;
-
-use crate::config::Config;
-use crate::identity::{DataDir, Founding, Identity};
-use crate::membership;
+use covey_runtime::config::Config;
+use covey_runtime::identity::{DataDir, Founding, Identity};
 pub use invitation::claim_certificate;
 pub use recover::{Survey, recover, survey};
 pub use restore::restore;
@@ -100,7 +98,7 @@ impl Beginning {
     /// The addresses at which other nodes may be found.
     fn places(&self) -> Vec<String> {
         match self {
-            Self::Join { addresses, .. } => membership::each_address(addresses).map(str::to_owned).collect(),
+            Self::Join { addresses, .. } => covey_membership::each_address(addresses).map(str::to_owned).collect(),
             Self::Found(_) | Self::Refuse => Vec::new(),
         }
     }
@@ -143,7 +141,7 @@ async fn identify(config: &Config, data: &DataDir, beginning: Beginning) -> anyh
     }
     match beginning {
         Beginning::Join { addresses, token } => {
-            let identity = membership::join(config, data, (&addresses, token.as_deref())).await?;
+            let identity = covey_membership::join(config, data, (&addresses, token.as_deref())).await?;
             data.store(&identity)?;
             tracing::info!(node = %identity.node_id, cluster = %identity.cluster_id, "joined");
             Ok(identity)

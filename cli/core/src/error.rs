@@ -7,9 +7,8 @@ use std::process::ExitCode;
 use covey_client::{code_of, hangs_up};
 use covey_proto::metadata;
 use tonic::{Code, Status};
-
-use crate::backup::BackupError;
-pub use crate::backup::chain;
+use covey_backup::BackupError;
+pub use covey_backup::chain;
 use covey_files::Fault;
 use covey_files::encode::EncodeError;
 

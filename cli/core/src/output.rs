@@ -4,7 +4,6 @@ use std::io::{IsTerminal, Write};
 
 use comfy_table::{ContentArrangement, Table, presets};
 use serde_json::{Map, Value as Json};
-
 use covey_files::moment_text;
 
 /// How results are printed.
@@ -19,7 +18,7 @@ pub enum Output {
 
 /// A table: rows under named columns.
 #[derive(Debug, Clone)]
-pub(crate) struct Listing {
+pub struct Listing {
     /// Column names in JSON.
     keys: Vec<String>,
     /// Column names in tables.
@@ -29,7 +28,7 @@ pub(crate) struct Listing {
 
 impl Listing {
     /// An empty table with these column titles; the JSON names are derived from them.
-    pub(crate) fn new(headers: &[&str]) -> Self {
+    pub fn new(headers: &[&str]) -> Self {
         let keys = headers.iter().map(|header| key(header)).collect();
         let titles = headers.iter().map(|header| header.to_uppercase()).collect();
         Self {
@@ -40,7 +39,7 @@ impl Listing {
     }
 
     /// An empty table whose column names come from the user and are kept as they are.
-    pub(crate) fn with_headers(headers: Vec<String>) -> Self {
+    pub fn with_headers(headers: Vec<String>) -> Self {
         Self {
             keys: headers.clone(),
             titles: headers,
@@ -49,7 +48,7 @@ impl Listing {
     }
 
     /// The position of the column with this name, as the user wrote it. An unknown name is appended as an empty column.
-    pub(crate) fn column(&mut self, name: &str) -> usize {
+    pub fn column(&mut self, name: &str) -> usize {
         if let Some(place) = self.keys.iter().position(|known| known == name) {
             return place;
         }
@@ -62,22 +61,22 @@ impl Listing {
     }
 
     /// How many columns there are.
-    pub(crate) fn width(&self) -> usize {
+    pub fn width(&self) -> usize {
         self.keys.len()
     }
 
     /// Adds a row: one value per header.
-    pub(crate) fn row(&mut self, values: impl IntoIterator<Item = Json>) {
+    pub fn row(&mut self, values: impl IntoIterator<Item = Json>) {
         self.rows.push(values.into_iter().collect());
     }
 
     /// How many rows there are.
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.rows.len()
     }
 
     /// Prints the rows. A table without rows prints `nothing there`.
-    pub(crate) fn print(&self, output: Output) {
+    pub fn print(&self, output: Output) {
         match output {
             Output::Table if self.rows.is_empty() => say("nothing there"),
             Output::Table => say(&self.table()),
@@ -86,14 +85,14 @@ impl Listing {
     }
 
     /// The rows as an array of objects.
-    pub(crate) fn json(&self) -> Json {
+    pub fn json(&self) -> Json {
         let object =
             |row: &Vec<Json>| Json::Object(self.keys.iter().cloned().zip(row.iter().cloned()).collect());
         Json::Array(self.rows.iter().map(object).collect())
     }
 
     /// The rows as a table.
-    pub(crate) fn table(&self) -> String {
+    pub fn table(&self) -> String {
         let mut table = plain_table();
         table.set_header(&self.titles);
         for row in &self.rows {
@@ -196,12 +195,12 @@ pub fn remark(line: &str) {
 }
 
 /// Prints a warning on standard error: the command continues, but its result is probably not the intended one.
-pub(crate) fn warn(message: &str) {
+pub fn warn(message: &str) {
     remark(&format!("WARNING: {message}"));
 }
 
 /// A timestamp in RFC 3339; null for 0, which means "none" in the protocol.
-pub(crate) fn moment(micros: i64) -> Json {
+pub fn moment(micros: i64) -> Json {
     if micros == 0 {
         Json::Null
     } else {
@@ -210,12 +209,12 @@ pub(crate) fn moment(micros: i64) -> Json {
 }
 
 /// A number; null for NaN and infinities, which JSON cannot express.
-pub(crate) fn number(value: f64) -> Json {
+pub fn number(value: f64) -> Json {
     serde_json::Number::from_f64(value).map_or(Json::Null, Json::Number)
 }
 
 /// A measured value: rounded in tables, in full precision in JSON.
-pub(crate) fn measure(value: f64, output: Output) -> Json {
+pub fn measure(value: f64, output: Output) -> Json {
     match output {
         Output::Table if value.is_finite() => Json::String(format!("{value:.4}")),
         Output::Table | Output::Json => number(value),
@@ -223,7 +222,7 @@ pub(crate) fn measure(value: f64, output: Output) -> Json {
 }
 
 /// A version number; null for 0, which means "none" in the protocol.
-pub(crate) fn version(number: u64) -> Json {
+pub fn version(number: u64) -> Json {
     if number == 0 { Json::Null } else { number.into() }
 }
 

@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 const TICK: Duration = Duration::from_millis(120);
 
 /// A progress bar with a known number of steps.
-pub(crate) fn bar(total: u64, what: &str) -> ProgressBar {
+pub fn bar(total: u64, what: &str) -> ProgressBar {
     let bar = ProgressBar::new(total);
     bar.set_style(style("{msg} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}").progress_chars("=> "));
     bar.set_message(what.to_owned());
@@ -16,7 +16,7 @@ pub(crate) fn bar(total: u64, what: &str) -> ProgressBar {
 }
 
 /// A counter for an unknown number of steps.
-pub(crate) fn counter(what: &str) -> ProgressBar {
+pub fn counter(what: &str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     bar.set_style(style("{spinner} {msg} {human_pos} {per_sec} {elapsed}"));
     bar.set_message(what.to_owned());
@@ -25,7 +25,7 @@ pub(crate) fn counter(what: &str) -> ProgressBar {
 }
 
 /// A spinner for work that cannot be counted.
-pub(crate) fn spinner(what: &str) -> ProgressBar {
+pub fn spinner(what: &str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
     bar.set_style(style("{spinner} {msg} {elapsed}"));
     bar.set_message(what.to_owned());
@@ -34,7 +34,7 @@ pub(crate) fn spinner(what: &str) -> ProgressBar {
 }
 
 /// Turns a spinner into a progress bar as soon as the total is known.
-pub(crate) fn show_part(spinner: &ProgressBar, done: u64, total: u64) {
+pub fn show_part(spinner: &ProgressBar, done: u64, total: u64) {
     spinner.set_style(style("{spinner} [{bar:30}] {msg} {elapsed}").progress_chars("=> "));
     spinner.set_length(total);
     spinner.set_position(done.min(total));

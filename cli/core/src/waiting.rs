@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, interval};
 
-use super::error::CliError;
-use super::progress;
+use crate::error::CliError;
+use crate::progress;
 
 /// The interval at which the cluster is polled.
 const POLL: Duration = Duration::from_millis(300);
 
 /// The result of one poll.
-pub(crate) enum Look<T> {
+pub enum Look<T> {
     /// The state is reached.
     Reached(T),
     /// The state is not reached yet; the text describes the progress.
@@ -28,7 +28,7 @@ pub(crate) enum Look<T> {
 }
 
 /// Polls until the state is reached or `limit` has passed. Temporary unavailability is not an error.
-pub(crate) async fn wait_for<T>(
+pub async fn wait_for<T>(
     what: &str,
     limit: Duration,
     mut look: impl AsyncFnMut() -> Result<Look<T>, CliError>,

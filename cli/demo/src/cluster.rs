@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use covey_proto::v1;
+use covey_client::Client;
 
 use super::fleet::Fleet;
 use super::processes::NodeProcess;
 use super::security::Security;
-use covey_client::Client;
 
 /// Data groups of the demo's cluster.
 const GROUPS: u64 = 8;
@@ -19,25 +19,25 @@ const SETTLE_WITHIN: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The demo's nodes, and the client that reaches them.
-pub(crate) struct DemoCluster {
-    pub(crate) fleet: Fleet,
+pub struct DemoCluster {
+    pub fleet: Fleet,
     nodes: Vec<NodeProcess>,
 }
 
 impl DemoCluster {
     /// Forms a cluster of three nodes; returns when every group has three voters and a leader.
-    pub(crate) async fn form(root: &Path) -> Result<Self> {
+    pub async fn form(root: &Path) -> Result<Self> {
         Self::form_with(root, GROUPS, SETTLE_WITHIN).await
     }
 
     /// The same with a given number of data groups and a given time limit.
-    pub(crate) async fn form_with(root: &Path, groups: u64, within: Duration) -> Result<Self> {
+    pub async fn form_with(root: &Path, groups: u64, within: Duration) -> Result<Self> {
         let nodes: Result<_> = (1..=3).map(|number| NodeProcess::new(root, number)).collect();
         Self::form_of(nodes?, groups, within).await
     }
 
     /// The same with certificates for the nodes.
-    pub(crate) async fn form_secured(root: &Path, security: &Security) -> Result<Self> {
+    pub async fn form_secured(root: &Path, security: &Security) -> Result<Self> {
         let mut nodes = Vec::new();
         for number in 1..=3 {
             let mut node = NodeProcess::new(root, number)?;
@@ -49,12 +49,12 @@ impl DemoCluster {
     }
 
     /// Forms a cluster of a single node.
-    pub(crate) async fn alone(root: &Path, groups: u64) -> Result<Self> {
+    pub async fn alone(root: &Path, groups: u64) -> Result<Self> {
         Self::form_of(vec![NodeProcess::new(root, 1)?], groups, SETTLE_WITHIN).await
     }
 
     /// Forms a cluster of prepared nodes. The first one initialises the cluster, and the others join it.
-    pub(crate) async fn form_of(nodes: Vec<NodeProcess>, groups: u64, within: Duration) -> Result<Self> {
+    pub async fn form_of(nodes: Vec<NodeProcess>, groups: u64, within: Duration) -> Result<Self> {
         Self::form_in(Fleet::default(), nodes, groups, within).await
     }
 
@@ -77,13 +77,13 @@ impl DemoCluster {
     }
 
     /// Starts one more node and lets it join. When this returns, the node serves but has not caught up yet.
-    pub(crate) async fn join(&mut self, root: &Path) -> Result<()> {
+    pub async fn join(&mut self, root: &Path) -> Result<()> {
         let number = self.nodes.iter().map(|node| node.number).max().unwrap_or(0) + 1;
         self.join_as(NodeProcess::new(root, number)?).await
     }
 
     /// The same with a prepared node. It joins through the last node of the list, which is already a member.
-    pub(crate) async fn join_as(&mut self, mut node: NodeProcess) -> Result<()> {
+    pub async fn join_as(&mut self, mut node: NodeProcess) -> Result<()> {
         let through = self.nodes.last().map(NodeProcess::address);
         node.start(through.as_deref())?;
         let endpoint = node.endpoint();
@@ -93,7 +93,7 @@ impl DemoCluster {
     }
 
     /// The state of the cluster, as one of its nodes reports it.
-    pub(crate) async fn status(fleet: &Fleet) -> Result<v1::ClusterStatus> {
+    pub async fn status(fleet: &Fleet) -> Result<v1::ClusterStatus> {
         let reply = fleet
             .ask(|connection| async move { connection.cluster().get_status(v1::GetStatusRequest {}).await })
             .await
@@ -103,7 +103,7 @@ impl DemoCluster {
 
     /// Kills the leader of the group with the longest log, whatever it is doing. Returns the node's number, the group, and the
     /// time of the kill.
-    pub(crate) async fn kill_busiest_leader(&mut self) -> Result<(usize, u64, Instant)> {
+    pub async fn kill_busiest_leader(&mut self) -> Result<(usize, u64, Instant)> {
         let reply = self
             .fleet
             .ask(|connection| async move {
@@ -138,24 +138,24 @@ impl DemoCluster {
     }
 
     /// Restarts a killed node and waits until it serves.
-    pub(crate) async fn restart(&mut self, number: usize) -> Result<()> {
+    pub async fn restart(&mut self, number: usize) -> Result<()> {
         self.start_again(number)?;
         let endpoint = self.node(number)?.endpoint();
         comes_up(&self.fleet, &endpoint).await
     }
 
     /// Restarts a killed node without waiting.
-    pub(crate) fn start_again(&mut self, number: usize) -> Result<()> {
+    pub fn start_again(&mut self, number: usize) -> Result<()> {
         self.node(number)?.start(None)
     }
 
     /// Kills a node.
-    pub(crate) async fn kill(&mut self, number: usize) -> Result<()> {
+    pub async fn kill(&mut self, number: usize) -> Result<()> {
         self.node(number)?.kill().await
     }
 
     /// A client that connects to this node only.
-    pub(crate) fn connection_to(&mut self, number: usize) -> Result<Client> {
+    pub fn connection_to(&mut self, number: usize) -> Result<Client> {
         let fleet = Fleet::default();
         fleet.add(&self.node(number)?.endpoint())?;
         fleet.connection()
@@ -168,7 +168,7 @@ impl DemoCluster {
 
     /// Removes the first node permanently while it serves: its replicas move to other nodes, the clients stop using it, the
     /// cluster removes it, and its process is stopped.
-    pub(crate) async fn remove_first(&mut self) -> Result<()> {
+    pub async fn remove_first(&mut self) -> Result<()> {
         let id = self.give_up_first().await?;
         let mut first = self.nodes.remove(0);
         self.fleet.take_out(&first.endpoint()).await?;
@@ -177,7 +177,7 @@ impl DemoCluster {
     }
 
     /// Moves all replicas off the first node. Returns its id.
-    pub(crate) async fn give_up_first(&self) -> Result<String> {
+    pub async fn give_up_first(&self) -> Result<String> {
         let first = self.nodes.first().ok_or_else(|| anyhow!("there is no node"))?;
         let id = self.id_of(&first.address()).await?;
         self.set_state(&id, v1::NodeState::Decommissioning).await?;
@@ -208,7 +208,7 @@ impl DemoCluster {
     }
 
     /// Changes the state of a node: active, draining or decommissioning.
-    pub(crate) async fn set_state(&self, node: &str, state: v1::NodeState) -> Result<()> {
+    pub async fn set_state(&self, node: &str, state: v1::NodeState) -> Result<()> {
         let request = v1::SetNodeStateRequest {
             node: node.to_owned(),
             state: state.into(),
@@ -225,17 +225,17 @@ impl DemoCluster {
     }
 
     /// The endpoints of the nodes.
-    pub(crate) fn endpoints(&self) -> Vec<String> {
+    pub fn endpoints(&self) -> Vec<String> {
         self.nodes.iter().map(NodeProcess::endpoint).collect()
     }
 
     /// The process ids of the nodes that run.
-    pub(crate) fn process_ids(&self) -> Vec<u32> {
+    pub fn process_ids(&self) -> Vec<u32> {
         self.nodes.iter().filter_map(NodeProcess::process_id).collect()
     }
 
     /// Stops all nodes.
-    pub(crate) async fn stop(mut self) -> Result<()> {
+    pub async fn stop(mut self) -> Result<()> {
         for node in &mut self.nodes {
             node.stop().await?;
         }
@@ -274,7 +274,7 @@ async fn comes_up(fleet: &Fleet, endpoint: &str) -> Result<()> {
 
 /// Waits until this many nodes are active, all replicas are in their planned places, and every group has a leader. Returns how
 /// long that took.
-pub(crate) async fn settled(fleet: &Fleet, active: usize) -> Result<Duration> {
+pub async fn settled(fleet: &Fleet, active: usize) -> Result<Duration> {
     settled_within(fleet, active, SETTLE_WITHIN).await
 }
 

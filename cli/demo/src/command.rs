@@ -8,18 +8,18 @@ use anyhow::{Result, bail};
 use tokio::process::Command;
 
 /// Applies a file of definitions.
-pub(crate) async fn apply(endpoint: &str, file: &Path) -> Result<()> {
+pub async fn apply(endpoint: &str, file: &Path) -> Result<()> {
     run_with(endpoint, &["apply", "-f"], file).await
 }
 
 /// Runs a command whose last option takes this file.
-pub(crate) async fn run_with(endpoint: &str, words: &[&str], file: &Path) -> Result<()> {
+pub async fn run_with(endpoint: &str, words: &[&str], file: &Path) -> Result<()> {
     let words = words.iter().map(OsStr::new).chain([file.as_os_str()]);
     carry_out(endpoint, words.collect()).await
 }
 
 /// Runs a command.
-pub(crate) async fn run(endpoint: &str, words: &[&str]) -> Result<()> {
+pub async fn run(endpoint: &str, words: &[&str]) -> Result<()> {
     carry_out(endpoint, words.iter().map(OsStr::new).collect()).await
 }
 

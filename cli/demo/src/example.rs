@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use include_dir::{Dir, include_dir};
 
-static EXAMPLE: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../examples/flights");
+static EXAMPLE: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../examples/flights");
 
 /// The path of the example in a checkout, where the user may have changed it.
 const IN_CHECKOUT: &str = "examples/flights";
 
 /// The folder of the example: the one of the checkout if the current folder is a checkout, otherwise a copy extracted to `root`.
-pub(crate) fn folder(root: &Path) -> Result<PathBuf> {
+pub fn folder(root: &Path) -> Result<PathBuf> {
     let here = Path::new(IN_CHECKOUT);
     if here.is_dir() {
         return Ok(here.to_owned());
@@ -36,7 +36,7 @@ mod tests {
             copy.starts_with(root.path()),
             "tests of this crate run outside of examples"
         );
-        let original = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(IN_CHECKOUT);
+        let original = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(IN_CHECKOUT);
         for file in ["views.yaml", "data/flights.parquet", "models/xgboost.ubj"] {
             let same = std::fs::read(copy.join(file)).unwrap() == std::fs::read(original.join(file)).unwrap();
             assert!(same, "{file}");

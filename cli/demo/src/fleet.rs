@@ -32,7 +32,7 @@ struct Node {
 
 /// The nodes, which are used in turn, and the number of retries.
 #[derive(Clone, Default)]
-pub(crate) struct Fleet {
+pub struct Fleet {
     nodes: Arc<RwLock<Vec<Arc<Node>>>>,
     turn: Arc<AtomicUsize>,
     retries: Arc<AtomicU64>,
@@ -42,9 +42,9 @@ pub(crate) struct Fleet {
 
 /// The final answer, with the errors of earlier attempts.
 #[derive(Debug)]
-pub(crate) struct Answer<T> {
+pub struct Answer<T> {
     /// The answer.
-    pub(crate) value: T,
+    pub value: T,
     /// The errors of earlier attempts on nodes that were up.
     pub(crate) faults: Vec<String>,
 }
@@ -59,7 +59,7 @@ impl Fleet {
     }
 
     /// Adds an endpoint such as `http://127.0.0.1:7400`. It is used after [`Fleet::is_up`].
-    pub(crate) fn add(&self, endpoint: &str) -> Result<()> {
+    pub fn add(&self, endpoint: &str) -> Result<()> {
         let mut client = Client::builder(endpoint).timeout(TRY_WITHIN).without_retries();
         if let Some(identity) = &self.tls {
             client = client.tls(identity.clone());
@@ -74,7 +74,7 @@ impl Fleet {
     }
 
     /// Marks the node at this endpoint as up, so that requests are sent to it.
-    pub(crate) fn is_up(&self, endpoint: &str) {
+    pub fn is_up(&self, endpoint: &str) {
         self.set_up(endpoint, true);
     }
 
@@ -91,7 +91,7 @@ impl Fleet {
     }
 
     /// A client for the node at this endpoint, whether it is up or not.
-    pub(crate) fn connection_to(&self, endpoint: &str) -> Result<Client> {
+    pub fn connection_to(&self, endpoint: &str) -> Result<Client> {
         let nodes = self.nodes.read();
         let node = nodes.iter().find(|node| node.endpoint == endpoint);
         node.map(|node| node.client.clone())
@@ -123,7 +123,7 @@ impl Fleet {
     }
 
     /// A client for the next node in turn.
-    pub(crate) fn connection(&self) -> Result<Client> {
+    pub fn connection(&self) -> Result<Client> {
         Ok(self.next()?.client.clone())
     }
 
@@ -141,7 +141,7 @@ impl Fleet {
 
     /// Repeats a request until it is answered, and uses another node if one is gone or busy. An error that every node would
     /// return, such as a refusal, is returned at once.
-    pub(crate) async fn ask<T, F>(&self, ask: impl FnMut(Client) -> F) -> Result<T>
+    pub async fn ask<T, F>(&self, ask: impl FnMut(Client) -> F) -> Result<T>
     where
         F: Future<Output = Result<T, Status>>,
     {

@@ -20,7 +20,7 @@ pub(super) const MINUTE: i64 = 60_000_000;
 /// One hour in microseconds.
 pub(super) const HOUR: i64 = 60 * MINUTE;
 /// One day in microseconds.
-pub(crate) const DAY: i64 = 24 * HOUR;
+pub const DAY: i64 = 24 * HOUR;
 /// Minutes between leaving the gate and landing that are not spent in the air.
 const TAXI_MINUTES: i64 = 30;
 /// Minutes of delay beyond which a flight counts as late.
@@ -215,12 +215,12 @@ fn day_of_week(month: i64, day: i64) -> i64 {
 }
 
 /// A Parquet file in memory.
-pub(crate) struct Sheet {
+pub struct Sheet {
     batch: RecordBatch,
 }
 
 impl Sheet {
-    pub(crate) fn read(path: &Path) -> Result<Self> {
+    pub fn read(path: &Path) -> Result<Self> {
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
         let reader = ParquetRecordBatchReaderBuilder::try_new(file)?.build()?;
         let schema = reader.schema();
@@ -230,7 +230,7 @@ impl Sheet {
         })
     }
 
-    pub(crate) fn rows(&self) -> usize {
+    pub fn rows(&self) -> usize {
         self.batch.num_rows()
     }
 
@@ -250,7 +250,7 @@ impl Sheet {
             .collect())
     }
 
-    pub(crate) fn numbers(&self, name: &str) -> Result<Vec<Option<f64>>> {
+    pub fn numbers(&self, name: &str) -> Result<Vec<Option<f64>>> {
         Ok(self
             .column(name, &DataType::Float64)?
             .as_primitive::<Float64Type>()
@@ -258,7 +258,7 @@ impl Sheet {
             .collect())
     }
 
-    pub(crate) fn times(&self, name: &str) -> Result<Vec<Option<i64>>> {
+    pub fn times(&self, name: &str) -> Result<Vec<Option<i64>>> {
         let micros = self.column(
             name,
             &DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into())),
@@ -266,7 +266,7 @@ impl Sheet {
         Ok(micros.as_primitive::<TimestampMicrosecondType>().iter().collect())
     }
 
-    pub(crate) fn texts(&self, name: &str) -> Result<Vec<Option<String>>> {
+    pub fn texts(&self, name: &str) -> Result<Vec<Option<String>>> {
         let column = self.column(name, &DataType::Utf8)?;
         Ok(column
             .as_string::<i32>()

@@ -5,12 +5,12 @@
 mod artifacts;
 mod chart;
 mod cluster;
-pub(crate) mod command;
-pub(crate) mod example;
+pub mod command;
+pub mod example;
 mod failover;
 mod fate;
 mod fleet;
-pub(crate) mod flights;
+pub mod flights;
 mod frame;
 mod heat;
 mod imported;
@@ -31,7 +31,7 @@ mod timeline;
 mod told;
 mod trained;
 mod training;
-pub(crate) mod verb;
+pub mod verb;
 mod verdict;
 
 use std::path::{Path, PathBuf};
@@ -39,17 +39,17 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
-pub(crate) use cluster::{DemoCluster, settled};
-pub(crate) use fleet::Fleet;
+pub use cluster::{DemoCluster, settled};
+pub use fleet::Fleet;
 use period::Period;
-pub(crate) use prepared::{Prepared, Vectors};
-pub(crate) use processes::{NodeProcess, free_port};
-pub(crate) use security::Security;
+pub use prepared::{Prepared, Vectors};
+pub use processes::{NodeProcess, free_port};
+pub use security::Security;
 use story::Story;
 
 /// Options of the demo.
 #[derive(Debug, Clone)]
-pub(crate) struct DemoOptions {
+pub struct DemoOptions {
     /// Whether to leave the cluster running at the end.
     pub keep: bool,
     /// Whether to replay the full year.
@@ -61,7 +61,7 @@ pub(crate) struct DemoOptions {
 }
 
 /// Runs the demo to its end.
-pub(crate) async fn run(options: DemoOptions) -> Result<()> {
+pub async fn run(options: DemoOptions) -> Result<()> {
     let started = Instant::now();
     let root = prepare(&options.dir)?;
     let definitions = match options.definitions {

@@ -297,8 +297,8 @@ fn months(report: &Report) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::demo::fate::Event;
-    use crate::demo::report::tests::report;
+    use crate::fate::Event;
+    use crate::report::tests::report;
 
     #[test]
     fn thousands_are_set_apart() {

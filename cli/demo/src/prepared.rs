@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use covey_proto::v1;
+use covey_client::Client;
 
 use super::cluster::DemoCluster;
 use super::flights::{DAY, Flight, Year};
@@ -13,14 +14,13 @@ use super::security::Security;
 use super::tally::Model;
 use super::timeline::{Timeline, month_start};
 use super::{command, example, rows, training};
-use covey_client::Client;
 
 /// The days of data that are loaded.
 const DAYS: i64 = 31;
 
 /// Whether requests may repeat feature vectors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Vectors {
+pub enum Vectors {
     /// The flights as they are; after the last one they start over.
     AsTheyCome,
     /// Each flight is a little longer than any before it, so that no two feature vectors are equal.
@@ -28,19 +28,19 @@ pub(crate) enum Vectors {
 }
 
 /// The cluster, and the flights to predict.
-pub(crate) struct Prepared {
+pub struct Prepared {
     cluster: DemoCluster,
     flights: Vec<Flight>,
 }
 
 impl Prepared {
     /// Forms the cluster, loads January, trains a model on it, and deploys the model to all three nodes.
-    pub(crate) async fn three_nodes(root: &Path) -> Result<Self> {
+    pub async fn three_nodes(root: &Path) -> Result<Self> {
         Self::three_nodes_with(root, None).await
     }
 
     /// The same with certificates for the nodes, if there is an authority.
-    pub(crate) async fn three_nodes_with(root: &Path, security: Option<&Security>) -> Result<Self> {
+    pub async fn three_nodes_with(root: &Path, security: Option<&Security>) -> Result<Self> {
         let definitions = example::folder(root)?;
         let year = Year::load(&definitions.join("data"))?;
         let cluster = match security {
@@ -78,23 +78,23 @@ impl Prepared {
     }
 
     /// The cluster itself.
-    pub(crate) fn cluster(&self) -> &DemoCluster {
+    pub fn cluster(&self) -> &DemoCluster {
         &self.cluster
     }
 
     /// A client for the next node in turn.
-    pub(crate) fn connection(&self) -> Result<Client> {
+    pub fn connection(&self) -> Result<Client> {
         self.cluster.fleet.connection()
     }
 
     /// The name of the deployment.
-    pub(crate) fn deployment(&self) -> &'static str {
+    pub fn deployment(&self) -> &'static str {
         Model::Frozen.deployment()
     }
 
     /// Rows for `count` flights, beginning with the one at index `from` and starting over at the end, and the times of their
     /// scheduled departures.
-    pub(crate) fn questions(&self, from: usize, count: usize, vectors: Vectors) -> (v1::Table, Vec<i64>) {
+    pub fn questions(&self, from: usize, count: usize, vectors: Vectors) -> (v1::Table, Vec<i64>) {
         let position = |number: usize| (from + number) % self.flights.len();
         let mut flights: Vec<Flight> = (0..count)
             .map(|number| self.flights[position(number)].clone())
@@ -112,7 +112,7 @@ impl Prepared {
     }
 
     /// Stops the nodes.
-    pub(crate) async fn stop(self) -> Result<()> {
+    pub async fn stop(self) -> Result<()> {
         self.cluster.stop().await
     }
 }

@@ -17,9 +17,9 @@ use tokio::process::{Child, Command};
 const STOP_WITHIN: Duration = Duration::from_secs(15);
 
 /// One node of the demo.
-pub(crate) struct NodeProcess {
+pub struct NodeProcess {
     /// The node's number, from 1 in the order of creation.
-    pub(crate) number: usize,
+    pub number: usize,
     dir: PathBuf,
     api_port: u16,
     peer_port: u16,
@@ -32,7 +32,7 @@ pub(crate) struct NodeProcess {
 
 impl NodeProcess {
     /// A node that is not running yet, with its data folder and its log file in `root`.
-    pub(crate) fn new(root: &Path, number: usize) -> Result<Self> {
+    pub fn new(root: &Path, number: usize) -> Result<Self> {
         let dir = root.join(format!("node-{number}"));
         std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
         Ok(Self {
@@ -47,42 +47,42 @@ impl NodeProcess {
     }
 
     /// Makes the node run another binary than this one, such as that of an earlier release.
-    pub(crate) fn run_binary(&mut self, binary: &Path) {
+    pub fn run_binary(&mut self, binary: &Path) {
         self.binary = binary.to_owned();
     }
 
     /// Adds an option for `covey start`.
-    pub(crate) fn option(&mut self, words: &[&str]) {
+    pub fn option(&mut self, words: &[&str]) {
         self.options.extend(words.iter().map(|&word| word.to_owned()));
     }
 
     /// The data folder.
-    pub(crate) fn dir(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         &self.dir
     }
 
     /// The endpoint for clients.
-    pub(crate) fn endpoint(&self) -> String {
+    pub fn endpoint(&self) -> String {
         format!("http://127.0.0.1:{}", self.api_port)
     }
 
     /// The address of the client API as `host:port`, for `--join`.
-    pub(crate) fn address(&self) -> String {
+    pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.api_port)
     }
 
     /// The address for peers.
-    pub(crate) fn peer_address(&self) -> String {
+    pub fn peer_address(&self) -> String {
         format!("127.0.0.1:{}", self.peer_port)
     }
 
     /// The process id, if the node is running.
-    pub(crate) fn process_id(&self) -> Option<u32> {
+    pub fn process_id(&self) -> Option<u32> {
         self.child.as_ref().and_then(Child::id)
     }
 
     /// Initialises a new cluster with this name and number of data groups in the node's folder.
-    pub(crate) async fn init(&self, name: &str, groups: u64) -> Result<()> {
+    pub async fn init(&self, name: &str, groups: u64) -> Result<()> {
         let output = self
             .command("init")
             .args(["--name", name, "--groups", &groups.to_string()])
@@ -99,7 +99,7 @@ impl NodeProcess {
     }
 
     /// Starts the node. With `join`, it joins the cluster through the node at that address.
-    pub(crate) fn start(&mut self, join: Option<&str>) -> Result<()> {
+    pub fn start(&mut self, join: Option<&str>) -> Result<()> {
         let log = File::options()
             .create(true)
             .append(true)
@@ -121,7 +121,7 @@ impl NodeProcess {
     }
 
     /// Kills the process with SIGKILL, so that it cannot clean up, as in a power failure.
-    pub(crate) async fn kill(&mut self) -> Result<()> {
+    pub async fn kill(&mut self) -> Result<()> {
         if let Some(mut child) = self.child.take() {
             child.kill().await?;
         }
@@ -129,7 +129,7 @@ impl NodeProcess {
     }
 
     /// Sends SIGTERM and waits for the process to end.
-    pub(crate) async fn stop(&mut self) -> Result<()> {
+    pub async fn stop(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else {
             return Ok(());
         };
@@ -172,7 +172,7 @@ impl Drop for NodeProcess {
 
 /// An unused port on loopback that no earlier call has returned. The system may offer a port again before the node that it was
 /// meant for listens there.
-pub(crate) fn free_port() -> Result<u16> {
+pub fn free_port() -> Result<u16> {
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     loop {
         let listener = TcpListener::bind("127.0.0.1:0").context("no free port on loopback")?;

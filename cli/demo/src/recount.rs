@@ -116,8 +116,8 @@ async fn read(fleet: &Fleet, service: &str, (entities, at): (v1::Table, Vec<i64>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::demo::flights::{Flight, HOUR, MINUTE, Plane, Weather};
-    use crate::demo::timeline::month_start;
+    use crate::flights::{Flight, HOUR, MINUTE, Plane, Weather};
+    use crate::timeline::month_start;
 
     fn flight(number: usize, minutes: i64, delay: f64) -> Flight {
         let scheduled = month_start(1) + minutes * MINUTE;

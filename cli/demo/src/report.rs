@@ -70,7 +70,7 @@ pub(super) struct LivePoint {
 
 /// All results of the demo.
 #[derive(Debug, Clone, Serialize)]
-pub(crate) struct Report {
+pub struct Report {
     #[serde(skip)]
     pub(super) period: Period,
     pub(super) rows_offered: u64,
@@ -227,7 +227,7 @@ pub(super) mod tests {
     use super::*;
 
     /// The report of a successful demo.
-    pub(in crate::demo) fn report() -> Report {
+    pub(crate) fn report() -> Report {
         let months =
             |value: f64| -> BTreeMap<u32, f64> { (FIRST_MONTH..=12).map(|month| (month, value)).collect() };
         let mut report = Report::new(

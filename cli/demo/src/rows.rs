@@ -1,10 +1,10 @@
 //! Builds the tables for the demo's views and for its prediction requests.
 
 use covey_proto::v1;
+use covey_client::TableBuilder;
 
 use super::flights::{Flight, Plane, WEATHER_COLUMNS, Weather};
 use super::told::Told;
-use covey_client::TableBuilder;
 
 /// The views that receive rows during the replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,22 +9,22 @@ use covey_proto::v1;
 use covey_state::access::{ADMIN, Secret};
 use covey_state::window::HOUR;
 use covey_tls::{Authority, Holder, Signed};
+use covey_cli_core::clock::now;
 
 use super::processes::NodeProcess;
-use crate::clock::now;
 
 /// How long certificates are good.
 const LIFE: Duration = Duration::from_secs(86_400);
 
 /// The authority of a cluster, with its certificate and those of the nodes in a folder.
-pub(crate) struct Security {
+pub struct Security {
     folder: PathBuf,
     authority: Authority,
 }
 
 impl Security {
     /// Makes the authority of a new cluster.
-    pub(crate) fn make(folder: &Path) -> Result<Self> {
+    pub fn make(folder: &Path) -> Result<Self> {
         let signed = Authority::create("bench", LIFE)?;
         let this = Self {
             folder: folder.to_owned(),
@@ -35,12 +35,12 @@ impl Security {
     }
 
     /// The file with the certificate of the authority.
-    pub(crate) fn ca(&self) -> PathBuf {
+    pub fn ca(&self) -> PathBuf {
         self.path("ca", "crt")
     }
 
     /// What clients connect with.
-    pub(crate) fn identity(&self) -> Result<Identity> {
+    pub fn identity(&self) -> Result<Identity> {
         let ca = self.ca();
         Ok(Identity::open(Files { ca, own: None })?)
     }
@@ -63,7 +63,7 @@ impl Security {
     }
 
     /// Has the cluster ask everybody for a token from now on. Returns one with which all may be done.
-    pub(crate) async fn guard(&self, client: &Client) -> Result<String> {
+    pub async fn guard(&self, client: &Client) -> Result<String> {
         let secret = Secret::new(rand::random());
         let token = v1::CreateTokenRequest {
             name: "bench".to_owned(),

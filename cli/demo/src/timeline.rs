@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     fn year() -> Year {
-        Year::load(Path::new("../examples/flights/data")).unwrap()
+        Year::load(Path::new("../../examples/flights/data")).unwrap()
     }
 
     #[test]

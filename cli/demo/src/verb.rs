@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use covey_cli_core::error::CliError;
+
 use super::{DemoOptions, run};
-use crate::error::CliError;
 
 /// Options of `covey demo`.
 #[derive(Debug, clap::Args)]
@@ -25,7 +26,7 @@ pub struct Demo {
 }
 
 impl Demo {
-    pub(crate) async fn run(self) -> Result<(), CliError> {
+    pub async fn run(self) -> Result<(), CliError> {
         let options = DemoOptions {
             keep: self.keep,
             full: self.full,

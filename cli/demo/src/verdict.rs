@@ -124,7 +124,7 @@ fn quality(report: &Report) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::demo::report::tests::report;
+    use crate::report::tests::report;
 
     fn broken(change: impl FnOnce(&mut Report)) -> String {
         let mut report = report();

@@ -7,9 +7,9 @@ use covey_state::value::{DataType, Value};
 use covey_state::window::{Aggregate, Function, HOUR};
 use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer};
+use covey_state::Length;
 
 use super::source::empty_is_default;
-use covey_state::Length;
 
 /// Default limit for how far an event time may lie ahead of the cluster's clock, in microseconds.
 const FUTURE_TOLERANCE_DEFAULT: i64 = HOUR;

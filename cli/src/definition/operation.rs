@@ -9,6 +9,9 @@ use covey_proto::v1::spine;
 use covey_state::Timestamp;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use covey_state::Length;
+use covey_state::pipeline::GATE_METRICS;
+use covey_state::schedule::Cron;
 
 use super::ensemble;
 use super::program::RunDefinition;
@@ -17,9 +20,6 @@ use super::scaling::Replicas;
 use super::search::SearchDefinition;
 use super::source::empty_is_default;
 use crate::cell::{self, Setting};
-use covey_state::Length;
-use covey_state::pipeline::GATE_METRICS;
-use covey_state::schedule::Cron;
 
 /// A timestamp in RFC 3339, or a date, which means midnight UTC.
 #[derive(Debug, Clone, Copy, Deserialize)]

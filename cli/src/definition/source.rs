@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
+use covey_cli_core::error::CliError;
 
 use super::Kind;
-use crate::error::CliError;
 
 /// The file itself, or the YAML files of the folder, sorted by name.
 pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, CliError> {

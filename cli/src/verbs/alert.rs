@@ -4,12 +4,12 @@ use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::list_alert_rules_reply::Listed;
 use covey_state::Length;
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, moment, remark};
 
 use super::doctor::word;
 use crate::access::Access;
-use crate::clock::now;
-use crate::error::CliError;
-use crate::output::{Listing, moment, remark};
 
 /// Verbs of `covey alert`.
 #[derive(Debug, clap::Subcommand)]

@@ -7,13 +7,15 @@ mod prune;
 
 use std::path::PathBuf;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, remark};
+
 use crate::access::Access;
 use crate::definition::{self, Object};
-use crate::error::CliError;
-use crate::output::{Listing, Output, remark};
 
 pub(crate) use carry_out::carry_out;
 use covey_client::Client;
+
 use prune::Prunable;
 
 /// Options of `covey apply`.
@@ -70,7 +72,7 @@ impl Apply {
                 object.kind().name().into(),
                 object.name().into(),
                 changes[position].text().into(),
-                crate::output::version(version),
+                covey_cli_core::output::version(version),
             ]);
         })
         .await;
@@ -100,7 +102,7 @@ impl Apply {
                 kind.into(),
                 name.into(),
                 REMOVED.into(),
-                crate::output::version(0),
+                covey_cli_core::output::version(0),
             ]);
         }
         Ok(())

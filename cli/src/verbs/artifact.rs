@@ -11,9 +11,8 @@ use covey_state::Digest;
 use covey_state::plan::FILE_PARTS_MAX;
 use sha2::{Digest as _, Sha256};
 use tokio_stream::wrappers::ReceiverStream;
-
-use crate::error::CliError;
-use crate::progress;
+use covey_cli_core::error::CliError;
+use covey_cli_core::progress;
 use covey_client::Client;
 
 /// Bytes of a file in one message.

@@ -8,13 +8,13 @@ use covey_client::with_long_timeout;
 use covey_proto::v1;
 use covey_state::{Length, Timestamp};
 use serde_json::{Value as Json, json};
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, moment};
+use covey_client::Client;
 
 use crate::access::Access;
 use crate::cell::moment_option;
-use crate::clock::now;
-use crate::error::CliError;
-use crate::output::{Listing, moment};
-use covey_client::Client;
 
 /// Which records.
 #[derive(Debug, clap::Args)]

@@ -12,15 +12,15 @@ use covey_client::Client;
 use covey_files::moment_text;
 use covey_proto::v1;
 use covey_proto::v1::backup_part::Part;
+use covey_backup::sealed::{KeyFile, Keys};
+use covey_backup::shelf::{self, Shelf};
+use covey_backup::store::Store;
+use covey_backup::{Backup, FORMAT, Group, Manifest, describe_missing};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, moment, remark};
+use covey_cli_core::progress;
 
 use crate::access::Access;
-use crate::backup::sealed::{KeyFile, Keys};
-use crate::backup::shelf::{self, Shelf};
-use crate::backup::store::Store;
-use crate::backup::{Backup, FORMAT, Group, Manifest, describe_missing};
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, moment, remark};
-use crate::progress;
 use artifacts::References;
 use group_file::Receiving;
 pub(super) use replacement::Replacement;
@@ -217,7 +217,7 @@ enum Past {
 
 /// Writes a backup and returns its name.
 async fn create(client: &Client, (root, keys): (&Path, &Keys), past: Past) -> Result<String, CliError> {
-    let begun_at = moment_text(crate::clock::now().micros());
+    let begun_at = moment_text(covey_cli_core::clock::now().micros());
     // Colons are no part of names elsewhere.
     let name = begun_at
         .split('.')

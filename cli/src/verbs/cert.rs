@@ -7,9 +7,8 @@ use std::time::Duration;
 use covey_files::moment_text;
 use covey_state::Length;
 use covey_tls::{Authority, Error, Files, Holder, Identity, Invitation, Signed};
-
-use crate::error::{CliError, chain};
-use crate::output::{Card, Output, remark};
+use covey_cli_core::error::{CliError, chain};
+use covey_cli_core::output::{Card, Output, remark};
 
 /// The longest life of a certificate.
 const LIFE_MAX: i64 = 36_500 * 86_400 * 1_000_000;

@@ -4,11 +4,11 @@ use std::io::{IsTerminal as _, stdin};
 
 use covey_proto::v1;
 use covey_state::access::Secret;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, remark};
 
 use crate::access::Access;
 use crate::contexts::{Contexts, unknown};
-use crate::error::CliError;
-use crate::output::{Card, Listing, remark};
 
 /// Options of `covey login`.
 #[derive(Debug, clap::Args)]

@@ -9,13 +9,14 @@ use covey_proto::v1;
 use covey_proto::v1::spine::{FileSpine, Kind, ServedSpine, ViewSpine};
 use covey_state::Timestamp;
 use serde_json::{Map, Value as Json};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, moment, remark, warn};
+use covey_cli_core::progress;
+use covey_client::Client;
 
 use super::artifact;
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, moment, remark, warn};
-use crate::{cell, progress};
-use covey_client::Client;
+use crate::cell;
 use examples::Examples;
 
 /// Verbs of `covey dataset`.

@@ -8,13 +8,13 @@ use std::path::PathBuf;
 use covey_client::Client;
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{remark, say};
 
 use self::archive::Archive;
 use super::doctor;
 use super::node::node_listing;
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{remark, say};
 
 /// Verbs of `covey debug`.
 #[derive(Debug, clap::Subcommand)]

@@ -12,15 +12,15 @@ use covey_proto::v1::get_version_request::Which;
 use covey_state::served::RECORD_KEPT_MICROS;
 use covey_state::window::window_text;
 use serde_json::Value as Json;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, remark, say};
+use covey_cli_core::waiting::{Look, wait_for};
+use covey_client::Client;
+use covey_state::Length;
 
 use super::apply::Apply;
 use super::model::version_of;
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, remark, say};
-use crate::waiting::{Look, wait_for};
-use covey_client::Client;
-use covey_state::Length;
 use ensemble::EnsembleOptions;
 
 /// Options of `covey deploy`.
@@ -308,7 +308,7 @@ fn show(deployment: &v1::Deployment, output: Output) {
         replicas.row([
             replica.node.clone().into(),
             replica.state.clone().into(),
-            crate::output::version(replica.version),
+            covey_cli_core::output::version(replica.version),
             replica.predictions.into(),
             replica.restarts.into(),
             replica.error.clone().into(),

@@ -2,10 +2,10 @@
 
 use covey_proto::v1;
 use covey_proto::v1::Severity;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, remark, say};
 
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Listing, Output, remark, say};
 
 /// Options of `covey doctor`.
 #[derive(Debug, clap::Args)]

@@ -4,11 +4,11 @@ use covey_proto::v1;
 use covey_state::monitor::{FeatureScore, Monitor, STATISTICS, Statistic};
 use covey_state::window::window_text;
 use serde_json::Value as Json;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, measure, moment};
+use covey_client::Client;
 
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, measure, moment};
-use covey_client::Client;
 
 /// Verbs of `covey drift`.
 #[derive(Debug, clap::Subcommand)]

@@ -1,10 +1,10 @@
 //! `covey experiment`: named sets of runs.
 
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, moment};
 
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Listing, moment};
 
 /// Verbs of `covey experiment`.
 #[derive(Debug, clap::Subcommand)]

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::error::CliError;
+use covey_cli_core::error::CliError;
 
 /// The module of the Python package.
 const MODULE: &str = "covey.feast";

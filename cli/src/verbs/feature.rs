@@ -16,13 +16,13 @@ use covey_proto::convert::data_type;
 use covey_proto::v1;
 use covey_state::Value;
 use serde_json::Value as Json;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, moment};
+use covey_client::Client;
+use covey_files::Types;
 
 use crate::access::Access;
 use crate::cell;
-use crate::error::CliError;
-use crate::output::{Listing, moment};
-use covey_client::Client;
-use covey_files::Types;
 
 /// Verbs of `covey feature`.
 #[derive(Debug, clap::Subcommand)]

@@ -3,13 +3,13 @@
 use covey_client::with_long_timeout;
 use covey_proto::v1;
 use covey_proto::v1::list_groups_reply::Replica;
-
-use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, remark, say};
-use crate::waiting::{Look, wait_for};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, remark, say};
+use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
 use covey_state::Length;
+
+use crate::access::Access;
 
 /// Verbs of `covey group`.
 #[derive(Debug, clap::Subcommand)]

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use covey_proto::v1;
 use serde_json::{Map, Value as Json};
 use tokio::time::{Duration, Instant, sleep};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, measure, moment, version};
+use covey_cli_core::progress;
+use covey_client::Client;
+use covey_proto::metadata::{CHOSEN, VALUES_KEPT};
 
 use crate::access::Access;
 use crate::curve;
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, measure, moment, version};
-use crate::progress;
-use covey_client::Client;
-use covey_proto::metadata::{CHOSEN, VALUES_KEPT};
 
 /// How long to keep following a job while no node can be reached.
 const LOST_LIMIT: Duration = Duration::from_secs(60);

@@ -6,14 +6,14 @@ use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
 use covey_state::{DataType, Value};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, remark};
+use covey_cli_core::progress;
+use covey_files::{Batch, Others, Place, TableFile, Types, Wanted};
 
 use super::model::version_of;
 use super::predict::id_text;
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Card, Output, remark};
-use crate::progress;
-use covey_files::{Batch, Others, Place, TableFile, Types, Wanted};
 
 /// Labels per request.
 const LABELS_PER_REQUEST: usize = 1_000;

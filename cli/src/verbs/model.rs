@@ -16,11 +16,12 @@ use serde_json::{Map, Value as Json};
 pub(crate) use external::External;
 pub(crate) use import::{Import, Standing};
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, measure, moment, remark, version};
+use covey_client::Client;
+
 use super::{artifact, dataset::Named};
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, measure, moment, remark, version};
-use covey_client::Client;
 
 /// Verbs of `covey model`.
 #[derive(Debug, clap::Subcommand)]

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use covey_proto::v1;
-
-use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Card, Listing, remark};
-use crate::waiting::{Look, wait_for};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, remark};
+use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
 use covey_state::Length;
+
+use crate::access::Access;
 
 /// What a namespace is to survive, as it is typed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

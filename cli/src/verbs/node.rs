@@ -4,16 +4,16 @@ mod giving_up;
 mod joining;
 
 use covey_proto::v1;
-use giving_up::{GivesUp, wait_given_up};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, moment, remark, say};
+use covey_cli_core::waiting::{Look, wait_for};
+use covey_client::Client;
+use covey_state::Length;
 
+use giving_up::{GivesUp, wait_given_up};
 use super::cert::Folder;
 use super::status::state_text;
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Listing, moment, remark, say};
-use crate::waiting::{Look, wait_for};
-use covey_client::Client;
-use covey_state::Length;
 
 /// How a verb that moves replicas waits for the end of it.
 #[derive(Debug, clap::Args)]

@@ -3,14 +3,14 @@
 use covey_proto::v1;
 use covey_state::Timestamp;
 use covey_state::window::window_text;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, measure, moment, remark, version};
+use covey_cli_core::waiting::{Look, wait_for};
+use covey_client::Client;
+use covey_state::Length;
 
 use crate::access::Access;
 use crate::cell;
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, measure, moment, remark, version};
-use crate::waiting::{Look, wait_for};
-use covey_client::Client;
-use covey_state::Length;
 
 /// Verbs of `covey pipeline`.
 #[derive(Debug, clap::Subcommand)]

@@ -14,6 +14,8 @@ use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_proto::v1::predict_reply::AnsweredBy;
 use covey_state::{Timestamp, Value};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Output, remark};
 
 use super::dataset::Named;
 use super::feature::{AsOf, Rows};
@@ -21,12 +23,11 @@ use super::job;
 use crate::access::Access;
 use crate::cell;
 use crate::consistency;
-use crate::error::CliError;
-use crate::output::{Output, remark};
 use answers::Answers;
 pub(crate) use batch::{BatchPrediction, RowSource};
 use covey_client::Client;
 use covey_files::{Batch, TableFile, Wanted};
+
 use importance::Importance;
 use inputs::Inputs;
 

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 
 use covey_proto::v1;
 use covey_state::Timestamp;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Card;
+use covey_cli_core::progress;
 
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::Card;
-use crate::{cell, progress};
+use crate::cell;
 
 /// Verbs of `covey predictions`.
 #[derive(Debug, clap::Subcommand)]

@@ -1,12 +1,12 @@
 //! `covey rebalance`: computes a new placement of the groups, and prints which replicas move and why.
 
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, remark};
+use covey_state::Length;
 
 use super::node::wait_not_moving;
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Listing, remark};
-use covey_state::Length;
 
 /// Options of `covey rebalance`.
 #[derive(Debug, clap::Args)]

@@ -2,11 +2,11 @@
 
 use covey_proto::v1;
 use covey_state::Length;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, remark};
+use covey_cli_core::waiting::{Look, wait_for};
 
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Card, remark};
-use crate::waiting::{Look, wait_for};
 
 /// Options of `covey replication-factor`.
 #[derive(Debug, clap::Args)]

@@ -3,10 +3,10 @@
 use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::list_sources_reply::Listed;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, moment, remark};
 
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Listing, moment, remark};
 
 /// Verbs of `covey source`.
 #[derive(Debug, clap::Subcommand)]

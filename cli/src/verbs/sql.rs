@@ -7,11 +7,11 @@ mod tables;
 use std::time::Instant;
 
 use covey_state::Timestamp;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
 use crate::access::Access;
 use crate::cell;
-use crate::error::CliError;
-use crate::output::remark;
 use database::Database;
 
 /// Options of `covey sql`.

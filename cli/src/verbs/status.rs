@@ -5,12 +5,12 @@ use covey_proto::v1;
 use covey_state::ClusterVersion;
 use covey_state::window::DAY;
 use serde_json::Value as Json;
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, remark, say};
 
 use super::node::node_listing;
 use crate::access::Access;
-use crate::clock::now;
-use crate::error::CliError;
-use crate::output::{Card, Output, remark, say};
 
 /// How long before its end a certificate is worth a remark, in microseconds.
 const ENDS_SOON: i64 = 30 * DAY;

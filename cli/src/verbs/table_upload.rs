@@ -13,10 +13,10 @@ use covey_files::{Batch, TableFile, Types, Wanted, arrow_array, arrow_type};
 use covey_proto::v1;
 use covey_state::{DataType, Value};
 use tempfile::TempDir;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
 use super::artifact;
-use crate::error::CliError;
-use crate::output::remark;
 
 /// Rows read and written in one batch.
 const ROWS_AT_ONCE: usize = 8_192;

@@ -3,11 +3,11 @@
 use covey_proto::v1;
 use covey_state::access::Secret;
 use covey_state::{Length, Timestamp};
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, moment, remark};
 
 use crate::access::Access;
-use crate::clock::now;
-use crate::error::CliError;
-use crate::output::{Card, Listing, moment, remark};
 
 /// Verbs of `covey token`.
 #[derive(Debug, clap::Subcommand)]

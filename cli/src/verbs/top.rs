@@ -11,12 +11,12 @@ use covey_client::Client;
 use covey_proto::v1;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tonic::Status;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Output;
 
 use self::figures::Figures;
 use self::screen::Screen;
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::Output;
 
 /// How often the nodes are asked.
 const EVERY: Duration = Duration::from_secs(1);

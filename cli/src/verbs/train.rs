@@ -2,14 +2,14 @@
 
 use covey_ml::algorithm::ALGORITHMS;
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{remark, warn};
 
 use super::dataset::Named;
 use super::job;
 use crate::access::Access;
 use crate::cell::{self, Setting};
 use crate::definition::search::{self, SearchMethod};
-use crate::error::CliError;
-use crate::output::{remark, warn};
 
 /// Options of `covey train`.
 #[derive(Debug, clap::Args)]

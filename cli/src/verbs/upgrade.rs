@@ -2,10 +2,10 @@
 
 use covey_proto::v1;
 use covey_state::ClusterVersion;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, remark, say, warn};
 
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, remark, say, warn};
 
 /// What can be asked of an upgrade.
 #[derive(Debug, clap::Subcommand)]

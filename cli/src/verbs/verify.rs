@@ -3,15 +3,15 @@
 use covey_proto::v1;
 use covey_proto::v1::verify_group_reply::Reply;
 use serde_json::{Value as Json, json};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, remark};
+use covey_cli_core::progress;
+use covey_cli_core::waiting::{Look, wait_for};
+use covey_client::Client;
+use covey_state::Length;
 
 use super::group::group_number;
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::{Listing, remark};
-use crate::progress;
-use crate::waiting::{Look, wait_for};
-use covey_client::Client;
-use covey_state::Length;
 
 /// Options of `covey verify`.
 #[derive(Debug, clap::Args)]

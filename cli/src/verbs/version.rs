@@ -1,7 +1,7 @@
 //! `covey version`: the version of this binary.
 
-use crate::error::CliError;
-use crate::output::{Card, Output, say};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, say};
 
 /// Options of `covey version`.
 #[derive(Debug, clap::Args)]

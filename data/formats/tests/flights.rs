@@ -42,7 +42,7 @@ const TEXTS: [(&str, [&str; 3]); 4] = [
 
 /// What a model of the example predicts for the flights.
 fn predictions(file: &str) -> Vec<f64> {
-    let models = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/flights/models");
+    let models = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/flights/models");
     let model = ImportedModel::read(&fs::read(models.join(file)).unwrap()).unwrap();
     let column = |name: &str| {
         if let Some((_, values)) = NUMBERS.iter().find(|(known, _)| *known == name) {

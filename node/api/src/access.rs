@@ -11,12 +11,11 @@ use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use tracing::Instrument as _;
-
-use super::front::{Guard, arrival};
-use crate::access::{self as rules, Door, Wanted};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
+use covey_http::front::{Guard, arrival};
+use covey_auth::{Door, Wanted};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 /// Limit of pages of audit records that the caller has not read yet.
 const PAGES_MAX: usize = 4;
@@ -49,19 +48,19 @@ impl Access for AccessApi {
         let headers: &HeaderMap = request.metadata().as_ref();
         let proved = self.door.prove(headers, arrival(request.extensions()));
         let sender = proved.map_or_else(|_| sender(&request), |visitor| Ok(visitor.principal))?;
-        Ok(Response::new(rules::identity(&self.context, sender)))
+        Ok(Response::new(covey_auth::identity(&self.context, sender)))
     }
 
     async fn can_i(&self, request: Request<v1::CanIRequest>) -> Result<Response<v1::CanIReply>, Status> {
         let sender = sender(&request)?;
-        let reply = rules::can_i(&self.door, &self.context, &sender, request.into_inner())?;
+        let reply = covey_auth::can_i(&self.door, &self.context, &sender, request.into_inner())?;
         Ok(Response::new(reply))
     }
 
     async fn apply_role(&self, request: Request<v1::ApplyRoleRequest>) -> Result<Response<v1::Role>, Status> {
         let caller = Caller::of(&request);
         let role = Role::try_from(request.into_inner()).map_err(Failure::from)?;
-        let role = rules::apply_role(&self.context, &caller, role).await?;
+        let role = covey_auth::apply_role(&self.context, &caller, role).await?;
         Ok(Response::new(role.into()))
     }
 
@@ -70,7 +69,7 @@ impl Access for AccessApi {
         request: Request<v1::RemoveRoleRequest>,
     ) -> Result<Response<v1::RemoveRoleReply>, Status> {
         let caller = Caller::of(&request);
-        rules::remove_role(&self.context, &caller, request.into_inner().name).await?;
+        covey_auth::remove_role(&self.context, &caller, request.into_inner().name).await?;
         Ok(Response::new(v1::RemoveRoleReply {}))
     }
 
@@ -78,7 +77,7 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::ListRolesRequest>,
     ) -> Result<Response<v1::ListRolesReply>, Status> {
-        let roles = rules::roles(&self.context, &Caller::of(&request)).await?;
+        let roles = covey_auth::roles(&self.context, &Caller::of(&request)).await?;
         let roles = roles.into_iter().map(v1::Role::from).collect();
         Ok(Response::new(v1::ListRolesReply { roles }))
     }
@@ -89,7 +88,7 @@ impl Access for AccessApi {
     ) -> Result<Response<v1::RoleBinding>, Status> {
         let caller = Caller::of(&request);
         let binding = RoleBinding::try_from(request.into_inner()).map_err(Failure::from)?;
-        let binding = rules::apply_binding(&self.context, &caller, binding).await?;
+        let binding = covey_auth::apply_binding(&self.context, &caller, binding).await?;
         Ok(Response::new(binding.into()))
     }
 
@@ -98,7 +97,7 @@ impl Access for AccessApi {
         request: Request<v1::RemoveRoleBindingRequest>,
     ) -> Result<Response<v1::RemoveRoleBindingReply>, Status> {
         let caller = Caller::of(&request);
-        rules::remove_binding(&self.context, &caller, request.into_inner().name).await?;
+        covey_auth::remove_binding(&self.context, &caller, request.into_inner().name).await?;
         Ok(Response::new(v1::RemoveRoleBindingReply {}))
     }
 
@@ -106,7 +105,7 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::ListRoleBindingsRequest>,
     ) -> Result<Response<v1::ListRoleBindingsReply>, Status> {
-        let bindings = rules::bindings(&self.context, &Caller::of(&request)).await?;
+        let bindings = covey_auth::bindings(&self.context, &Caller::of(&request)).await?;
         let bindings = bindings.into_iter().map(v1::RoleBinding::from).collect();
         Ok(Response::new(v1::ListRoleBindingsReply { bindings }))
     }
@@ -118,7 +117,7 @@ impl Access for AccessApi {
         let caller = Caller::of(&request);
         let spec = TokenSpec::try_from(request.into_inner()).map_err(Failure::from)?;
         Ok(Response::new(
-            rules::create_token(&self.context, &caller, spec).await?,
+            covey_auth::create_token(&self.context, &caller, spec).await?,
         ))
     }
 
@@ -141,7 +140,7 @@ impl Access for AccessApi {
     ) -> Result<Response<v1::Token>, Status> {
         let (caller, name) = (Caller::of(&request), request.into_inner().name);
         Ok(Response::new(
-            rules::revoke_token(&self.context, &caller, name).await?,
+            covey_auth::revoke_token(&self.context, &caller, name).await?,
         ))
     }
 
@@ -149,7 +148,7 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::ListTokensRequest>,
     ) -> Result<Response<v1::ListTokensReply>, Status> {
-        let tokens = rules::tokens(&self.context, &Caller::of(&request)).await?;
+        let tokens = covey_auth::tokens(&self.context, &Caller::of(&request)).await?;
         Ok(Response::new(v1::ListTokensReply { tokens }))
     }
 
@@ -157,7 +156,7 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::GetAccessSettingsRequest>,
     ) -> Result<Response<v1::AccessSettings>, Status> {
-        let settings = rules::settings(&self.context, &Caller::of(&request)).await?;
+        let settings = covey_auth::settings(&self.context, &Caller::of(&request)).await?;
         Ok(Response::new(settings.into()))
     }
 
@@ -167,7 +166,7 @@ impl Access for AccessApi {
     ) -> Result<Response<v1::AccessSettings>, Status> {
         let caller = Caller::of(&request);
         let wanted = request.into_inner().into();
-        let settings = rules::configure(&self.context, &caller, wanted).await?;
+        let settings = covey_auth::configure(&self.context, &caller, wanted).await?;
         Ok(Response::new(settings.into()))
     }
 }
@@ -184,7 +183,7 @@ impl Audit for AccessApi {
         let wanted = Wanted::try_from(request.into_inner())?;
         let (replies, receiver) = tokio::sync::mpsc::channel(PAGES_MAX);
         let listing = async move {
-            if let Err(failure) = rules::list_audit(&context, &caller, &wanted, &replies).await {
+            if let Err(failure) = covey_auth::list_audit(&context, &caller, &wanted, &replies).await {
                 // An error means that the caller has closed the stream and needs no answer.
                 let _ = replies.send(Err(failure.into())).await;
             }
@@ -197,7 +196,7 @@ impl Audit for AccessApi {
         &self,
         request: Request<v1::VerifyAuditRequest>,
     ) -> Result<Response<v1::VerifyAuditReply>, Status> {
-        let reply = rules::verify_audit(&self.context, &Caller::of(&request)).await?;
+        let reply = covey_auth::verify_audit(&self.context, &Caller::of(&request)).await?;
         Ok(Response::new(reply))
     }
 
@@ -206,7 +205,7 @@ impl Audit for AccessApi {
         request: Request<v1::ListNewestAuditRequest>,
     ) -> Result<Response<v1::ListAuditReply>, Status> {
         let caller = Caller::of(&request);
-        let records = rules::newest_audit(&self.context, &caller, request.into_inner().limit).await?;
+        let records = covey_auth::newest_audit(&self.context, &caller, request.into_inner().limit).await?;
         Ok(Response::new(v1::ListAuditReply { records }))
     }
 }

@@ -5,11 +5,10 @@ use covey_proto::v1::alerting_server::Alerting;
 use covey_state::Timestamp;
 use covey_state::alerting::AlertRule;
 use tonic::{Request, Response, Status};
-
-use crate::alerts;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
+use covey_ops::alerts;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 /// The implementation of the service.
 pub struct AlertingApi {

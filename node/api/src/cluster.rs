@@ -9,11 +9,11 @@ use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use tracing::Instrument as _;
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::membership::{Meeting, activity, groups, namespaces, operate, replication, report};
-use crate::{backup, cost, doctor, upgrade, verify};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_membership::{Meeting, activity, groups, namespaces, operate, replication, report};
+use covey_membership::{backup, upgrade, verify};
+use covey_ops::{cost, doctor};
 
 /// Limit of progress messages that the caller has not read yet.
 const PROGRESS_MAX: usize = 16;

@@ -9,10 +9,10 @@ use covey_state::access::{ADMIN, AccessCommand};
 use covey_state::alerting::AlertCommand;
 use covey_state::pipeline::Pipeline;
 use tonic::{Request, Response, Status};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 use crate::rehearsal;
 
 /// The implementation of the service.

@@ -1,6 +1,6 @@
 //! The gRPC service `Features`.
 
-pub(super) mod pushes;
+pub(crate) mod pushes;
 mod vectors;
 
 use std::pin::Pin;
@@ -15,32 +15,32 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 use uuid::Uuid;
+use covey_http::arrow_table::{self, Form};
+use covey_http::front::Guard;
+use covey_http::masked;
+use covey_auth::{Sight, spine_view};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_ops::erasure;
+use covey_runtime::error::{Failure, readable};
+use covey_features::catalog::{self, Declarations};
+use covey_features::consistency::Freshness;
+use covey_features::online::{self, OnlineRead};
+use covey_features::push;
+use covey_features::scan::{Extent, Scan};
+use covey_features::{dataset, dead_letters, load, nearest, profile};
+use covey_runtime::rows::TableRows;
 
 use self::pushes::{broken_stream, push_of, push_reply};
-use super::arrow_table::{self, Form};
-use super::front::Guard;
-use super::masked;
-use crate::access::{Sight, spine_view};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::erasure;
-use crate::error::{Failure, readable};
-use crate::features::catalog::{self, Declarations};
-use crate::features::consistency::Freshness;
-use crate::features::online::{self, OnlineRead};
-use crate::features::push;
-use crate::features::scan::{Extent, Scan};
-use crate::features::{dataset, dead_letters, load, nearest, profile};
-use crate::rows::TableRows;
 
 /// The largest message: a push with many rows.
-pub(super) const REQUEST_BYTES_MAX: usize = 64 << 20;
+pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 20;
 /// Limit of progress messages of a build that the caller has not read yet.
 const PROGRESS_MAX: usize = 16;
 
 /// The implementation of the service.
 #[derive(Clone)]
-pub(crate) struct FeaturesApi {
+pub struct FeaturesApi {
     ctx: Context,
 }
 
@@ -51,7 +51,7 @@ impl FeaturesApi {
     }
 
     /// The gRPC service of a running node.
-    pub(crate) fn server(ctx: Context) -> FeaturesServer<Self> {
+    pub fn server(ctx: Context) -> FeaturesServer<Self> {
         FeaturesServer::new(Self { ctx }).max_decoding_message_size(REQUEST_BYTES_MAX)
     }
 }
@@ -307,7 +307,7 @@ impl Features for FeaturesApi {
 }
 
 /// Begins to read the rows of a view, without the personal data that the caller may not see.
-pub(super) async fn scan(
+pub async fn scan(
     ctx: &Context,
     caller: &Caller,
     asked: v1::ReadRowsRequest,

@@ -15,16 +15,17 @@ use futures::stream::{self, Stream, StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
+use covey_http::arrow_table;
+use covey_http::front::Guard;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::push::{self, Pushed};
+use covey_features::{catalog, schema};
+use covey_features::scan::columns;
 
-use super::arrow_table;
-use super::features::pushes::{broken_stream, push_of, push_reply};
-use super::features::{REQUEST_BYTES_MAX, scan};
-use super::front::Guard;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::push::{self, Pushed};
-use crate::features::{catalog, scan::columns, schema};
+use crate::features::pushes::{broken_stream, push_of, push_reply};
+use crate::features::{REQUEST_BYTES_MAX, scan};
 
 /// The type of a descriptor that is a path.
 const PATH: i32 = 1;
@@ -35,13 +36,13 @@ const REFUSED_MAX: usize = 100;
 type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The implementation of the service.
-pub(crate) struct FlightApi {
+pub struct FlightApi {
     ctx: Context,
 }
 
 impl FlightApi {
     /// The gRPC service of a running node.
-    pub(crate) fn server(ctx: Context) -> FlightServiceServer<Self> {
+    pub fn server(ctx: Context) -> FlightServiceServer<Self> {
         FlightServiceServer::new(Self { ctx }).max_decoding_message_size(REQUEST_BYTES_MAX)
     }
 

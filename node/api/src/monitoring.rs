@@ -1,7 +1,6 @@
 //! The gRPC service `covey.v1.Monitoring`: converts requests and replies for drift monitoring and pipelines.
 
 use std::pin::Pin;
-
 use std::sync::Arc;
 
 use covey_proto::v1;
@@ -12,22 +11,22 @@ use covey_state::monitor::Monitor;
 use covey_state::pipeline::Pipeline;
 use futures::{Stream, TryStreamExt};
 use tonic::{Request, Response, Status};
-
-use super::front::Guard;
-use super::masked;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::{drift, export, pipelines, programs, serving};
+use covey_http::front::Guard;
+use covey_http::masked;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_batch::export;
+use covey_training::{pipelines, programs};
 
 /// The implementation of the service.
-pub(crate) struct MonitoringApi {
+pub struct MonitoringApi {
     context: Context,
 }
 
 impl MonitoringApi {
     /// The service of a running node.
-    pub(crate) fn new(context: Context) -> Self {
+    pub fn new(context: Context) -> Self {
         Self { context }
     }
 }
@@ -40,7 +39,7 @@ impl Monitoring for MonitoringApi {
     ) -> Result<Response<v1::Monitor>, Status> {
         let caller = Caller::of(&request);
         let monitor = Monitor::from(request.into_inner().monitor.unwrap_or_default());
-        let monitor = drift::apply_monitor(&self.context, &caller, monitor).await?;
+        let monitor = covey_drift::apply_monitor(&self.context, &caller, monitor).await?;
         Ok(Response::new(monitor.into()))
     }
 
@@ -48,7 +47,7 @@ impl Monitoring for MonitoringApi {
         &self,
         _: Request<v1::ListMonitorsRequest>,
     ) -> Result<Response<v1::ListMonitorsReply>, Status> {
-        let monitors = drift::monitors(&self.context)
+        let monitors = covey_drift::monitors(&self.context)
             .into_iter()
             .map(v1::Monitor::from)
             .collect();
@@ -60,7 +59,7 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListDriftReply>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
-        let reports = drift::reports(&self.context, &caller, &request.into_inner().deployment).await?;
+        let reports = covey_drift::reports(&self.context, &caller, &request.into_inner().deployment).await?;
         let reports = masked::drift(&self.context, &caller, reports, &sight).await?;
         Ok(Response::new(v1::ListDriftReply { reports }))
     }
@@ -70,7 +69,7 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::ListAlertsReply>, Status> {
         let caller = Caller::of(&request);
-        let alerts = drift::alerts(&self.context, &caller, &request.into_inner().deployment).await?;
+        let alerts = covey_drift::alerts(&self.context, &caller, &request.into_inner().deployment).await?;
         Ok(Response::new(v1::ListAlertsReply { alerts }))
     }
 
@@ -79,7 +78,7 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::FlushDriftRequest>,
     ) -> Result<Response<v1::FlushDriftReply>, Status> {
         let caller = Caller::of(&request);
-        let rows = drift::flush_everywhere(&self.context, &caller, &request.into_inner().deployment).await?;
+        let rows = covey_drift::flush_everywhere(&self.context, &caller, &request.into_inner().deployment).await?;
         Ok(Response::new(v1::FlushDriftReply { rows }))
     }
 
@@ -95,7 +94,7 @@ impl Monitoring for MonitoringApi {
         } = request.into_inner();
         let id = request_id_of(&request_id, &caller)?;
         let labels = labels.into_iter().map(|label| (label.id, label.label)).collect();
-        let reply = drift::record_labels(&self.context, &caller, &deployment, labels, id).await?;
+        let reply = covey_drift::record_labels(&self.context, &caller, &deployment, labels, id).await?;
         Ok(Response::new(reply))
     }
 
@@ -104,7 +103,7 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::GetPerformanceReply>, Status> {
         let caller = Caller::of(&request);
-        let windows = drift::performance(&self.context, &caller, &request.into_inner().deployment).await?;
+        let windows = covey_drift::performance(&self.context, &caller, &request.into_inner().deployment).await?;
         Ok(Response::new(v1::GetPerformanceReply { windows }))
     }
 
@@ -126,7 +125,7 @@ impl Monitoring for MonitoringApi {
     ) -> Result<Response<v1::RemoveMonitorReply>, Status> {
         let caller = Caller::of(&request);
         let v1::RemoveMonitorRequest { deployment, name } = request.into_inner();
-        serving::unwatch(&self.context, &caller, &deployment, name).await?;
+        covey_serving::unwatch(&self.context, &caller, &deployment, name).await?;
         Ok(Response::new(v1::RemoveMonitorReply {}))
     }
 

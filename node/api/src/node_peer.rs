@@ -16,16 +16,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
-
-use crate::artifacts::{Check, WriteKind};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::Failure;
-use crate::membership::{Membership, activity, report};
-use crate::peers::MESSAGE_BYTES_MAX;
-use crate::serving::ReplicaTable;
-use crate::{backup, batch, cost, doctor, drift, erasure, features, serving, training};
+use covey_runtime::artifacts::{Check, WriteKind};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_membership::{Membership, activity, report};
+use covey_runtime::peers::MESSAGE_BYTES_MAX;
+use covey_serving::ReplicaTable;
+use covey_membership::backup;
+use covey_ops::{cost, doctor, erasure};
 
 /// The implementation of the service.
 #[derive(Clone)]
@@ -137,7 +137,7 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::ReadFeaturesRequest>,
     ) -> Result<Response<node_v1::ReadFeaturesReply>, Status> {
         let caller = Caller::of(&request);
-        let reply = features::group::serve(&self.context, &caller, request.into_inner()).await?;
+        let reply = covey_features::group::serve(&self.context, &caller, request.into_inner()).await?;
         Ok(Response::new(reply))
     }
 
@@ -146,7 +146,7 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::TrainRequest>,
     ) -> Result<Response<node_v1::TrainReply>, Status> {
         Ok(Response::new(
-            training::train(&self.context, request.into_inner()).await?,
+            covey_training::train(&self.context, request.into_inner()).await?,
         ))
     }
 
@@ -156,7 +156,7 @@ impl NodePeer for NodePeerApi {
         &self,
         request: Request<Streaming<node_v1::GrowRequest>>,
     ) -> Result<Response<Self::GrowStream>, Status> {
-        let replies = training::grow(self.context.clone(), request.into_inner());
+        let replies = covey_training::grow(self.context.clone(), request.into_inner());
         Ok(Response::new(replies))
     }
 
@@ -165,7 +165,7 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::PredictPieceRequest>,
     ) -> Result<Response<node_v1::PredictPieceReply>, Status> {
         Ok(Response::new(
-            batch::predict_piece(&self.context, request.into_inner()).await?,
+            covey_batch::predict_piece(&self.context, request.into_inner()).await?,
         ))
     }
 
@@ -173,7 +173,7 @@ impl NodePeer for NodePeerApi {
         &self,
         request: Request<node_v1::TellProgressRequest>,
     ) -> Result<Response<node_v1::TellProgressReply>, Status> {
-        let progress = training::tell_progress(&self.context, &request.into_inner().job);
+        let progress = covey_training::tell_progress(&self.context, &request.into_inner().job);
         Ok(Response::new(node_v1::TellProgressReply { progress }))
     }
 
@@ -182,7 +182,7 @@ impl NodePeer for NodePeerApi {
         request: Request<node_v1::FlushDriftRequest>,
     ) -> Result<Response<node_v1::FlushDriftReply>, Status> {
         Ok(Response::new(
-            drift::flush_here(&self.context, request.into_inner()).await?,
+            covey_drift::flush_here(&self.context, request.into_inner()).await?,
         ))
     }
 
@@ -191,10 +191,10 @@ impl NodePeer for NodePeerApi {
         request: Request<v1::PredictRequest>,
     ) -> Result<Response<v1::PredictReply>, Status> {
         let caller = Caller::of(&request);
-        let look_up = || serving::replica_table(&self.context);
+        let look_up = || covey_serving::replica_table(&self.context);
         let replica_table = self.replica_table.get_or_try_init(look_up).await?;
         let request = request.into_inner();
-        Ok(serving::predict_here(&self.context, replica_table, &caller, request).await?)
+        Ok(covey_serving::predict_here(&self.context, replica_table, &caller, request).await?)
     }
 
     async fn await_catalog(
@@ -223,7 +223,7 @@ impl NodePeer for NodePeerApi {
         &self,
         _: Request<node_v1::ReportRequest>,
     ) -> Result<Response<node_v1::ReportReply>, Status> {
-        let deployments = serving::report(&self.context).await.unwrap_or_default();
+        let deployments = covey_serving::report(&self.context).await.unwrap_or_default();
         Ok(Response::new(node_v1::ReportReply {
             deployments,
             ..report::of_this_node(&self.context)

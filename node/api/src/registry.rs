@@ -8,15 +8,14 @@ use covey_state::Timestamp;
 use covey_state::registry::{Artifact, Model, ModelVersion, ProtectionCommand, ProtectionStep, VersionSpec};
 use futures::stream::{BoxStream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
-
-use super::front::Guard;
-use super::masked;
-use crate::artifacts::Upload;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::import::{self, Import};
-use crate::registry::{self, AliasChange};
+use covey_http::front::Guard;
+use covey_http::masked;
+use covey_runtime::artifacts::Upload;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_registry::import::{self, Import};
+use covey_registry::registry::{self, AliasChange};
 
 /// The implementation of the service.
 pub struct RegistryApi {

@@ -10,10 +10,9 @@ use covey_state::topology::Placement;
 use covey_state::{
     ClusterVersion, Command, Fault, GroupId, Key, Position, Rejection, Request, StateReader as _, Timestamp,
 };
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 /// For each command, why it would be refused after those before it; `None` if it would not.
 pub(crate) async fn refusals(

@@ -6,17 +6,16 @@ use covey_state::deployment::Deployment;
 use covey_state::rollout::Order;
 use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status};
-
-use super::arrow_table;
-use super::front::Guard;
-use super::masked;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::serving::{self, PredictQuery, ReplicaTable};
+use covey_http::arrow_table;
+use covey_http::front::Guard;
+use covey_http::masked;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_serving::{PredictQuery, ReplicaTable};
 
 /// The implementation of the service.
-pub(crate) struct ServingApi {
+pub struct ServingApi {
     context: Context,
     /// Looked up once, so that predictions need no lookup.
     replica_table: OnceCell<ReplicaTable>,
@@ -24,7 +23,7 @@ pub(crate) struct ServingApi {
 
 impl ServingApi {
     /// The service of a running node.
-    pub(crate) fn new(context: Context) -> Self {
+    pub fn new(context: Context) -> Self {
         Self {
             context,
             replica_table: OnceCell::new(),
@@ -41,7 +40,7 @@ impl Serving for ServingApi {
         let caller = Caller::of(&request);
         let spec = request.into_inner().spec.unwrap_or_default();
         let spec = Deployment::try_from(spec).map_err(Failure::from)?;
-        let record = serving::apply(&self.context, &caller, spec).await?;
+        let record = covey_serving::apply(&self.context, &caller, spec).await?;
         Ok(Response::new(record.into()))
     }
 
@@ -50,7 +49,7 @@ impl Serving for ServingApi {
         request: Request<v1::RemoveDeploymentRequest>,
     ) -> Result<Response<v1::RemoveDeploymentReply>, Status> {
         let caller = Caller::of(&request);
-        serving::remove(&self.context, &caller, request.into_inner().name).await?;
+        covey_serving::remove(&self.context, &caller, request.into_inner().name).await?;
         Ok(Response::new(v1::RemoveDeploymentReply {}))
     }
 
@@ -59,7 +58,7 @@ impl Serving for ServingApi {
         request: Request<v1::ListDeploymentsRequest>,
     ) -> Result<Response<v1::ListDeploymentsReply>, Status> {
         let caller = Caller::of(&request);
-        let deployments = serving::list(&self.context, &caller, &request.into_inner().name).await?;
+        let deployments = covey_serving::list(&self.context, &caller, &request.into_inner().name).await?;
         Ok(Response::new(v1::ListDeploymentsReply { deployments }))
     }
 
@@ -70,13 +69,13 @@ impl Serving for ServingApi {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let replica_table = self
             .replica_table
-            .get_or_try_init(|| serving::replica_table(&self.context))
+            .get_or_try_init(|| covey_serving::replica_table(&self.context))
             .await?;
         let mut request = request.into_inner();
         let room = (&self.context.memory.requests, &caller);
         let form = arrow_table::unpack(room, "rows", &mut request.rows)?;
         let query = PredictQuery::from_wire(request)?;
-        let reply = serving::predict(&self.context, replica_table, &caller, &query).await?;
+        let reply = covey_serving::predict(&self.context, replica_table, &caller, &query).await?;
         let mut reply = masked::prediction(reply, &sight);
         reply.features = form.give(reply.features)?;
         Ok(Response::new(reply))
@@ -89,7 +88,7 @@ impl Serving for ServingApi {
         let caller = Caller::of(&request);
         let request = request.into_inner();
         let order = Order::try_from(request.order()).map_err(Failure::from)?;
-        let status = serving::steer(&self.context, &caller, &request.name, (order, request.reason)).await?;
+        let status = covey_serving::steer(&self.context, &caller, &request.name, (order, request.reason)).await?;
         Ok(Response::new(status))
     }
 }

@@ -4,11 +4,10 @@ use covey_proto::convert::required;
 use covey_proto::v1;
 use covey_proto::v1::sources_server::Sources;
 use tonic::{Request, Response, Status};
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::sources;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::sources;
 
 /// The implementation of the service.
 pub struct SourcesApi {

@@ -12,12 +12,11 @@ use covey_state::tracking::{
 };
 use covey_state::{Key, Timestamp};
 use tonic::{Request, Response, Status};
-
-use super::front::Guard;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::tracking::{self, PAGE_POINTS_MAX};
+use covey_http::front::Guard;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_tracking::PAGE_POINTS_MAX;
 
 /// The runs in a page if the request does not say how many.
 const PAGE_RUNS: usize = 100;
@@ -35,8 +34,8 @@ impl TrackingApi {
 
     /// A run in the form of the API.
     async fn shown(&self, caller: &Caller, id: &str) -> Result<Response<v1::Run>, Failure> {
-        let run = tracking::run(&self.context, caller, id).await?;
-        let experiment = tracking::experiment(&self.context, caller, run.run.experiment).await?;
+        let run = covey_tracking::run(&self.context, caller, id).await?;
+        let experiment = covey_tracking::experiment(&self.context, caller, run.run.experiment).await?;
         Ok(Response::new(in_experiment(run, experiment.name)))
     }
 
@@ -45,15 +44,15 @@ impl TrackingApi {
         if experiment.is_empty() {
             return Ok(());
         }
-        let found = tracking::run(&self.context, caller, run).await?.run.experiment;
-        match tracking::experiment(&self.context, caller, found).await? {
+        let found = covey_tracking::run(&self.context, caller, run).await?.run.experiment;
+        match covey_tracking::experiment(&self.context, caller, found).await? {
             known if known.name == experiment => Ok(()),
             _ => Err(Failure::not_found("run", run)),
         }
     }
 
     async fn experiments(&self, caller: &Caller, names: &[String]) -> Result<Vec<Experiment>, Failure> {
-        let mut known = tracking::experiments(&self.context, caller).await?;
+        let mut known = covey_tracking::experiments(&self.context, caller).await?;
         for name in names {
             if !known.iter().any(|experiment| experiment.name == *name) {
                 return Err(Failure::not_found("experiment", name));
@@ -124,7 +123,7 @@ impl Tracking for TrackingApi {
         &self,
         request: Request<v1::ListExperimentsRequest>,
     ) -> Result<Response<v1::ListExperimentsReply>, Status> {
-        let mut experiments = tracking::experiments(&self.context, &Caller::of(&request)).await?;
+        let mut experiments = covey_tracking::experiments(&self.context, &Caller::of(&request)).await?;
         let with_deleted = request.into_inner().deleted;
         experiments.retain(|experiment| with_deleted || experiment.deleted_at.is_none());
         let experiments = experiments.into_iter().map(v1::Experiment::from).collect();
@@ -137,8 +136,8 @@ impl Tracking for TrackingApi {
     ) -> Result<Response<v1::Experiment>, Status> {
         let caller = Caller::of(&request);
         let v1::CreateExperimentRequest { name, tags } = request.into_inner();
-        let about = tracking::About { tags, files_at: None };
-        let experiment = tracking::create_experiment(&self.context, &caller, &name, about).await?;
+        let about = covey_tracking::About { tags, files_at: None };
+        let experiment = covey_tracking::create_experiment(&self.context, &caller, &name, about).await?;
         Ok(Response::new(experiment.into()))
     }
 
@@ -149,11 +148,11 @@ impl Tracking for TrackingApi {
         let caller = Caller::of(&request);
         let v1::ChangeExperimentRequest { name, change } = request.into_inner();
         let change = change_of(change)?;
-        let id = tracking::experiment_named(&self.context, &caller, &name)
+        let id = covey_tracking::experiment_named(&self.context, &caller, &name)
             .await?
             .id;
-        tracking::change_experiment(&self.context, &caller, id, change).await?;
-        let experiment = tracking::experiment(&self.context, &caller, id).await?;
+        covey_tracking::change_experiment(&self.context, &caller, id, change).await?;
+        let experiment = covey_tracking::experiment(&self.context, &caller, id).await?;
         Ok(Response::new(experiment.into()))
     }
 
@@ -164,8 +163,8 @@ impl Tracking for TrackingApi {
             "" => Experiment::DEFAULT_NAME,
             name => name,
         };
-        let experiment = tracking::experiment_named(&self.context, &caller, experiment).await?;
-        let id = tracking::new_id(&caller, RunKind::Run);
+        let experiment = covey_tracking::experiment_named(&self.context, &caller, experiment).await?;
+        let id = covey_tracking::new_id(&caller, RunKind::Run);
         let name = if request.name.is_empty() {
             format!("run-{}", &id[..8])
         } else {
@@ -178,7 +177,7 @@ impl Tracking for TrackingApi {
             logged: batch(request.params, request.tags, Vec::new()),
             ..RunSpec::new(id)
         };
-        let run = tracking::create_run(&self.context, &caller, spec).await?;
+        let run = covey_tracking::create_run(&self.context, &caller, spec).await?;
         Ok(Response::new(in_experiment(run, experiment.name)))
     }
 
@@ -195,7 +194,7 @@ impl Tracking for TrackingApi {
         let (context, run) = (&self.context, &request.run);
         self.check(&caller, run, &request.experiment).await?;
         if request.deleted == Some(false) {
-            tracking::restore_run(context, &caller, run).await?;
+            covey_tracking::restore_run(context, &caller, run).await?;
         }
         let status = run_status(request.status).map_err(Failure::from)?;
         let ends = status
@@ -207,13 +206,13 @@ impl Tracking for TrackingApi {
             name: (!request.name.is_empty()).then_some(request.name),
         };
         if update != RunUpdate::default() {
-            tracking::update_run(context, &caller, run, update).await?;
+            covey_tracking::update_run(context, &caller, run, update).await?;
         }
         for tag in &request.remove_tags {
-            tracking::remove_tag(context, &caller, run, tag).await?;
+            covey_tracking::remove_tag(context, &caller, run, tag).await?;
         }
         if request.deleted == Some(true) {
-            tracking::delete_run(context, &caller, run).await?;
+            covey_tracking::delete_run(context, &caller, run).await?;
         }
         Ok(self.shown(&caller, run).await?)
     }
@@ -226,7 +225,7 @@ impl Tracking for TrackingApi {
         let request = request.into_inner();
         self.check(&caller, &request.run, &request.experiment).await?;
         let batch = batch(request.params, request.tags, request.points);
-        tracking::log(&self.context, &caller, &request.run, batch).await?;
+        covey_tracking::log(&self.context, &caller, &request.run, batch).await?;
         Ok(Response::new(v1::LogBatchReply {}))
     }
 
@@ -239,7 +238,7 @@ impl Tracking for TrackingApi {
         let experiments = self.experiments(&caller, &request.experiments).await?;
         let search = search_of(&request, &experiments)?;
         let page = (page_size(request.limit, PAGE_RUNS), request.page_token.as_str());
-        let page = tracking::search(&self.context, &caller, &search, page).await?;
+        let page = covey_tracking::search(&self.context, &caller, &search, page).await?;
         let names: BTreeMap<u64, String> = experiments
             .into_iter()
             .map(|known| (known.id, known.name))
@@ -265,7 +264,7 @@ impl Tracking for TrackingApi {
             page_size(request.limit, PAGE_POINTS_MAX),
             request.page_token.as_str(),
         );
-        let page = tracking::history(&self.context, &caller, (&request.run, &request.metric), page).await?;
+        let page = covey_tracking::history(&self.context, &caller, (&request.run, &request.metric), page).await?;
         Ok(Response::new(v1::GetMetricHistoryReply {
             points: page.items.into_iter().map(v1::MetricPoint::from).collect(),
             next_page_token: page.next.unwrap_or_default(),
@@ -279,7 +278,7 @@ impl Tracking for TrackingApi {
         let caller = Caller::of(&request);
         let request = request.into_inner();
         self.check(&caller, &request.run, &request.experiment).await?;
-        let entries = tracking::files(&self.context, &caller, &request.run, &request.folder).await?;
+        let entries = covey_tracking::files(&self.context, &caller, &request.run, &request.folder).await?;
         let entries = entries.into_iter().map(v1::RunFileEntry::from).collect();
         Ok(Response::new(v1::ListRunFilesReply { entries }))
     }
@@ -294,7 +293,7 @@ impl Tracking for TrackingApi {
         self.check(&caller, &request.run, &request.experiment).await?;
         let content = Artifact::try_from(request.content.unwrap_or_default()).map_err(Failure::from)?;
         files.check_inputs(std::slice::from_ref(&content)).await?;
-        tracking::put_file(&self.context, &caller, (&request.run, &request.path), content).await?;
+        covey_tracking::put_file(&self.context, &caller, (&request.run, &request.path), content).await?;
         Ok(Response::new(v1::PutRunFileReply {}))
     }
 
@@ -306,7 +305,7 @@ impl Tracking for TrackingApi {
         let files = Guard::files(request.extensions())?;
         let request = request.into_inner();
         self.check(&caller, &request.run, &request.experiment).await?;
-        let file = tracking::file(&self.context, &caller, &request.run, &request.path).await?;
+        let file = covey_tracking::file(&self.context, &caller, &request.run, &request.path).await?;
         files.expect_download(&Key::RunFile(request.run, request.path), &file.content);
         Ok(Response::new(file.content.into()))
     }

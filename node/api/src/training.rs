@@ -8,15 +8,14 @@ use covey_proto::v1::training_server::Training;
 use covey_state::job::{Job, JobSpec};
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
-
-use super::front::Guard;
-use super::masked::{self, HiddenInJob};
-use crate::access::Sight;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::dataset;
-use crate::{batch, programs, training};
+use covey_http::front::Guard;
+use covey_http::masked::{self, HiddenInJob};
+use covey_auth::Sight;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::dataset;
+use covey_training::programs;
 
 /// How often the state of a watched job is read.
 const WATCH_EVERY: Duration = Duration::from_millis(200);
@@ -105,9 +104,9 @@ impl Training for TrainingApi {
             let guard = guard.ok_or_else(|| Failure::invalid("spec.run", "nobody is known to send it"))?;
             programs::submit(&self.context, (&caller, &guard.visitor().principal), &id, spec).await?
         } else if spec.batch.is_some() {
-            batch::submit(&self.context, &caller, &id, spec).await?
+            covey_batch::submit(&self.context, &caller, &id, spec).await?
         } else {
-            training::submit(&self.context, &caller, &id, spec).await?
+            covey_training::submit(&self.context, &caller, &id, spec).await?
         };
         let warnings = self.warnings(&caller, &job.spec).await;
         Ok(Response::new(v1::Job {
@@ -118,8 +117,8 @@ impl Training for TrainingApi {
 
     async fn get_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
-        let job = training::job(&self.context, &caller, &request.into_inner().id).await?;
-        let progress = training::progress(&self.context, &job).await;
+        let job = covey_training::job(&self.context, &caller, &request.into_inner().id).await?;
+        let progress = covey_training::progress(&self.context, &job).await;
         let shown = self.shown(&caller, job, &sight).await?;
         Ok(Response::new(v1::Job { progress, ..shown }))
     }
@@ -132,7 +131,7 @@ impl Training for TrainingApi {
     ) -> Result<Response<Self::WatchJobStream>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let id = request.into_inner().id;
-        let first = training::job(&self.context, &Caller::internal("watch"), &id).await?;
+        let first = covey_training::job(&self.context, &Caller::internal("watch"), &id).await?;
         let hidden = self.hidden_in(&caller, &first, &sight).await?;
         let watch = Watch {
             context: self.context.clone(),
@@ -155,7 +154,7 @@ impl Training for TrainingApi {
     ) -> Result<Response<v1::ListJobsReply>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let mut jobs = Vec::new();
-        for job in training::jobs(&self.context, &caller).await? {
+        for job in covey_training::jobs(&self.context, &caller).await? {
             jobs.push(without_chunks(self.shown(&caller, job, &sight).await?));
         }
         Ok(Response::new(v1::ListJobsReply { jobs }))
@@ -163,7 +162,7 @@ impl Training for TrainingApi {
 
     async fn cancel_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
-        let job = training::cancel(&self.context, &caller, &request.into_inner().id).await?;
+        let job = covey_training::cancel(&self.context, &caller, &request.into_inner().id).await?;
         if job.spec.run.is_some() && job.epoch > 0 {
             // Its node does that, too, unless it has died.
             programs::revoke_tokens(&self.context, &job).await?;
@@ -172,7 +171,7 @@ impl Training for TrainingApi {
     }
 
     async fn get_job_log(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::JobLog>, Status> {
-        let job = training::job(&self.context, &Caller::of(&request), &request.get_ref().id).await?;
+        let job = covey_training::job(&self.context, &Caller::of(&request), &request.get_ref().id).await?;
         if job.spec.run.is_none() {
             let reason = format!("job `{}` runs no program, and so has no log", job.id);
             return Err(Failure::invalid("id", reason).into());
@@ -215,11 +214,11 @@ impl Watch {
         {
             looks.tick().await;
             self.looks += 1;
-            match training::job(&self.context, &Caller::internal("watch"), &self.id).await {
+            match covey_training::job(&self.context, &Caller::internal("watch"), &self.id).await {
                 Ok(job) => {
                     let mut progress = told.clone();
                     if self.looks.is_multiple_of(LOOKS_PER_PROGRESS) {
-                        progress = training::progress(&self.context, &job).await;
+                        progress = covey_training::progress(&self.context, &job).await;
                     }
                     if job != *last || progress != *told {
                         return Some(Ok(self.say(job, progress)));

@@ -5,8 +5,7 @@ use axum::http::header::AUTHORIZATION;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use covey_state::access::Secret;
-
-use crate::error::Failure;
+use covey_runtime::error::Failure;
 
 /// What a request shows to prove who sends it.
 #[derive(Debug, PartialEq, Eq)]

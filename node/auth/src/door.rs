@@ -7,14 +7,14 @@ use axum::http::HeaderMap;
 use covey_state::access::{AccessCommand, Action, ApiToken, Limits, Method, NODE, Object, Principal};
 use covey_state::{Command, Digest, GroupId, RequestId};
 use covey_tls::{Holder, Subject};
+use covey_runtime::caller::{Caller, Sender};
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
 
 use super::credentials::{Credentials, shown};
 use super::files::OwnerCache;
 use super::{Observed, Share, Shares};
-use crate::caller::{Caller, Sender};
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::Failure;
 
 /// The judge of a node. Clones are the same one.
 #[derive(Clone)]

@@ -17,11 +17,11 @@ use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::registry::Artifact;
 use covey_state::{Key, RequestId};
 use futures::stream::{BoxStream, StreamExt as _};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 
 use super::{Door, Sight, Visitor};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
 use owner::Decision;
 pub(super) use owner_cache::OwnerCache;
 use search::Search;

@@ -14,11 +14,11 @@ use covey_state::audit::{Observation, Origin, Outcome};
 use covey_state::window::MINUTE;
 use covey_state::{Command, GroupId, RequestId, Timestamp};
 use tokio::time::sleep;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::chain;
 
 use super::Visitor;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::chain;
 
 /// How often the observations are written.
 const WRITE_EVERY: Duration = Duration::from_secs(2);

@@ -8,11 +8,11 @@ use covey_state::Key;
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::JobSpec;
 use covey_state::registry::VersionSpec;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::Sight;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// The columns that a model was trained on and that the caller may not read.
 #[derive(Debug, Default)]

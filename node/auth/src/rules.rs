@@ -8,14 +8,14 @@ use covey_state::access::{
     ADMIN, AccessCommand, AccessSettings, Method, Principal, Role, RoleBinding, TokenSpec, built_in,
 };
 use covey_state::{Command, GroupId, Key, Record, Rejection};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::{AccessState, ControlState};
+use covey_runtime::declared::wait_until_known;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
 
 use super::Door;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::{AccessState, ControlState};
-use crate::declared::wait_until_known;
-use crate::error::Failure;
-use crate::group_client::same_kind;
 
 /// What `as` begins with to ask about a token instead of a user.
 const TOKEN: &str = "token:";

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use covey_state::access::{Limits, Method};
 use tokio::time::Instant;
+use covey_runtime::error::Failure;
 
 use super::Visitor;
-use crate::error::Failure;
 
 /// How many times the places that are left free somebody may have.
 const TIMES_FREE: u64 = 8;

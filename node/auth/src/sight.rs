@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use covey_state::RequestId;
 use covey_state::access::{Action, Object, ObjectKind};
+use covey_runtime::control::ControlState;
 
 use super::{Door, Visitor};
-use crate::control::ControlState;
 
 /// What stands between role, view and feature.
 const GAP: &str = "__";

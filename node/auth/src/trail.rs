@@ -12,11 +12,10 @@ use covey_state::audit::{AuditBook, AuditRecord, Check};
 use covey_state::{Digest, GroupId, Key, Record, Timestamp};
 use tokio::sync::mpsc;
 use tonic::Status;
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::group_client::same_kind;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
 pub use newest::newest;
 
 /// Records that are read at once.

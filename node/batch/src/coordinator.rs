@@ -15,15 +15,15 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::task::{Id, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic::Code;
+use covey_runtime::artifacts::{Finished, Piece};
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain, is_limit};
+use covey_runtime::group_client::LedGroups;
+use covey_runtime::running_jobs::Doing;
+use covey_training::{Claim, unfinished};
 
 use super::dealer::Dealer;
 use super::whole;
-use crate::artifacts::{Finished, Piece};
-use crate::context::Context;
-use crate::error::{Failure, chain, is_limit};
-use crate::group_client::LedGroups;
-use crate::running_jobs::Doing;
-use crate::training::{Claim, unfinished};
 
 /// How often the groups are checked for unfinished jobs.
 const JOBS_LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -40,7 +40,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// Coordinates the jobs of the groups that this node leads, until the future is dropped.
-pub(crate) async fn keep_coordinating(context: Context) {
+pub async fn keep_coordinating(context: Context) {
     let mut groups = LedGroups::new(context.groups.clone());
     let (mut coordinators, mut jobs) = (JoinSet::new(), BTreeMap::<Id, String>::new());
     let mut looks = interval(JOBS_LOOK_EVERY);
@@ -312,9 +312,9 @@ async fn ask(context: Context, job: String, node: NodeId, piece: u64) -> Answer 
 #[cfg(test)]
 mod tests {
     use tonic::Status;
+    use covey_runtime::byte_count::ByteCount;
 
     use super::*;
-    use crate::byte_count::ByteCount;
 
     #[test]
     fn a_job_on_which_nothing_gets_done_is_not_tried_for_ever() {

@@ -15,14 +15,13 @@ use covey_state::{DataType, Timestamp, Value};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::Instrument;
-
-use crate::access::Sight;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::group::{self, Bounds, Query};
-use crate::memory::{Purpose, TEXT_COPIES, VALUE_BYTES, text_bytes};
-use crate::served::{Labelled, PAGE_BYTES, Reach, Reader};
+use covey_auth::Sight;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::group::{self, Bounds, Query};
+use covey_runtime::memory::{Purpose, TEXT_COPIES, VALUE_BYTES, text_bytes};
+use covey_features::served::{Labelled, PAGE_BYTES, Reach, Reader};
 use covey_files::encode::DatasetWriter;
 use covey_files::{arrow_array, arrow_type};
 
@@ -50,7 +49,7 @@ const OWN: [(&str, DataType); 6] = [
 type Piece = Result<v1::ExportPredictionsReply, Failure>;
 
 /// Starts to write the file, without the personal data that is hidden. If it fails, the failure is the last part.
-pub(crate) async fn export(
+pub async fn export(
     ctx: &Context,
     caller: Caller,
     request: v1::ExportPredictionsRequest,

@@ -7,6 +7,7 @@
 //! Invariants: the result has one row for each row of the file, in the same order. The version and the moments as of which features
 //! are read are fixed when the job is submitted, so a piece can be repeated anywhere. Online requests go first.
 
+pub mod export;
 mod coordinator;
 mod dealer;
 mod layout;
@@ -23,22 +24,20 @@ use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::{BatchPrediction, Job, JobSpec, RowTime};
 use covey_state::registry::{FeatureKind, ModelVersion};
 use covey_state::{ClusterVersion, Command, DataType, Rejection};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_features::consistency::Freshness;
+use covey_runtime::memory::Holder;
+use covey_runtime::service_plan::ServicePlan;
+use covey_serving::{Pinned, PredictQuery};
+use covey_runtime::supervisor;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::Failure;
-use crate::features;
-use crate::features::consistency::Freshness;
-use crate::memory::Holder;
-use crate::service_plan::ServicePlan;
-use crate::serving::{self, Pinned, PredictQuery};
-use crate::supervisor;
-use crate::training;
 use questions::Questions;
 use row_file::RowFile;
 
-pub(crate) use coordinator::keep_coordinating;
+pub use coordinator::keep_coordinating;
 
 /// The name under which batch predictions read features and reserve memory.
 const NAME: &str = "batch prediction";
@@ -46,14 +45,14 @@ const NAME: &str = "batch prediction";
 const JOB_PART: u32 = 1;
 
 /// Starts the worker of this node.
-pub(crate) async fn spawn(context: &Context) -> Result<(), Failure> {
+pub async fn spawn(context: &Context) -> Result<(), Failure> {
     let start = supervisor::start(worker::name(context), || worker::Worker, context.clone());
     supervisor::keep(context.groups.node(), "batch", vec![start]).await
 }
 
 /// Validates and submits a batch prediction. Submitting the same one again returns the existing job; another job with the same id is
 /// refused.
-pub(crate) async fn submit(
+pub async fn submit(
     context: &Context,
     caller: &Caller,
     id: &str,
@@ -63,7 +62,7 @@ pub(crate) async fn submit(
         return Err(Failure::invalid("spec.batch", "it is missing"));
     };
     let asked = only_batch(asked);
-    if let Ok(known) = training::job(context, caller, id).await {
+    if let Ok(known) = covey_training::job(context, caller, id).await {
         return same(known, &asked);
     }
     check_cluster(&context.control.current())?;
@@ -72,12 +71,12 @@ pub(crate) async fn submit(
         true => batch,
         false => {
             let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
-            let dataset = features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
+            let dataset = covey_features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
             spec.dataset_version = dataset.version;
             of_dataset(batch, dataset)
         }
     };
-    let version = serving::version_of(context, caller, &batch.deployment).await?;
+    let version = covey_serving::version_of(context, caller, &batch.deployment).await?;
     let file = RowFile::open(context, &batch.file).await?;
     let pinned = Pinned::load(context, caller, &version).await?;
     check(context, caller, (&batch, &file), &pinned).await?;
@@ -98,11 +97,11 @@ pub(crate) async fn submit(
         Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
         Err(failure) => return Err(failure),
     }
-    same(training::job(context, caller, id).await?, &asked)
+    same(covey_training::job(context, caller, id).await?, &asked)
 }
 
 /// Answers the request `NodePeer.PredictPiece` of a coordinator on any node. Dropping this future stops the work soon after.
-pub(crate) async fn predict_piece(
+pub async fn predict_piece(
     context: &Context,
     request: node_v1::PredictPieceRequest,
 ) -> Result<node_v1::PredictPieceReply, Failure> {

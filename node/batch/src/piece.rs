@@ -14,22 +14,21 @@ use covey_state::job::BatchPrediction;
 use covey_state::registry::VersionId;
 use futures::future::try_join_all;
 use tokio::time::Instant;
+use covey_runtime::artifacts::Piece;
+use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::consistency::Freshness;
+use covey_features::group::{self, Bounds, Query};
+use covey_features::plan;
+use covey_runtime::memory::{Holder, Purpose};
+use covey_registry::registry::external;
+use covey_serving::{Pinned, PredictQuery, ReplicaTable};
 
 use super::layout::{Answered, Layout};
 use super::questions::{Questions, text_bytes};
 use super::row_file::{RowFile, unreadable};
 use super::{NAME, pace, types};
-use crate::artifacts::Piece;
-use crate::caller::{Caller, DEADLINE_DEFAULT};
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::consistency::Freshness;
-use crate::features::group::{self, Bounds, Query};
-use crate::features::plan;
-use crate::memory::{Holder, Purpose};
-use crate::registry::external;
-use crate::serving::{self, Pinned, PredictQuery, ReplicaTable};
-use crate::training;
 
 /// The purpose of the reserved memory, for error messages.
 pub(super) const READING: Purpose = Purpose {
@@ -59,7 +58,7 @@ impl Opened {
     /// Fetches the file and the model of a job.
     pub(super) async fn open(context: &Context, id: &str) -> Result<Self, Failure> {
         let caller = Caller::internal(NAME);
-        let job = training::job(context, &caller, id).await?;
+        let job = covey_training::job(context, &caller, id).await?;
         let batch = job.spec.batch;
         let batch = batch.ok_or_else(|| Failure::invalid("job", "it predicts nothing"))?;
         let version = VersionId {
@@ -74,7 +73,7 @@ impl Opened {
             job: job.id,
             questions: Questions::new(&types, &batch, job.submitted_at, file.schema())?,
             layout: Layout::new(file.schema(), pinned.outputs()),
-            replica_table: serving::replica_table(context).await?,
+            replica_table: covey_serving::replica_table(context).await?,
             batch,
             file,
             pinned,

@@ -9,11 +9,10 @@ use arrow_schema::{DataType as ArrowType, Schema};
 use covey_files::{Others, Types, Wanted, cells, own_type};
 use covey_state::job::{BatchPrediction, RowTime};
 use covey_state::{DataType, Timestamp, Value};
-
-use crate::error::Failure;
-use crate::features::push::EVENT_TIME;
-use crate::memory::TEXT_COPIES;
-use crate::rows::{TableRows, quoted};
+use covey_runtime::error::Failure;
+use covey_features::push::EVENT_TIME;
+use covey_runtime::memory::TEXT_COPIES;
+use covey_runtime::rows::{TableRows, quoted};
 
 /// The columns of a file that are needed.
 #[derive(Debug, Clone)]

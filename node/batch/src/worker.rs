@@ -8,11 +8,11 @@ use std::time::Duration;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tokio::time::Instant;
 use tracing::{Instrument, Span};
+use covey_runtime::artifacts::Piece;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::piece::Opened;
-use crate::artifacts::Piece;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// Limit of jobs whose file and model are kept ready.
 const OPENED_MAX: usize = 3;

@@ -9,8 +9,7 @@ use covey_ml::ProfileCounts;
 use covey_ml::profile::counts::{CategoricalCounts, FeatureCounts, NEW_EXAMPLES_MAX, NumericCounts};
 use covey_ml::profile::{FeatureShape, ReferenceProfile};
 use covey_state::monitor::{FeatureCounts as LoggedCounts, WindowCounts};
-
-use crate::error::Failure;
+use covey_runtime::error::Failure;
 
 /// The counters in the form of the log.
 pub(super) fn to_log(counts: &ProfileCounts) -> WindowCounts {
@@ -119,14 +118,14 @@ pub(super) mod tests {
     use super::*;
 
     /// A profile over one number and one category.
-    pub(in crate::drift) fn profile() -> ReferenceProfile {
+    pub fn profile() -> ReferenceProfile {
         let features = [FeatureSpec::numeric("wind"), FeatureSpec::categorical("origin")];
         let predictions: Vec<f64> = (0..100).map(|row| f64::from(row) / 100.0).collect();
         ReferenceProfile::build(&features, &rows(100, "EWR"), Output::Probability, &predictions).unwrap()
     }
 
     /// Rows of which every other one comes from `origin`.
-    pub(in crate::drift) fn rows(count: u32, origin: &str) -> Frame {
+    pub fn rows(count: u32, origin: &str) -> Frame {
         let wind = (0..count)
             .map(|row| if row % 10 == 9 { f64::NAN } else { f64::from(row) })
             .collect();

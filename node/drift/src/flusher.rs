@@ -12,12 +12,12 @@ use covey_state::{ClusterVersion, Command};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 
 use super::Tallies;
 use super::tally::Delta;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
 
 /// How often counters are flushed.
 const FLUSH_EVERY: Duration = Duration::from_secs(2);

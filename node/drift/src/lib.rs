@@ -26,19 +26,18 @@ use covey_state::{Command, GroupId, Key, NodeId, Record, Timestamp};
 use futures::future::join_all;
 use ractor::{ActorRef, call, cast};
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::declared::wait_until_known;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::group_client::same_named;
+use covey_runtime::supervisor;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::declared::wait_until_known;
-use crate::error::{Failure, chain};
-use crate::group_client::same_named;
-use crate::supervisor;
-
-pub(crate) use outcomes::{newest_performance, performance, record_labels};
-pub(crate) use tallies::Tallies;
-pub(crate) use tally::{Served, Tally};
-pub(crate) use unsent::Ingredients;
+pub use outcomes::{newest_performance, performance, record_labels};
+pub use tallies::Tallies;
+pub use tally::{Served, Tally};
+pub use unsent::Ingredients;
 
 /// Length of a window when no monitor says otherwise: a day.
 pub(crate) const WINDOW_MICROS_DEFAULT: i64 = covey_state::window::DAY;
@@ -52,7 +51,7 @@ const FLUSH_LIMIT: Duration = Duration::from_secs(20);
 const LAST_FLUSH_LIMIT: Duration = Duration::from_secs(3);
 
 /// Starts the actors of drift monitoring on this node, which flush the counters in `tallies`.
-pub(crate) async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
+pub async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
     let flushing = flusher::Flushing::shared(context.clone(), tallies);
     let starts = vec![
         supervisor::start(flusher_name(context), || flusher::Flusher, flushing),
@@ -62,7 +61,7 @@ pub(crate) async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Fai
 }
 
 /// Flushes what has been counted before the node stops.
-pub(crate) async fn flush_before_stop(context: &Context) {
+pub async fn flush_before_stop(context: &Context) {
     match tokio::time::timeout(LAST_FLUSH_LIMIT, flush(context, None)).await {
         Ok(Ok(rows)) => tracing::info!(rows, "drift counters flushed"),
         Ok(Err(error)) => tracing::warn!(error = chain(&error), "drift counters of this node are lost"),
@@ -71,7 +70,7 @@ pub(crate) async fn flush_before_stop(context: &Context) {
 }
 
 /// Declares or changes a monitor.
-pub(crate) async fn apply_monitor(
+pub async fn apply_monitor(
     context: &Context,
     caller: &Caller,
     monitor: Monitor,
@@ -87,12 +86,12 @@ pub(crate) async fn apply_monitor(
 }
 
 /// All monitors.
-pub(crate) fn monitors(context: &Context) -> Vec<Monitor> {
+pub fn monitors(context: &Context) -> Vec<Monitor> {
     context.control.current().monitors.values().cloned().collect()
 }
 
 /// The verdicts on a deployment's windows, oldest window first.
-pub(crate) async fn reports(
+pub async fn reports(
     context: &Context,
     caller: &Caller,
     deployment: &str,
@@ -109,7 +108,7 @@ pub(crate) async fn reports(
 }
 
 /// The newest final verdict on a deployment, if there is one.
-pub(crate) async fn newest_verdict(
+pub async fn newest_verdict(
     context: &Context,
     caller: &Caller,
     deployment: &str,
@@ -135,7 +134,7 @@ pub(crate) async fn newest_verdict(
 }
 
 /// The alerts on a deployment, oldest window first.
-pub(crate) async fn alerts(
+pub async fn alerts(
     context: &Context,
     caller: &Caller,
     deployment: &str,
@@ -150,7 +149,7 @@ pub(crate) async fn alerts(
 }
 
 /// Flushes the counters of every node that answers and then scores the windows; returns the number of flushed rows.
-pub(crate) async fn flush_everywhere(
+pub async fn flush_everywhere(
     context: &Context,
     caller: &Caller,
     deployment: &str,
@@ -187,7 +186,7 @@ enum Verdicts {
 }
 
 /// Flushes this node's counters and, where it leads, scores: `NodePeer.FlushDrift`.
-pub(crate) async fn flush_here(
+pub async fn flush_here(
     context: &Context,
     request: node_v1::FlushDriftRequest,
 ) -> Result<node_v1::FlushDriftReply, Failure> {
@@ -211,7 +210,7 @@ pub(crate) async fn flush_here(
 }
 
 /// Has a deployment's counters flushed now, because there are too many to wait for the next round.
-pub(crate) fn flush_soon(context: &Context, deployment: &str) {
+pub fn flush_soon(context: &Context, deployment: &str) {
     if let Ok(flusher) = find::<flusher::Message>(flusher_name(context)) {
         // A flusher that is being restarted flushes when it is back.
         let _ = cast!(flusher, flusher::Message::Flush(deployment.to_owned()));
@@ -227,7 +226,7 @@ pub(crate) fn monitor_of<'a>(catalog: &'a ControlState, deployment: &str) -> Opt
 }
 
 /// The length of a deployment's windows.
-pub(crate) fn window_micros_of(catalog: &ControlState, deployment: &str) -> i64 {
+pub fn window_micros_of(catalog: &ControlState, deployment: &str) -> i64 {
     monitor_of(catalog, deployment).map_or(WINDOW_MICROS_DEFAULT, |monitor| monitor.window_micros)
 }
 

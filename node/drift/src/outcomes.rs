@@ -10,19 +10,19 @@ use covey_state::monitor::Outcome;
 use covey_state::plan::LABELS_MAX;
 use covey_state::registry::VersionId;
 use covey_state::{Command, Key, Record, RequestId, Timestamp};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_named;
 
 use super::window_micros_of;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::group_client::same_named;
 
 /// Outcomes read at once. All stored outcomes are read; the state machine limits their number.
 const PAGE: usize = 10_000;
 
 /// Joins labels to logged predictions, and keeps those whose predictions have not come yet; returns how many there were of each.
 /// A repeat of `request_id` joins nothing again and gets the same answer.
-pub(crate) async fn record_labels(
+pub async fn record_labels(
     context: &Context,
     caller: &Caller,
     deployment: &str,
@@ -62,7 +62,7 @@ pub(crate) async fn record_labels(
 }
 
 /// Quality per window and version, oldest first, from every prediction whose label has come.
-pub(crate) async fn performance(
+pub async fn performance(
     context: &Context,
     caller: &Caller,
     deployment: &str,
@@ -71,7 +71,7 @@ pub(crate) async fn performance(
 }
 
 /// Quality in the newest two windows with labels: the newest one may have only a few yet. Windows are found from `since` on.
-pub(crate) async fn newest_performance(
+pub async fn newest_performance(
     context: &Context,
     caller: &Caller,
     deployment: &str,

@@ -17,14 +17,15 @@ use covey_state::registry::VersionId;
 use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::group_client::same_named;
+use covey_runtime::pipeline_trigger;
+use covey_registry::registry;
 
 use super::ending::{Due, Flow, is_over};
 use super::{counts, monitor_of, verdict, window_micros_of};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::group_client::same_named;
-use crate::{pipeline_trigger, registry};
 
 /// How often the actor checks whether anything has been flushed.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

@@ -8,7 +8,7 @@ use super::Tally;
 
 /// The tallies of a node. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Tallies {
+pub struct Tallies {
     open: Arc<Mutex<Named>>,
 }
 
@@ -17,7 +17,7 @@ type Named = Vec<(String, Arc<Tally>)>;
 
 impl Tallies {
     /// Creates the tally of a deployment that is starting on this node.
-    pub(crate) fn open(&self, deployment: &str) -> Arc<Tally> {
+    pub fn open(&self, deployment: &str) -> Arc<Tally> {
         let tally: Arc<Tally> = Arc::default();
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.push((deployment.to_owned(), Arc::clone(&tally)));

@@ -24,23 +24,23 @@ const WINDOWS_HELD_MAX: usize = 1_000;
 
 /// Rows that were served together.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Served<'a> {
+pub struct Served<'a> {
     /// The version that served them.
-    pub(crate) version: &'a VersionId,
+    pub version: &'a VersionId,
     /// Its profile; without one the rows cannot be counted.
-    pub(crate) profile: Option<&'a ReferenceProfile>,
+    pub profile: Option<&'a ReferenceProfile>,
     /// The inputs that it read.
-    pub(crate) inputs: &'a Frame,
+    pub inputs: &'a Frame,
     /// Its predictions; a row with NaN was not answered, and is not counted.
-    pub(crate) predictions: &'a [f64],
+    pub predictions: &'a [f64],
     /// The event time of each row, or of all of them.
-    pub(crate) at: &'a [Timestamp],
+    pub at: &'a [Timestamp],
     /// The caller's id of each row, or none at all; an empty id is not logged.
-    pub(crate) ids: &'a [String],
+    pub ids: &'a [String],
     /// The keys and features of the request, for the predictions with an id.
-    pub(crate) ingredients: &'a Ingredients,
+    pub ingredients: &'a Ingredients,
     /// Length of a window, in microseconds.
-    pub(crate) window_micros: i64,
+    pub window_micros: i64,
 }
 
 /// The contents of one flush.
@@ -70,7 +70,7 @@ impl Delta {
 
 /// Counters and logged predictions of one deployment.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub struct Tally {
     held: Mutex<Held>,
     is_full: AtomicBool,
 }
@@ -84,7 +84,7 @@ struct Held {
 
 impl Tally {
     /// Counts served rows. True when enough has come together that it should be flushed at once.
-    pub(crate) fn count(&self, served: &Served<'_>) -> bool {
+    pub fn count(&self, served: &Served<'_>) -> bool {
         let mut held = self.held();
         if let Some(profile) = served.profile {
             held.count(served, profile);
@@ -111,7 +111,7 @@ impl Tally {
     }
 
     /// Whether there is nothing to be flushed.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         let held = self.held();
         held.windows.is_empty() && held.predictions.is_empty()
     }
@@ -218,7 +218,7 @@ mod tests {
     use covey_state::plan::TEXT_BYTES_MAX;
 
     use super::*;
-    use crate::drift::counts::tests::{profile, rows};
+    use crate::counts::tests::{profile, rows};
 
     const HOUR: i64 = 3_600_000_000;
 

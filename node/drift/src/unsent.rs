@@ -23,11 +23,11 @@ const BYTES_HELD_MAX: usize = 64 << 20;
 
 /// The keys and features behind a request's predictions, one row for each.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Ingredients {
+pub struct Ingredients {
     /// Columns of the request that are not features.
-    pub(crate) keys: Vec<ServedColumn>,
+    pub keys: Vec<ServedColumn>,
     /// The features as they were scored.
-    pub(crate) features: Vec<ServedColumn>,
+    pub features: Vec<ServedColumn>,
 }
 
 /// One prediction under an id.

@@ -69,7 +69,7 @@ mod tests {
     use covey_ml::{ProfileCounts, score};
 
     use super::*;
-    use crate::drift::counts::tests::{profile, rows};
+    use crate::counts::tests::{profile, rows};
 
     fn monitor() -> Monitor {
         Monitor {

@@ -5,7 +5,7 @@ use arrow_schema::ArrowError;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 
 /// The unread part of a file.
-pub(crate) struct Batches {
+pub struct Batches {
     reader: ParquetRecordBatchReader,
     /// Rows that were decoded but not requested yet.
     rest: Option<RecordBatch>,
@@ -13,12 +13,12 @@ pub(crate) struct Batches {
 
 impl Batches {
     /// All rows of the reader.
-    pub(crate) fn new(reader: ParquetRecordBatchReader) -> Self {
+    pub fn new(reader: ParquetRecordBatchReader) -> Self {
         Self { reader, rest: None }
     }
 
     /// The next rows: at least one and at most `most`; `None` at the end.
-    pub(crate) fn next(&mut self, most: usize) -> Result<Option<RecordBatch>, ArrowError> {
+    pub fn next(&mut self, most: usize) -> Result<Option<RecordBatch>, ArrowError> {
         let found = match self.rest.take() {
             Some(rest) => rest,
             None => match self.reader.next().transpose()? {

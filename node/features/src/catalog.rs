@@ -5,49 +5,48 @@ use covey_state::access::{Object, ObjectKind};
 use covey_state::answer::Answer;
 use covey_state::catalog::{Entity, FeatureService, FeatureView, InstalledView, Phase, Removable};
 use covey_state::{Command, GroupId, Key, Record};
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::declared::wait_until_known;
-use crate::error::Failure;
-use crate::group_client::same_kind;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::declared::wait_until_known;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
 
 /// Objects that are declared together, in the order in which they are applied.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Declarations {
+pub struct Declarations {
     /// Entities.
-    pub(crate) entities: Vec<Entity>,
+    pub entities: Vec<Entity>,
     /// Views.
-    pub(crate) views: Vec<FeatureView>,
+    pub views: Vec<FeatureView>,
     /// Services.
-    pub(crate) services: Vec<FeatureService>,
+    pub services: Vec<FeatureService>,
 }
 
 /// The catalog, as stored by the control group.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Declared {
+pub struct Declared {
     /// Entities by name.
-    pub(crate) entities: Vec<Entity>,
+    pub entities: Vec<Entity>,
     /// Views by name.
-    pub(crate) views: Vec<InstalledView>,
+    pub views: Vec<InstalledView>,
     /// Services by name.
-    pub(crate) services: Vec<FeatureService>,
+    pub services: Vec<FeatureService>,
 }
 
 /// An object after its declaration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Applied {
+pub struct Applied {
     /// `entity`, `view` or `service`.
-    pub(crate) kind: &'static str,
+    pub kind: &'static str,
     /// Its name.
-    pub(crate) name: String,
+    pub name: String,
     /// The schema version of a view; 0 for other objects.
-    pub(crate) version: u64,
+    pub version: u64,
 }
 
 /// Declares the objects one after the other, stops at the first refusal, and waits until the views are active.
-pub(crate) async fn apply(
+pub async fn apply(
     ctx: &Context,
     caller: &Caller,
     declared: Declarations,
@@ -107,7 +106,7 @@ async fn wait_until_active(
 }
 
 /// Reads the catalog with linearizable consistency.
-pub(crate) async fn read(ctx: &Context, caller: &Caller) -> Result<Declared, Failure> {
+pub async fn read(ctx: &Context, caller: &Caller) -> Result<Declared, Failure> {
     let scan = async |from: Key| {
         let groups = &ctx.groups;
         groups
@@ -144,7 +143,7 @@ pub(crate) async fn read(ctx: &Context, caller: &Caller) -> Result<Declared, Fai
 }
 
 /// Removes a service.
-pub(crate) async fn remove_service(ctx: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
+pub async fn remove_service(ctx: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     let command = Command::Remove(Removable::Service, name);
     ctx.groups
         .ask_unique(caller, GroupId::CONTROL, command)

@@ -10,7 +10,7 @@ use covey_state::GroupId;
 
 /// The consistency of a read that involves several groups.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) enum Freshness {
+pub enum Freshness {
     /// The read includes every write that was acknowledged before it began.
     Linearizable,
     /// The read includes at least these log positions. The data of other groups may have any staleness.
@@ -24,7 +24,7 @@ pub(crate) enum Freshness {
 
 impl Freshness {
     /// The consistency that a request specifies; local if it specifies none.
-    pub(crate) fn from_wire(wire: Option<v1::Consistency>) -> Self {
+    pub fn from_wire(wire: Option<v1::Consistency>) -> Self {
         match wire.and_then(|consistency| consistency.kind) {
             None | Some(Kind::Local(_)) => Self::Local,
             Some(Kind::Linearizable(_)) => Self::Linearizable,
@@ -41,7 +41,7 @@ impl Freshness {
     }
 
     /// The consistency for one of the groups.
-    pub(crate) fn of(&self, group: GroupId) -> Consistency {
+    pub fn of(&self, group: GroupId) -> Consistency {
         match self {
             Self::Linearizable => Consistency::Linearizable,
             Self::AtLeast(positions) => positions
@@ -55,22 +55,22 @@ impl Freshness {
 
 /// The state from which a read over several groups was answered.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct ReadPoints {
+pub struct ReadPoints {
     /// The log index of each group that was read.
-    pub(crate) positions: BTreeMap<GroupId, u64>,
+    pub positions: BTreeMap<GroupId, u64>,
     /// The largest staleness among the groups.
-    pub(crate) staleness: Duration,
+    pub staleness: Duration,
 }
 
 impl ReadPoints {
     /// Adds the read point of one group.
-    pub(crate) fn add(&mut self, point: &ReadPoint) {
+    pub fn add(&mut self, point: &ReadPoint) {
         self.positions.insert(point.group, point.index);
         self.staleness = self.staleness.max(point.staleness);
     }
 
     /// The read point as a protocol message.
-    pub(crate) fn into_wire(self) -> v1::ReadPoint {
+    pub fn into_wire(self) -> v1::ReadPoint {
         let position = |(group, index): (GroupId, u64)| v1::LogPosition {
             group: group.get(),
             index,

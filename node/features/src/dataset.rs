@@ -8,7 +8,7 @@ mod destination;
 mod examples;
 mod file_spine;
 mod layout;
-pub(crate) mod null_features;
+pub mod null_features;
 mod served_spine;
 mod view_spine;
 
@@ -24,16 +24,16 @@ use covey_state::read::Cutoff;
 use covey_state::{Command, Digest, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;
 use tokio::time::Instant;
+use covey_runtime::artifacts::Upload;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::{Schemas, ServicePlan};
 
-use crate::artifacts::Upload;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::group::{self, Bounds, Query};
-use crate::features::plan;
-use crate::features::retention;
-use crate::features::schema;
-use crate::service_plan::{Schemas, ServicePlan};
+use crate::group::{self, Bounds, Query};
+use crate::plan;
+use crate::retention;
+use crate::schema;
 use assembly::assemble;
 use destination::Digested;
 
@@ -41,7 +41,7 @@ use destination::Digested;
 const STEP_DEADLINE: Duration = Duration::from_secs(120);
 
 /// Says which columns stay empty, because whoever builds the set may not see their personal data.
-pub(crate) type Hidden<'a> = &'a (dyn Fn(&str) -> bool + Send + Sync);
+pub type Hidden<'a> = &'a (dyn Fn(&str) -> bool + Send + Sync);
 
 /// The fixed log index of each data group.
 type LogIndexes = BTreeMap<GroupId, u64>;
@@ -59,7 +59,7 @@ struct Fixed {
 }
 
 /// Builds a new version of a training set. `progress` receives the number of finished rows and the total.
-pub(crate) async fn build(
+pub async fn build(
     ctx: &Context,
     caller: &Caller,
     mut spec: DatasetSpec,
@@ -153,7 +153,7 @@ async fn withdraw_if_erased(
 }
 
 /// Rebuilds a version from its manifest and returns the digest of the bytes.
-pub(crate) async fn rebuild(ctx: &Context, caller: &Caller, of: &DatasetManifest) -> Result<Digest, Failure> {
+pub async fn rebuild(ctx: &Context, caller: &Caller, of: &DatasetManifest) -> Result<Digest, Failure> {
     let caller = &unhurried(caller);
     let mut schemas = Schemas::new();
     let catalog = ctx.control.current();
@@ -192,7 +192,7 @@ pub(crate) async fn rebuild(ctx: &Context, caller: &Caller, of: &DatasetManifest
 }
 
 /// The manifest of a version; without a version number, that of the newest.
-pub(crate) async fn manifest(
+pub async fn manifest(
     ctx: &Context,
     caller: &Caller,
     name: &str,
@@ -231,7 +231,7 @@ fn readable(manifest: DatasetManifest) -> Result<DatasetManifest, Failure> {
 }
 
 /// The manifests of all versions of a training set, oldest first; those of all training sets if the name is empty.
-pub(crate) async fn list(
+pub async fn list(
     ctx: &Context,
     caller: &Caller,
     name: &str,

@@ -4,11 +4,11 @@ use covey_cluster::Consistency;
 use covey_state::catalog::InstalledView;
 use covey_state::{Timestamp, Value};
 use futures::future::try_join_all;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::group::{self, Bounds, FoundLetter, Query, Reply};
+use crate::group::{self, Bounds, FoundLetter, Query, Reply};
 
 /// The default number of dead letters in an answer.
 pub(crate) const LETTERS_DEFAULT: usize = 100;
@@ -17,21 +17,21 @@ pub(crate) const LETTERS_MAX: usize = 10_000;
 
 /// A rejected row in readable form.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Letter {
+pub struct Letter {
     /// Why the row was rejected.
-    pub(crate) reason: String,
+    pub reason: String,
     /// When the row was rejected.
-    pub(crate) at: Timestamp,
+    pub at: Timestamp,
     /// The event time of the row.
-    pub(crate) event_time: Timestamp,
+    pub event_time: Timestamp,
     /// The names of the join keys and columns for which the row has values.
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     /// The values, as they were sent.
-    pub(crate) values: Vec<Value>,
+    pub values: Vec<Value>,
 }
 
 /// The newest `limit` dead letters of a view over all groups; the newest one is the last.
-pub(crate) async fn list(
+pub async fn list(
     ctx: &Context,
     caller: &Caller,
     view: &str,

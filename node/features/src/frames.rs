@@ -18,28 +18,28 @@ use parquet::basic::Type as PhysicalType;
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::reader::ChunkReader;
 use parquet::file::statistics::Statistics;
+use covey_runtime::error::{BoxError, Failure};
 
-use crate::error::{BoxError, Failure};
-use crate::features::batches::Batches;
+use crate::batches::Batches;
 
 /// The file of a training set, opened but not read yet.
-pub(crate) struct DatasetFile<T: ChunkReader + 'static>(ParquetRecordBatchReaderBuilder<T>);
+pub struct DatasetFile<T: ChunkReader + 'static>(ParquetRecordBatchReaderBuilder<T>);
 
 impl<T: ChunkReader + 'static> DatasetFile<T> {
     /// Opens a file and reads its metadata.
-    pub(crate) fn open(file: T) -> Result<Self, Failure> {
+    pub fn open(file: T) -> Result<Self, Failure> {
         let builder = ParquetRecordBatchReaderBuilder::try_new(file);
         builder.map(Self).map_err(|error| unreadable(error.into()))
     }
 
     /// The memory that the frames will need.
-    pub(crate) fn weight(&self) -> u64 {
+    pub fn weight(&self) -> u64 {
         let groups = self.0.metadata().row_groups().iter();
         groups.flat_map(|group| group.columns()).map(column_weight).sum()
     }
 
     /// One frame for each logical partition, with the sizes from the manifest.
-    pub(crate) fn partitions(self, sizes: &[u64]) -> Result<Vec<Frame>, Failure> {
+    pub fn partitions(self, sizes: &[u64]) -> Result<Vec<Frame>, Failure> {
         let (rows, found) = (sizes.iter().sum::<u64>(), self.rows());
         if rows != found {
             let source = format!("the manifest names {rows} rows, the file holds {found}");
@@ -49,7 +49,7 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     }
 
     /// All rows in one frame.
-    pub(crate) fn whole(self) -> Result<Frame, Failure> {
+    pub fn whole(self) -> Result<Frame, Failure> {
         let rows = self.rows();
         self.partitions(&[rows])?
             .pop()
@@ -57,7 +57,7 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     }
 
     /// A frame with some of the rows.
-    pub(crate) fn range(self, rows: Range<u64>) -> Result<Frame, Failure> {
+    pub fn range(self, rows: Range<u64>) -> Result<Frame, Failure> {
         let found = self.rows();
         if rows.is_empty() || rows.end > found {
             let reason = format!("rows {} to {} of {found} do not exist", rows.start, rows.end);
@@ -71,7 +71,7 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     }
 
     /// The smallest and the largest value of a time column, if the file has statistics.
-    pub(crate) fn span(&self, column: &str) -> Option<(i64, i64)> {
+    pub fn span(&self, column: &str) -> Option<(i64, i64)> {
         let groups = self.0.metadata().row_groups().iter();
         let chunks = groups.flat_map(|group| group.columns());
         let of_column = chunks.filter(|chunk| chunk.column_path().string() == column);

@@ -16,6 +16,9 @@ mod spine;
 mod traces;
 mod vectors;
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use covey_cluster::ReadPoint;
 use covey_proto::node::v1::{ReadFeaturesReply, ReadFeaturesRequest};
 use covey_proto::v1;
@@ -23,28 +26,26 @@ use covey_state::load::Retired;
 use covey_state::{Fault, GroupId, Rejection, StateReader, ViewId};
 use futures::future::{join, try_join_all};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::Instant;
 
-pub(crate) use bounds::Bounds;
+pub use bounds::Bounds;
 pub(crate) use current::CurrentRows;
 pub(crate) use dead_letters::FoundLetter;
 use hosted::Hosted;
 pub(crate) use nearest::{LOOKED_AT_MAX, Neighbours, Wanted as Nearest};
-pub(crate) use spine::{SpinePage, SpineRow, SpineRows};
-pub(crate) use traces::{Found, Search, text_of};
-pub(crate) use vectors::{FeatureStatus, ViewRead, ViewValues};
+pub use spine::{SpinePage, SpineRow, SpineRows};
+pub use traces::{Found, Search, text_of};
+pub use vectors::{FeatureStatus, ViewRead, ViewValues};
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::group_client;
-use crate::memory::{self, Purpose};
-use crate::peers::MESSAGE_BYTES_MAX;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client;
+use covey_runtime::memory::{self, Purpose};
+use covey_runtime::peers::MESSAGE_BYTES_MAX;
 
 /// The purpose of the reserved memory, for error messages.
-pub(crate) const READING: Purpose = Purpose {
+pub const READING: Purpose = Purpose {
     what: "reading these features",
     hint: "ask for fewer rows or features at a time",
 };
@@ -54,7 +55,7 @@ const ENVELOPE_BYTES: usize = 1 << 10;
 
 /// A query to a group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Query {
+pub enum Query {
     /// Only the read point of the group.
     Point,
     /// The feature values of entities in this group, view by view.
@@ -80,7 +81,7 @@ pub(crate) enum Query {
 
 /// The answer of a group, of the same kind as the query.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Reply {
+pub enum Reply {
     /// See [`Query::Point`].
     Point,
     /// See [`Query::Vectors`].
@@ -99,7 +100,7 @@ pub(crate) enum Reply {
 
 /// Queries a group. The replica on this node answers, whether it is a voter or a learner, if it can provide the consistency and
 /// its store works; otherwise the nearest other replica does.
-pub(crate) async fn ask(
+pub async fn ask(
     ctx: &Context,
     caller: &Caller,
     group: GroupId,
@@ -114,7 +115,7 @@ pub(crate) async fn ask(
 
 /// Queries several groups and returns the answers in the same order. All groups with a replica on this node are read from one
 /// snapshot of the store, so their answers are consistent with each other.
-pub(crate) async fn ask_each(
+pub async fn ask_each(
     ctx: &Context,
     caller: &Caller,
     asked: Vec<(GroupId, Bounds, Query)>,
@@ -180,7 +181,7 @@ async fn ask_replicas(
 }
 
 /// Answers the query of another node to a group of this node.
-pub(crate) async fn serve(
+pub async fn serve(
     ctx: &Context,
     caller: &Caller,
     request: ReadFeaturesRequest,

@@ -10,16 +10,15 @@ use covey_state::catalog::{InstalledView, Phase};
 use covey_state::{Command, GroupId};
 use futures::future::try_join_all;
 use tokio_util::sync::CancellationToken;
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 /// How often to check for new schemas, in addition to each change of the catalog.
 const TICK: Duration = Duration::from_secs(1);
 
 /// Runs until `stop` is cancelled.
-pub(crate) async fn run(ctx: Context, stop: CancellationToken) {
+pub async fn run(ctx: Context, stop: CancellationToken) {
     let mut changes = ctx.control.changes();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

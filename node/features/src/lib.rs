@@ -4,22 +4,24 @@
 //! each group, and assembles the answers. Online reads and training sets use the same code ([`lookup`]), so that served features
 //! equal training features.
 
-pub(crate) mod batches;
-pub(crate) mod catalog;
-pub(crate) mod consistency;
-pub(crate) mod dataset;
-pub(crate) mod dead_letters;
-pub(crate) mod frames;
-pub(crate) mod group;
-pub(crate) mod installer;
-pub(crate) mod load;
-pub(crate) mod lookup;
-pub(crate) mod nearest;
-pub(crate) mod online;
-pub(crate) mod plan;
-pub(crate) mod profile;
-pub(crate) mod push;
-pub(crate) mod retention;
-pub(crate) mod scan;
-pub(crate) mod schema;
+pub mod served;
+pub mod sources;
+pub mod batches;
+pub mod catalog;
+pub mod consistency;
+pub mod dataset;
+pub mod dead_letters;
+pub mod frames;
+pub mod group;
+pub mod installer;
+pub mod load;
+pub mod lookup;
+pub mod nearest;
+pub mod online;
+pub mod plan;
+pub mod profile;
+pub mod push;
+pub mod retention;
+pub mod scan;
+pub mod schema;
 mod transform;

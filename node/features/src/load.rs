@@ -2,7 +2,7 @@
 //!
 //! Invariant: once the end of a load is answered, no push is acknowledged under the id that it has retired.
 
-pub(crate) mod clearing;
+pub mod clearing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use covey_state::load::LoadCommand;
 use covey_state::source::SourceBook;
 use covey_state::{Command, GroupId, Key, Record, Rejection, ViewId};
 use futures::future::try_join_all;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::declared::wait_until_known;
+use covey_runtime::error::Failure;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::declared::wait_until_known;
-use crate::error::Failure;
-use crate::features::group::{self, Bounds, Query};
+use crate::group::{self, Bounds, Query};
 
 /// Opens a load, and returns its id when every group takes its rows.
-pub(crate) async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<ViewId, Failure> {
+pub async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<ViewId, Failure> {
     check_no_source(ctx, caller, name).await?;
     let Answer::View(load, _) = decide(ctx, caller, LoadCommand::Begin(name.to_owned())).await? else {
         return Err(Failure::internal("beginning a load", "the answer names none"));
@@ -33,7 +33,7 @@ pub(crate) async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<
 }
 
 /// Makes the rows of a load those of its view. Returns the schema version that has them.
-pub(crate) async fn switch(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<u32, Failure> {
+pub async fn switch(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<u32, Failure> {
     let span = declared(ctx, caller, name).await?.span;
     let points = try_join_all(span.iter().map(async |group| {
         let bounds = Bounds::fresh(Consistency::Linearizable);
@@ -53,7 +53,7 @@ pub(crate) async fn switch(ctx: &Context, caller: &Caller, name: &str, load: Vie
 }
 
 /// Throws the rows of a load away, if it is open.
-pub(crate) async fn abandon(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<(), Failure> {
+pub async fn abandon(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<(), Failure> {
     decide(ctx, caller, LoadCommand::Abandon(name.to_owned(), load))
         .await
         .map(drop)

@@ -13,11 +13,11 @@ use covey_state::catalog::RequestFeature;
 use covey_state::entity::EntityKey;
 use covey_state::read::{Cutoff, Moment};
 use covey_state::{DataType, GroupId, Timestamp, Value};
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::{ServicePlan, ViewPlan};
 
-use crate::error::Failure;
-use crate::features::group::{FeatureStatus, ViewRead, ViewValues};
-use crate::rows::TableRows;
-use crate::service_plan::{ServicePlan, ViewPlan};
+use crate::group::{FeatureStatus, ViewRead, ViewValues};
 use keys::{KeyColumns, RowKey, key_columns};
 
 /// The most keys of a table for which there is room from the beginning.
@@ -25,16 +25,16 @@ const KEYS_EXPECTED: usize = 1_024;
 
 /// The times as of which the rows of a table are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Moments {
+pub struct Moments {
     /// The times.
-    pub(crate) times: Times,
+    pub times: Times,
     /// Whether rows from exactly these times, and rows that became known later, are visible.
     pub(crate) cutoff: Cutoff,
 }
 
 /// The time as of which each row is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Times {
+pub enum Times {
     /// The current time for all rows.
     Now(Timestamp),
     /// The same event time for all rows.
@@ -53,25 +53,25 @@ impl Moments {
     }
 
     /// The time as of which a row is read.
-    pub(crate) fn at(&self, row: usize) -> Timestamp {
+    pub fn at(&self, row: usize) -> Timestamp {
         self.of(row).at()
     }
 }
 
 /// The request to one group, and the destinations of its answers.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct GroupReads {
+pub struct GroupReads {
     /// The group.
-    pub(crate) group: GroupId,
+    pub group: GroupId,
     /// The reads, at most one for each view.
-    pub(crate) reads: Vec<ViewRead>,
+    pub reads: Vec<ViewRead>,
     /// For each read the destination of its values.
-    pub(crate) places: Vec<Places>,
+    pub places: Vec<Places>,
 }
 
 /// The destination of the values of one read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Places {
+pub struct Places {
     /// The position of the view's first feature in the vector.
     first: usize,
     /// For each row of the read the number of its row in the table.
@@ -80,15 +80,15 @@ pub(crate) struct Places {
 
 /// Feature vectors as columns in vector order, with a status for each value.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Vectors {
+pub struct Vectors {
     /// The values.
-    pub(crate) columns: Vec<Vec<Value>>,
+    pub columns: Vec<Vec<Value>>,
     /// The status of each value.
-    pub(crate) statuses: Vec<Vec<FeatureStatus>>,
+    pub statuses: Vec<Vec<FeatureStatus>>,
 }
 
 /// Splits the rows of a table into reads for the groups. `moments` must have a time for each row of the whole table.
-pub(crate) fn cut(
+pub fn cut(
     plan: &ServicePlan,
     table: &TableRows,
     range: Range<usize>,
@@ -165,7 +165,7 @@ impl GroupReads {
 
 impl Vectors {
     /// Vectors for the rows in `range`. The request features are filled in, the stored ones missing, the computed ones not there yet.
-    pub(crate) fn new(plan: &ServicePlan, table: &TableRows, range: Range<usize>) -> Result<Self, Failure> {
+    pub fn new(plan: &ServicePlan, table: &TableRows, range: Range<usize>) -> Result<Self, Failure> {
         let ViewValues {
             mut columns,
             mut statuses,
@@ -179,7 +179,7 @@ impl Vectors {
     }
 
     /// Fills in the answers of a group.
-    pub(crate) fn place(&mut self, places: Vec<Places>, answers: Vec<ViewValues>) {
+    pub fn place(&mut self, places: Vec<Places>, answers: Vec<ViewValues>) {
         for (places, values) in places.into_iter().zip(answers) {
             let features = values.columns.into_iter().zip(values.statuses);
             for (feature, (column, statuses)) in features.enumerate() {
@@ -215,7 +215,7 @@ fn request_column(
 }
 
 /// For each row the error in its values, if there is one. A missing column is an error of the whole request.
-pub(crate) fn faults(plan: &ServicePlan, table: &TableRows) -> Result<Vec<Option<Failure>>, Failure> {
+pub fn faults(plan: &ServicePlan, table: &TableRows) -> Result<Vec<Option<Failure>>, Failure> {
     let keys = plan.views.iter().map(|view| key_columns(view, table));
     let keys: Vec<KeyColumns<'_>> = keys.collect::<Result<_, _>>()?;
     for feature in &plan.request {
@@ -251,10 +251,10 @@ pub(super) fn status_of(value: &Value) -> FeatureStatus {
 #[cfg(test)]
 mod tests {
     use covey_state::catalog::{FeatureService, ViewSelection};
+    use covey_runtime::service_plan::Schemas;
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::service_plan::Schemas;
-    use crate::service_plan::sample;
 
     fn plan() -> ServicePlan {
         let service = FeatureService {

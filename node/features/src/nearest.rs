@@ -6,22 +6,22 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::value::vector::{Similarity, Vector};
 use covey_state::{DataType, Key, Record, Rejection, Value};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 
 use super::consistency::{Freshness, ReadPoints};
 use super::group::{self, Bounds, LOOKED_AT_MAX, Nearest, Neighbours, Query, Reply};
 use super::push::entity_key;
 use super::schema;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::rows::TableRows;
 
 /// How many entities are found if the request does not say it, and at most.
 const COUNT_DEFAULT: usize = 10;
 const COUNT_MAX: usize = 1_000;
 
 /// Compares the vectors of all current rows with the one that the request gives or names.
-pub(crate) async fn find(
+pub async fn find(
     ctx: &Context,
     caller: &Caller,
     request: v1::FindNearestRequest,
@@ -203,8 +203,9 @@ fn reply(
 
 #[cfg(test)]
 mod tests {
+    use covey_testkit::sample;
+
     use super::*;
-    use crate::service_plan::sample;
 
     #[test]
     fn an_entity_is_named_by_all_of_its_join_keys() {

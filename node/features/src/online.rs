@@ -5,53 +5,53 @@ use std::sync::Arc;
 use covey_state::Timestamp;
 use covey_state::read::Cutoff;
 use covey_state::registry::SignatureField;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::ServicePlan;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::consistency::{Freshness, ReadPoints};
-use crate::features::group::{self, Bounds, FeatureStatus, Query, Reply};
-use crate::features::lookup::{self, Moments, Times, Vectors};
-use crate::features::plan;
-use crate::features::{retention, transform};
-use crate::memory;
-use crate::rows::TableRows;
-use crate::service_plan::ServicePlan;
+use crate::consistency::{Freshness, ReadPoints};
+use crate::group::{self, Bounds, FeatureStatus, Query, Reply};
+use crate::lookup::{self, Moments, Times, Vectors};
+use crate::plan;
+use crate::{retention, transform};
 
 /// The largest number of entities in a request.
-pub(crate) const READ_ROWS_MAX: usize = 10_000;
+pub const READ_ROWS_MAX: usize = 10_000;
 
 /// A read of a feature service.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct OnlineRead<'a> {
+pub struct OnlineRead<'a> {
     /// The service's name.
-    pub(crate) service: &'a str,
+    pub service: &'a str,
     /// The join keys of the entities and the request features.
-    pub(crate) rows: &'a TableRows,
+    pub rows: &'a TableRows,
     /// One event time for each row, or one for all rows; empty to read the current values.
-    pub(crate) as_of: Vec<Timestamp>,
+    pub as_of: Vec<Timestamp>,
     /// The consistency of the read.
-    pub(crate) consistency: Freshness,
+    pub consistency: Freshness,
     /// The inputs of the model that the features are for. Features that the model does not use are read only if `rows` has the
     /// columns that they need.
-    pub(crate) model: Option<&'a [SignatureField]>,
+    pub model: Option<&'a [SignatureField]>,
 }
 
 /// Feature vectors.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct OnlineRows {
+pub struct OnlineRows {
     /// The features in service order.
-    pub(crate) features: TableRows,
+    pub features: TableRows,
     /// For each feature the status of each row.
-    pub(crate) statuses: Vec<Vec<FeatureStatus>>,
+    pub statuses: Vec<Vec<FeatureStatus>>,
     /// The log positions and the staleness of the data.
-    pub(crate) read_point: ReadPoints,
+    pub read_point: ReadPoints,
     /// The plan by which the vectors were read.
-    pub(crate) plan: Arc<ServicePlan>,
+    pub plan: Arc<ServicePlan>,
 }
 
 /// Reads feature vectors: all groups on this node from one snapshot of its store, each other group from its own consistent view.
-pub(crate) async fn read(
+pub async fn read(
     ctx: &Context,
     caller: &Caller,
     wanted: OnlineRead<'_>,
@@ -69,7 +69,7 @@ pub(crate) async fn read(
 }
 
 /// The same by a plan that need not be that of a declared service.
-pub(crate) async fn read_planned(
+pub async fn read_planned(
     ctx: &Context,
     caller: &Caller,
     plan: Arc<ServicePlan>,
@@ -123,7 +123,7 @@ fn check_size(rows: &TableRows) -> Result<(), Failure> {
 
 /// The plan for reading a service. Features that the model does not use are included only if `rows` has the columns that they
 /// need.
-pub(crate) async fn plan(
+pub async fn plan(
     ctx: &Context,
     caller: &Caller,
     service: &str,
@@ -135,7 +135,7 @@ pub(crate) async fn plan(
 }
 
 /// The times as of which the rows are read.
-pub(crate) fn moments(ctx: &Context, as_of: Vec<Timestamp>, rows: usize) -> Result<Moments, Failure> {
+pub fn moments(ctx: &Context, as_of: Vec<Timestamp>, rows: usize) -> Result<Moments, Failure> {
     Ok(Moments {
         times: times(as_of, rows, ctx.clock.now())?,
         cutoff: Cutoff::of(ctx.control.current().version()),

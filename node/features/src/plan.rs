@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use covey_state::catalog::FeatureService;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::{Schemas, ServicePlan};
 
 use super::schema;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::service_plan::{Schemas, ServicePlan};
 
 /// The plan of a service as currently declared, with the schemas that are in use.
-pub(crate) async fn current(
+pub async fn current(
     ctx: &Context,
     caller: &Caller,
     service: &str,
@@ -36,7 +36,7 @@ pub(crate) async fn current(
 }
 
 /// The declaration of a service.
-pub(crate) fn declared(ctx: &Context, service: &str) -> Result<FeatureService, Failure> {
+pub fn declared(ctx: &Context, service: &str) -> Result<FeatureService, Failure> {
     let found = ctx.control.current().services.get(service).cloned();
     found.ok_or_else(|| ctx.control.missing("service", service))
 }

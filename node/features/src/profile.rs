@@ -9,11 +9,11 @@ use covey_proto::v1::column_profile::{Bin, Frequent};
 use covey_state::catalog::{Column, InstalledView};
 use covey_state::{DataType, Value};
 use futures::future::try_join_all;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::group::{self, Bounds, CurrentRows, Query, Reply};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// Ranges into which numbers are sorted.
 const BINS: usize = 24;
@@ -23,7 +23,7 @@ const FREQUENT: usize = 10;
 const TAIL: f64 = 0.01;
 
 /// Looks at the rows of a view in all of its groups. Columns are left out that `is_hidden` names.
-pub(crate) async fn of(
+pub async fn of(
     ctx: &Context,
     caller: &Caller,
     view: &str,
@@ -171,9 +171,9 @@ fn frequent(values: &[(&Value, u64)]) -> Vec<Frequent> {
 #[cfg(test)]
 mod tests {
     use covey_state::Timestamp;
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::service_plan::sample;
 
     fn rows(times: (i64, i64), weight: u64, sample: Vec<Vec<Value>>) -> CurrentRows {
         CurrentRows {

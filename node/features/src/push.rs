@@ -20,21 +20,22 @@ use covey_state::slot::slot_of;
 use covey_state::{ClusterVersion, Command, DataType, GroupId, RequestId, ViewId};
 use futures::stream::{self, Stream, StreamExt};
 
-pub(crate) use mapping::EVENT_TIME;
-pub(crate) use routing::entity_key;
+pub use mapping::EVENT_TIME;
+pub use routing::entity_key;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::{load, schema};
-use crate::memory::{self, Holder, Purpose};
-use crate::rows::TableRows;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{self, Holder, Purpose};
+use covey_runtime::rows::TableRows;
+
+use crate::{load, schema};
 use mapping::Mapped;
 use routing::Part;
 use warnings::{AffectedRows, Warnings};
 
 /// The largest number of rows in a request.
-pub(crate) const PUSH_ROWS_MAX: usize = 100_000;
+pub const PUSH_ROWS_MAX: usize = 100_000;
 /// The largest number of commands of a request that are in flight at the same time.
 const PARTS_IN_FLIGHT_MAX: usize = 16;
 /// The largest number of batches of a stream that are in flight at the same time.
@@ -52,7 +53,7 @@ const VALUE_BYTES: u64 = 24;
 
 /// The identity of a push, by which a repeat is recognised.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum PushId {
+pub enum PushId {
     /// A random id for this request.
     Unique(u128),
     /// The name of a producer and its sequence number.
@@ -79,18 +80,18 @@ impl PushId {
 
 /// Rows of one view that have not been checked yet.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Push {
+pub struct Push {
     /// The view's name.
-    pub(crate) view: String,
+    pub view: String,
     /// The rows.
-    pub(crate) rows: TableRows,
+    pub rows: TableRows,
     /// For each row its number among all equal rows that the client sends; only missing rows are then written. Empty if all rows
     /// should be written.
-    pub(crate) copies: Vec<u32>,
+    pub copies: Vec<u32>,
     /// The open load that the rows belong to; `None` for rows of the view itself.
-    pub(crate) load: Option<ViewId>,
+    pub load: Option<ViewId>,
     /// The identity of the push.
-    pub(crate) id: PushId,
+    pub id: PushId,
 }
 
 impl Push {
@@ -104,23 +105,23 @@ impl Push {
 
 /// The result of a push.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Pushed {
+pub struct Pushed {
     /// The number of written rows.
-    pub(crate) accepted: u64,
+    pub accepted: u64,
     /// The number of rows that the view already had.
-    pub(crate) present: u64,
+    pub present: u64,
     /// Whether the rows were compared with existing ones.
-    pub(crate) compared: bool,
+    pub compared: bool,
     /// The rows that became dead letters, each with the reason, in the order of the request.
-    pub(crate) refused: Vec<(u64, String)>,
+    pub refused: Vec<(u64, String)>,
     /// Likely mistakes in the rows that were not rejected.
-    pub(crate) warnings: Warnings,
+    pub warnings: Warnings,
     /// The log positions of the rows.
-    pub(crate) positions: BTreeMap<GroupId, u64>,
+    pub positions: BTreeMap<GroupId, u64>,
 }
 
 /// Writes rows. When this returns, they are durable on a quorum of every group involved.
-pub(crate) async fn push(ctx: &Context, caller: &Caller, push: Push) -> Result<Pushed, Failure> {
+pub async fn push(ctx: &Context, caller: &Caller, push: Push) -> Result<Pushed, Failure> {
     caller.take(&ctx.memory.requests, PUSHING, push.weight())?;
     write(ctx, caller, push).await
 }
@@ -181,7 +182,7 @@ async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<Pushed, Fai
 
 /// Writes many batches, a limited number of them at a time. Each one begins when there is free memory for it. The row numbers in
 /// the answer count over all batches.
-pub(crate) async fn push_all(
+pub async fn push_all(
     ctx: &Context,
     caller: &Caller,
     batches: impl Stream<Item = Result<Push, Failure>>,

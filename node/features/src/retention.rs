@@ -9,18 +9,18 @@ use covey_state::Timestamp;
 use covey_state::catalog::InstalledView;
 use covey_state::dataset::Spine;
 use tokio_util::sync::CancellationToken;
-
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::lookup::Moments;
-use crate::service_plan::{Schemas, ServicePlan};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::{Schemas, ServicePlan};
 use covey_files::moment_text;
+
+use crate::lookup::Moments;
 
 /// How often the compaction filters are updated with the expired times.
 const EXPIRE_EVERY: Duration = Duration::from_secs(600);
 
 /// Refuses times for which a view of the plan no longer has all rows.
-pub(crate) fn check(
+pub fn check(
     plan: &ServicePlan,
     moments: &Moments,
     rows: Range<usize>,
@@ -37,7 +37,7 @@ pub(crate) fn check(
 }
 
 /// If a training set has no beginning, begins it at the earliest time for which all views have their rows.
-pub(crate) fn begin(spine: &mut Spine, schemas: &Schemas, now: Timestamp) {
+pub fn begin(spine: &mut Spine, schemas: &Schemas, now: Timestamp) {
     if let Spine::View { from, .. } = spine
         && *from <= Timestamp::default()
         && let Some((_, since)) = told_since(schemas.values().map(|view| &**view), now)
@@ -79,7 +79,7 @@ fn gone(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Failure {
 }
 
 /// Lets the groups on this node remove expired rows, until `stop` is cancelled.
-pub(crate) async fn run(ctx: Context, stop: CancellationToken) {
+pub async fn run(ctx: Context, stop: CancellationToken) {
     let mut tick = tokio::time::interval(EXPIRE_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {

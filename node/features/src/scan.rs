@@ -10,21 +10,21 @@ use covey_cluster::Consistency;
 use covey_state::catalog::InstalledView;
 use covey_state::{DataType, GroupId, Timestamp, Value};
 use futures::stream::{self, Stream};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::Lease;
 
 use super::group::{self, Bounds, Query, READING, Reply, SpinePage, SpineRow};
 use super::push::EVENT_TIME;
 use super::schema;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::memory::Lease;
 
 /// A table ends with the row at which it has so many bytes in memory, which is well within what clients of gRPC take.
 const TABLE_BYTES: usize = 1 << 20;
 
 /// Which rows are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extent {
+pub enum Extent {
     /// The newest one of each entity.
     Newest,
     /// All, as they were corrected last.
@@ -32,7 +32,7 @@ pub(crate) enum Extent {
 }
 
 /// A scan that has not ended.
-pub(crate) struct Scan {
+pub struct Scan {
     ctx: Context,
     caller: Caller,
     view: Arc<InstalledView>,
@@ -48,7 +48,7 @@ pub(crate) struct Scan {
 }
 
 /// The names and types of the columns of a scan: the join keys, the event time, and those of the view.
-pub(crate) fn columns(view: &InstalledView) -> Vec<(String, DataType)> {
+pub fn columns(view: &InstalledView) -> Vec<(String, DataType)> {
     let keys = view.join_keys.iter().map(|key| (key.name.clone(), key.data_type));
     let columns = view.definition.columns.iter();
     let columns = columns.map(|column| (column.name.clone(), column.data_type));
@@ -59,7 +59,7 @@ pub(crate) fn columns(view: &InstalledView) -> Vec<(String, DataType)> {
 
 impl Scan {
     /// A scan of the rows with these event times. The columns that are hidden are not read, and are null.
-    pub(crate) async fn begin(
+    pub async fn begin(
         ctx: &Context,
         caller: &Caller,
         (view, extent, times): (&str, Extent, Range<Timestamp>),
@@ -95,12 +95,12 @@ impl Scan {
     }
 
     /// See [`columns`].
-    pub(crate) fn columns(&self) -> Vec<(String, DataType)> {
+    pub fn columns(&self) -> Vec<(String, DataType)> {
         columns(&self.view)
     }
 
     /// The rows, as tables of [`Self::columns`]. There is at least one table, and only that one may be empty.
-    pub(crate) fn tables(self) -> impl Stream<Item = Result<Vec<Vec<Value>>, Failure>> + Send {
+    pub fn tables(self) -> impl Stream<Item = Result<Vec<Vec<Value>>, Failure>> + Send {
         stream::try_unfold((self, true), |(mut scan, is_first)| async move {
             while scan.rows.len() == 0 && !scan.groups.is_empty() {
                 scan.read().await?;

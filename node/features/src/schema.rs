@@ -5,16 +5,15 @@ use std::sync::Arc;
 use covey_cluster::Consistency;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::{Key, Record, Rejection};
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 /// The schema for writing and reading rows of a view.
 ///
 /// While a new version is being installed, this is the previous one. A new view cannot be used until its first version is
 /// installed.
-pub(crate) async fn usable(
+pub async fn usable(
     ctx: &Context,
     caller: &Caller,
     name: &str,
@@ -38,7 +37,7 @@ pub(crate) async fn usable(
 }
 
 /// A version of a view's schema, as stored in the groups of its namespace.
-pub(crate) async fn version(
+pub async fn version(
     ctx: &Context,
     caller: &Caller,
     view: &InstalledView,

@@ -7,34 +7,33 @@ use covey_state::monitor::KeptPrediction;
 use covey_state::served::ServedRows;
 use covey_state::window::DAY;
 use covey_state::{Key, Record, Timestamp};
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::group_client::same_named;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_named;
 
 /// The number of records that are read at once; each has the predictions of at most one flush.
 const PAGE: usize = 4;
 /// Limit for the size of such a page; a flush has at most 4 MiB.
-pub(crate) const PAGE_BYTES: u64 = 16 << 20;
+pub const PAGE_BYTES: u64 = 16 << 20;
 /// The number of labels that are looked up at once.
 const LABELS: usize = 1_000;
 
 /// The part of a prediction log to read.
 #[derive(Debug, Clone)]
-pub(crate) struct Reach {
+pub struct Reach {
     /// The deployment.
-    pub(crate) deployment: String,
+    pub deployment: String,
     /// The earliest event time.
-    pub(crate) from: Timestamp,
+    pub from: Timestamp,
     /// The end of the time range, which is excluded.
-    pub(crate) until: Timestamp,
+    pub until: Timestamp,
     /// The last visible log index, for predictions as well as labels.
-    pub(crate) through: u64,
+    pub through: u64,
 }
 
 /// The unread part of a prediction log.
-pub(crate) struct Reader {
+pub struct Reader {
     reach: Reach,
     /// The key with which the next page begins; `None` after the last page.
     next: Option<Key>,
@@ -43,16 +42,16 @@ pub(crate) struct Reader {
 
 /// Predictions with their labels.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Labelled {
+pub struct Labelled {
     /// The predictions.
-    pub(crate) rows: ServedRows,
+    pub rows: ServedRows,
     /// For each prediction its label, if it is known.
-    pub(crate) labels: Vec<Option<f64>>,
+    pub labels: Vec<Option<f64>>,
 }
 
 impl Reader {
     /// Begins with the first day.
-    pub(crate) fn new(reach: Reach) -> Self {
+    pub fn new(reach: Reach) -> Self {
         let first = reach.from.floor_to(DAY);
         Self {
             next: Some(Key::Served(reach.deployment.clone(), first, 0, 0)),
@@ -62,7 +61,7 @@ impl Reader {
     }
 
     /// The next predictions, at least one; `None` at the end.
-    pub(crate) async fn next(
+    pub async fn next(
         &mut self,
         ctx: &Context,
         caller: &Caller,
@@ -84,7 +83,7 @@ impl Reader {
     }
 
     /// The next predictions with their labels.
-    pub(crate) async fn next_labelled(
+    pub async fn next_labelled(
         &mut self,
         ctx: &Context,
         caller: &Caller,

@@ -17,14 +17,14 @@ use covey_state::source::{Source, SourceBook, SourceCommand};
 use covey_state::{Command, Key, Record};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::group_client::same_kind;
 
 use self::files::Failed;
 use self::ledger::Ledger;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::features::schema;
-use crate::group_client::same_kind;
+use crate::schema;
 
 /// How often a node looks which sources it has to read, and how soon it tries again when the cluster was in the way.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ impl From<Failure> for Trouble {
 }
 
 /// Declares a source, or changes what is not fixed.
-pub(crate) async fn apply(context: &Context, caller: &Caller, source: Source) -> Result<(), Failure> {
+pub async fn apply(context: &Context, caller: &Caller, source: Source) -> Result<(), Failure> {
     allowed(context, &source.from)?;
     let view = schema::usable(context, caller, &source.view).await?;
     let known = covey_files::Wanted::for_view((&view.join_keys, &view.definition), Vec::new()).types;
@@ -61,12 +61,12 @@ pub(crate) async fn apply(context: &Context, caller: &Caller, source: Source) ->
 }
 
 /// Removes a source. Its rows stay.
-pub(crate) async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
+pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     change(context, caller, SourceCommand::Remove(name)).await
 }
 
 /// All sources, by name.
-pub(crate) async fn list(context: &Context, caller: &Caller) -> Result<Vec<SourceBook>, Failure> {
+pub async fn list(context: &Context, caller: &Caller) -> Result<Vec<SourceBook>, Failure> {
     let mut books = books(context.groups.list(caller, Key::Source(String::new())).await?);
     books.sort_by(|one, other| one.source.name.cmp(&other.source.name));
     Ok(books)
@@ -100,7 +100,7 @@ fn allowed(context: &Context, from: &str) -> Result<Address, Failure> {
 }
 
 /// Reads the sources of the groups that this node leads, for as long as it does.
-pub(crate) async fn keep_read(context: Context) {
+pub async fn keep_read(context: Context) {
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut tasks = JoinSet::new();

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use covey_state::{Timestamp, Value};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory;
+use covey_runtime::service_plan::{Computed, ServicePlan};
 
 use super::group::READING;
 use super::lookup::{Moments, Vectors, status_of};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::memory;
-use crate::service_plan::{Computed, ServicePlan};
 
 /// So many operations are done by the thread that asks: the way to another one would take longer.
 const INLINE_OPERATIONS_MAX: u64 = 10_000;

@@ -3,7 +3,7 @@
 //!
 //! Invariant: a table means the same in both forms.
 
-pub(super) mod stream;
+pub mod stream;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -19,11 +19,11 @@ use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::value::Content;
 use covey_state::{DataType, Value};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
+use covey_features::push::PUSH_ROWS_MAX;
+use covey_runtime::memory::{Budget, Holder, Purpose};
 
-use crate::caller::Caller;
-use crate::error::Failure;
-use crate::features::push::PUSH_ROWS_MAX;
-use crate::memory::{Budget, Holder, Purpose};
 use stream::Stream;
 
 const UNPACKING: Purpose = Purpose {
@@ -31,7 +31,7 @@ const UNPACKING: Purpose = Purpose {
     hint: "send fewer rows at a time",
 };
 /// The purpose of the memory that [`packing_weight`] names.
-pub(super) const PACKING: Purpose = Purpose {
+pub const PACKING: Purpose = Purpose {
     what: "writing this answer as Arrow",
     hint: "ask for fewer rows at a time",
 };
@@ -40,13 +40,13 @@ const PACKING_FACTOR: u64 = 9;
 
 /// The form of the tables of a request and its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub enum Form {
     Columns,
     Arrow,
 }
 
 /// Turns the table in `field` into columns if it came as Arrow, and says how it came. Their memory is that of the request.
-pub(super) fn unpack(
+pub fn unpack(
     (budget, caller): (&Budget, &Caller),
     field: &str,
     table: &mut Option<v1::Table>,
@@ -61,7 +61,7 @@ pub(super) fn unpack(
 }
 
 /// The same for a message of a stream, which waits for memory. It is reserved only while the columns are made.
-pub(super) async fn unpack_in_turn(
+pub async fn unpack_in_turn(
     (budget, caller): (&Budget, &Caller),
     field: &str,
     table: &mut Option<v1::Table>,
@@ -115,7 +115,7 @@ fn invalid(field: &str, reason: String) -> Failure {
 
 impl Form {
     /// The table of an answer in this form. A column has the type of its values, and that of numbers if these have several.
-    pub(super) fn give(self, table: Option<v1::Table>) -> Result<Option<v1::Table>, Failure> {
+    pub fn give(self, table: Option<v1::Table>) -> Result<Option<v1::Table>, Failure> {
         match (self, table) {
             (Form::Arrow, Some(table)) => {
                 let (names, columns) = table::as_given(table);
@@ -138,7 +138,7 @@ impl Form {
 }
 
 /// The memory that [`pack`] takes for a column beyond that of any other answer. A vector takes its room where it is missing, too.
-pub(super) fn packing_weight(data_type: DataType, values: &[Value]) -> u64 {
+pub fn packing_weight(data_type: DataType, values: &[Value]) -> u64 {
     let bytes = |value: &Value| match (data_type, value.content()) {
         (DataType::Vector(length), _) => usize::from(length) * size_of::<f32>(),
         (DataType::List(_), Content::Bytes(items)) => items.len(),
@@ -148,7 +148,7 @@ pub(super) fn packing_weight(data_type: DataType, values: &[Value]) -> u64 {
 }
 
 /// Columns with their names and types as Arrow. One without a type gets nulls, whatever its values are.
-pub(super) fn pack(
+pub fn pack(
     columns: impl Iterator<Item = (String, Option<DataType>, Vec<Value>)>,
 ) -> Result<v1::Table, Failure> {
     let (mut fields, mut arrays) = (Vec::new(), Vec::new());

@@ -12,14 +12,14 @@ use flate2::write::{GzEncoder, ZlibEncoder};
 use futures::StreamExt as _;
 use serde_json::{Value as Json, json};
 use tonic::{Code, Status};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::{ComputePool, Context};
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Budget, Purpose};
+use covey_runtime::peers::MESSAGE_BYTES_MAX;
 
-use crate::api::idle::broken;
-use crate::api::inflate::Encoding;
-use crate::caller::Caller;
-use crate::context::{ComputePool, Context};
-use crate::error::Failure;
-use crate::memory::{Budget, Purpose};
-use crate::peers::MESSAGE_BYTES_MAX;
+use crate::idle::broken;
+use crate::inflate::Encoding;
 
 /// When to try again, in milliseconds, among the metadata of a refusal.
 const RETRY_AFTER_MS: &str = "retry-after-ms";
@@ -33,13 +33,13 @@ const RECEIVING: Purpose = Purpose {
 };
 
 /// The value of a header as text; empty if there is none.
-pub(in crate::api) fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
+pub fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
     let value = headers.get(name);
     value.and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 /// Receives a body and decompresses it. The memory for it is reserved first.
-pub(crate) async fn receive(
+pub async fn receive(
     context: &Context,
     caller: &Caller,
     headers: &HeaderMap,
@@ -50,7 +50,7 @@ pub(crate) async fn receive(
 }
 
 /// The same with memory of this budget, which `caller` holds.
-pub(in crate::api) async fn receive_within(
+pub async fn receive_within(
     (budget, compute): (&Budget, &ComputePool),
     caller: &Caller,
     headers: &HeaderMap,
@@ -87,19 +87,19 @@ fn check(length: usize) -> Result<(), Failure> {
 }
 
 /// An answer in JSON.
-pub(crate) fn reply(json: &Json) -> Response {
+pub fn reply(json: &Json) -> Response {
     of_json(StatusCode::OK, json)
 }
 
 /// The same with another status code.
-pub(crate) fn of_json(code: StatusCode, json: &Json) -> Response {
+pub fn of_json(code: StatusCode, json: &Json) -> Response {
     let mut response = with_length("application/json", json.to_string().into_bytes());
     *response.status_mut() = code;
     response
 }
 
 /// An answer that says how long it is: the first stage wraps it, so that the server cannot tell.
-pub(in crate::api) fn with_length(content_type: &'static str, body: Vec<u8>) -> Response {
+pub fn with_length(content_type: &'static str, body: Vec<u8>) -> Response {
     let length = body.len();
     let mut response = Response::new(Body::from(body));
     let headers = response.headers_mut();
@@ -109,7 +109,7 @@ pub(in crate::api) fn with_length(content_type: &'static str, body: Vec<u8>) -> 
 }
 
 /// The body in the first compression that the client accepts, if that makes it smaller.
-pub(in crate::api) fn compressed(accepted: &str, body: Vec<u8>) -> (Option<&'static str>, Vec<u8>) {
+pub fn compressed(accepted: &str, body: Vec<u8>) -> (Option<&'static str>, Vec<u8>) {
     if body.len() < COMPRESSED_MIN {
         return (None, body);
     }
@@ -135,7 +135,7 @@ pub(in crate::api) fn compressed(accepted: &str, body: Vec<u8>) -> (Option<&'sta
 }
 
 /// A refusal in the form of the protocol, with the status codes of Triton.
-pub(in crate::api) fn refusal(status: &Status) -> Response {
+pub fn refusal(status: &Status) -> Response {
     let code = match status.code() {
         Code::Ok => StatusCode::OK,
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
@@ -152,7 +152,7 @@ pub(in crate::api) fn refusal(status: &Status) -> Response {
 }
 
 /// A refusal with this body, and with what clients of HTTP look for in its headers.
-pub(in crate::api) fn refused(status: &Status, code: StatusCode, body: &Json) -> Response {
+pub fn refused(status: &Status, code: StatusCode, body: &Json) -> Response {
     let mut response = of_json(code, body);
     if status.code() == Code::Unauthenticated {
         // A browser asks for a name and a password then; the token is the password.
@@ -172,7 +172,7 @@ pub(in crate::api) fn refused(status: &Status, code: StatusCode, body: &Json) ->
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::*;
 
     #[test]
     fn a_large_answer_is_compressed_as_the_client_asks() {

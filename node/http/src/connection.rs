@@ -28,14 +28,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::server::Connected;
 use tower_service::Service as _;
+use covey_runtime::error::chain;
 
-use super::front::arrival;
-use super::server::{Audience, KEEPALIVE_EVERY, KEEPALIVE_WITHIN};
-use crate::error::chain;
+use crate::front::arrival;
+use crate::server::{Audience, KEEPALIVE_EVERY, KEEPALIVE_WITHIN};
 use attendance::{Attendance, Received};
 use delivery::Deliveries;
-pub(super) use delivery::{Delivery, UNREAD_MAX};
-pub(super) use room::Room;
+pub(crate) use delivery::{Delivery, UNREAD_MAX};
+pub(crate) use room::Room;
 
 /// Pause after the system gives no connection, above all because too many files are open.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -45,7 +45,7 @@ const STREAMS_MAX: u32 = 1_024;
 const UNUSED_MAX: Duration = Duration::from_secs(600);
 
 /// Answers on these connections, as far as there is room for them, until `stopping`, and then finishes the requests in progress.
-pub(super) async fn serve<C>(
+pub async fn serve<C>(
     (connections, room): (impl Stream<Item = io::Result<C>>, Room),
     routes: Routes,
     stopping: CancellationToken,

@@ -22,25 +22,25 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 use tracing::Instrument;
 use uuid::Uuid;
-
-use super::connection::Delivery;
-use super::idle::{Bounds, UNPROVED_BYTES_MAX, bounded};
-use super::inflate::Encoding;
-use super::{body, intake};
-use crate::access::Door;
-use crate::caller::{Caller, DEADLINE_DEFAULT};
-use crate::context::Context;
-use crate::error::Failure;
-use crate::membership::Membership;
-use crate::memory::Budget;
-use crate::trace::{PARENT, Tracer};
-use call::{Call, METHODS, Streams};
+use covey_auth::Door;
+use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_membership::Membership;
+use covey_runtime::memory::Budget;
+use covey_runtime::trace::{PARENT, Tracer};
 use covey_proto::connect::TIMEOUT_HEADER;
 use covey_proto::metadata::{REQUEST_ID, USER};
+
+use crate::connection::Delivery;
+use crate::idle::{Bounds, UNPROVED_BYTES_MAX, bounded};
+use crate::inflate::Encoding;
+use crate::{body, intake};
+use call::{Call, METHODS, Streams};
 use guard::Entrance;
-pub(super) use guard::{Guard, arrival, check_page};
+pub use guard::{Guard, arrival, check_page};
 use outcomes::{Outcomes, code_of};
-pub(super) use outgoing::deliver;
+pub(crate) use outgoing::deliver;
 use place::Places;
 
 /// The longest deadline that a request may have.
@@ -74,11 +74,11 @@ const ALARMING_CODES: [&str; 5] = [
 #[derive(Clone)]
 pub struct Gate {
     /// The parts of the running node.
-    pub(super) context: Context,
+    pub context: Context,
     /// Knows whether this node still belongs to the cluster.
-    pub(super) membership: Membership,
+    pub membership: Membership,
     /// Knows who may do what.
-    pub(super) door: Door,
+    pub door: Door,
     entrance: Entrance,
     places: Places,
     operated: Budget,

@@ -11,21 +11,20 @@ use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
-
-use crate::error::{BoxError, Failure};
+use covey_runtime::error::{BoxError, Failure};
 
 /// The longest wait for the next part of a request.
 const SILENT_MAX: Duration = Duration::from_secs(60);
 /// The largest request that is read of somebody who has to prove nothing: such calls take a name at most.
-pub(super) const UNPROVED_BYTES_MAX: usize = 256 << 10;
+pub(crate) const UNPROVED_BYTES_MAX: usize = 256 << 10;
 
 /// What a client may send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Bounds {
+pub struct Bounds {
     /// The longest wait for the next part; `None` if the client sends when it likes.
-    pub(super) silence: Option<Duration>,
+    pub silence: Option<Duration>,
     /// The most bytes, of all parts together.
-    pub(super) bytes: usize,
+    pub bytes: usize,
 }
 
 impl Default for Bounds {
@@ -75,7 +74,7 @@ impl Why {
 }
 
 /// What the error of a body is to the rest of the node.
-pub(super) fn broken(error: axum::Error) -> Failure {
+pub fn broken(error: axum::Error) -> Failure {
     let mut cause: Option<&(dyn StdError + 'static)> = Some(&error);
     while let Some(found) = cause {
         if let Some(cut) = found.downcast_ref::<Cut>() {
@@ -90,7 +89,7 @@ pub(super) fn broken(error: axum::Error) -> Failure {
 }
 
 /// The same body, which fails beyond these bounds.
-pub(super) fn bounded(body: Body, bounds: Bounds) -> Body {
+pub(crate) fn bounded(body: Body, bounds: Bounds) -> Body {
     Body::new(Bounded {
         body,
         left: bounds.bytes,

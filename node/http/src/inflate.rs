@@ -3,22 +3,21 @@
 use std::io::Read;
 
 use flate2::read::{GzDecoder, ZlibDecoder};
-
-use crate::error::Failure;
+use covey_runtime::error::Failure;
 
 /// How much is decompressed before the next reservation.
 const STEP_BYTES: usize = 64 << 10;
 
 /// A compression that clients may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Encoding {
+pub enum Encoding {
     Gzip,
     Deflate,
 }
 
 impl Encoding {
     /// The compression of that name; `None` if the data is not compressed.
-    pub(super) fn named(name: &str) -> Result<Option<Self>, Failure> {
+    pub fn named(name: &str) -> Result<Option<Self>, Failure> {
         match name {
             "" | "identity" => Ok(None),
             "gzip" => Ok(Some(Self::Gzip)),
@@ -31,7 +30,7 @@ impl Encoding {
     }
 
     /// The original data, which must not be longer than `limit`. `pay` reserves memory for that number of further bytes.
-    pub(super) fn inflate(
+    pub(crate) fn inflate(
         self,
         data: &[u8],
         limit: usize,

@@ -12,13 +12,13 @@ use axum::body::{Body, BodyDataStream, Bytes};
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use futures::stream::{self, StreamExt as _};
 use tonic::Status;
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Budget, Lease, Purpose};
 
-use super::front::Guard;
-use super::idle::broken;
-use super::inflate::Encoding;
-use crate::caller::Caller;
-use crate::error::Failure;
-use crate::memory::{Budget, Lease, Purpose};
+use crate::front::Guard;
+use crate::idle::broken;
+use crate::inflate::Encoding;
 use shapes::{Method, SHAPES};
 
 /// The header of every gRPC message: a compression flag and the length.
@@ -42,7 +42,7 @@ const RECEIVING: Purpose = Purpose {
 
 /// Receives the first message and reserves memory for it. Returns a body with this message and the following ones. `caller` holds
 /// the reserved memory. A message that the guard refuses is not passed on.
-pub(super) async fn receive(
+pub async fn receive(
     budget: &Budget,
     (caller, guard): (&Caller, Option<Arc<Guard>>),
     (method, encoding): (&str, Option<Encoding>),

@@ -7,15 +7,14 @@ use covey_proto::v1;
 use covey_state::catalog::FeatureService;
 use covey_state::dataset::DatasetManifest;
 use covey_state::registry::ModelVersion;
-
-use crate::access::{HiddenInModel, Sight};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::registry;
+use covey_auth::{HiddenInModel, Sight};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_registry::registry;
 
 /// Features as they were read. A hidden one has neither values nor a status.
-pub(super) fn online(mut reply: v1::GetOnlineFeaturesReply, sight: &Sight) -> v1::GetOnlineFeaturesReply {
+pub fn online(mut reply: v1::GetOnlineFeaturesReply, sight: &Sight) -> v1::GetOnlineFeaturesReply {
     let hidden = reply
         .features
         .as_mut()
@@ -30,7 +29,7 @@ pub(super) fn online(mut reply: v1::GetOnlineFeaturesReply, sight: &Sight) -> v1
 }
 
 /// A prediction with the features that it was made of, and what they add to it.
-pub(super) fn prediction(mut reply: v1::PredictReply, sight: &Sight) -> v1::PredictReply {
+pub fn prediction(mut reply: v1::PredictReply, sight: &Sight) -> v1::PredictReply {
     if let Some(table) = &mut reply.features {
         empty(table, sight);
     }
@@ -52,7 +51,7 @@ pub(super) fn prediction(mut reply: v1::PredictReply, sight: &Sight) -> v1::Pred
 }
 
 /// A refused row of a view. Its reason may quote the value that it is about.
-pub(super) fn letter(mut letter: v1::DeadLetter, view: &str, sight: &Sight) -> v1::DeadLetter {
+pub fn letter(mut letter: v1::DeadLetter, view: &str, sight: &Sight) -> v1::DeadLetter {
     let columns = letter.row.iter_mut().flat_map(|row| &mut row.columns);
     for column in columns.filter(|column| sight.hides_of(view, &column.name)) {
         column.values.fill(v1::Value::default());
@@ -66,7 +65,7 @@ pub(super) fn letter(mut letter: v1::DeadLetter, view: &str, sight: &Sight) -> v
 }
 
 /// Drift reports without the scores of hidden features. Scores compare with the training data, so the model's lineage counts too.
-pub(super) async fn drift(
+pub async fn drift(
     context: &Context,
     caller: &Caller,
     mut reports: Vec<v1::DriftReport>,
@@ -98,7 +97,7 @@ pub(super) async fn drift(
 }
 
 /// A training set. Whoever may not see all of its columns does not get the hashes by which its file is fetched.
-pub(super) fn dataset(manifest: DatasetManifest, sight: &Sight) -> v1::DatasetManifest {
+pub fn dataset(manifest: DatasetManifest, sight: &Sight) -> v1::DatasetManifest {
     let personal = sight.hidden_in_dataset(&manifest);
     let reply = v1::DatasetManifest::from(manifest);
     if personal.is_empty() {
@@ -114,7 +113,7 @@ pub(super) fn dataset(manifest: DatasetManifest, sight: &Sight) -> v1::DatasetMa
 
 /// A version of a model. The files of one that was trained here hold categories and bounds of its inputs, so they are given out as
 /// training sets are.
-pub(super) fn version(mut version: ModelVersion, hidden: HiddenInModel) -> v1::ModelVersion {
+pub fn version(mut version: ModelVersion, hidden: HiddenInModel) -> v1::ModelVersion {
     if hidden.label.is_some() {
         version.spec.classes.clear();
         remove_class_metrics(&mut version.spec.metrics);
@@ -129,7 +128,7 @@ pub(super) fn version(mut version: ModelVersion, hidden: HiddenInModel) -> v1::M
 }
 
 /// The report of a version. Slices hold values of a feature; classes, calibration bins and slice means hold values of the label.
-pub(super) fn report(mut report: v1::ModelReport, hidden: &HiddenInModel, sight: &Sight) -> v1::ModelReport {
+pub fn report(mut report: v1::ModelReport, hidden: &HiddenInModel, sight: &Sight) -> v1::ModelReport {
     report
         .slices
         .retain(|slice| !sight.hides(&slice.feature) && !hidden.inputs.contains(&slice.feature));
@@ -146,7 +145,7 @@ pub(super) fn report(mut report: v1::ModelReport, hidden: &HiddenInModel, sight:
 }
 
 /// The metadata of a deployment. The classes of a hidden label are numbered instead of named.
-pub(super) async fn served_model(
+pub async fn served_model(
     context: &Context,
     caller: &Caller,
     mut model: ServedModel,
@@ -167,7 +166,7 @@ pub(super) async fn served_model(
 
 /// Which part of a job has PII that the caller may not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum HiddenInJob {
+pub enum HiddenInJob {
     Nothing,
     /// The input and output of a batch prediction over a training set.
     Files,
@@ -176,7 +175,7 @@ pub(super) enum HiddenInJob {
 }
 
 /// A job without its hidden part.
-pub(super) fn job(mut job: v1::Job, hidden: HiddenInJob) -> v1::Job {
+pub fn job(mut job: v1::Job, hidden: HiddenInJob) -> v1::Job {
     if hidden == HiddenInJob::Label {
         remove_class_metrics(&mut job.metrics);
     }
@@ -190,7 +189,7 @@ pub(super) fn job(mut job: v1::Job, hidden: HiddenInJob) -> v1::Job {
 }
 
 /// Refuses a declaration that would show personal data to whoever makes it.
-pub(super) fn check_marks(views: &[covey_state::catalog::FeatureView], sight: &Sight) -> Result<(), Failure> {
+pub fn check_marks(views: &[covey_state::catalog::FeatureView], sight: &Sight) -> Result<(), Failure> {
     for view in views {
         let plain = view.columns.iter().filter(|column| !column.pii);
         if let Some(column) = plain
@@ -210,7 +209,7 @@ pub(super) fn check_marks(views: &[covey_state::catalog::FeatureView], sight: &S
 }
 
 /// Refuses a transformation of personal data that whoever declares it may not see: its name would be hidden from others for ever.
-pub(super) fn check_transformations(services: &[FeatureService], sight: &Sight) -> Result<(), Failure> {
+pub fn check_transformations(services: &[FeatureService], sight: &Sight) -> Result<(), Failure> {
     for transformation in services.iter().flat_map(|service| &service.transformations) {
         let mut inputs = transformation.expression.features().into_iter();
         if let Some(input) = inputs.find(|input| sight.hides(input)) {

@@ -86,7 +86,7 @@ impl File {
 }
 
 /// Serves the page, or one word to programs: clients of KServe ask here whether a server is alive.
-pub(super) async fn page(request: Request) -> Response {
+pub async fn page(request: Request) -> Response {
     let headers = request.headers();
     match File::named(FIRST) {
         Some(first) if !is_program(headers) => first.answer(headers),
@@ -95,7 +95,7 @@ pub(super) async fn page(request: Request) -> Response {
 }
 
 /// Serves a file that belongs to the page.
-pub(super) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response {
+pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response {
     match File::named(&name) {
         Some(file) => file.answer(&headers),
         None => StatusCode::NOT_FOUND.into_response(),

@@ -11,13 +11,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tonic::transport::server::Connected;
 
 /// A connection after its handshake.
-pub(super) struct Secured {
+pub struct Secured {
     stream: TlsStream<TcpStream>,
     arrived: Arrived,
 }
 
 /// The connections of a port.
-pub(super) fn incoming(
+pub(crate) fn incoming(
     listener: TcpListener,
     identity: Identity,
     callers: Callers,

@@ -17,22 +17,22 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
+use covey_runtime::error::chain;
+use covey_membership::report::certificate_ends_at;
 
-use super::connection::{self, Room, UNREAD_MAX};
-use super::front::{self, Gate, check_page};
-use super::page::{file, page};
-use super::secured;
-use crate::api::body::refusal;
-use crate::error::chain;
-use crate::membership::report::certificate_ends_at;
+use crate::connection::{self, Room, UNREAD_MAX};
+use crate::front::{self, Gate, check_page};
+use crate::page::{file, page};
+use crate::secured;
+use crate::body::refusal;
 
 /// The content type of the metrics in Prometheus' text format.
 const METRICS_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The interval of keep-alive pings on an idle connection.
-pub(super) const KEEPALIVE_EVERY: std::time::Duration = std::time::Duration::from_secs(15);
+pub(crate) const KEEPALIVE_EVERY: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// Limit for the answer to a ping. It is generous, because a client that is busy for a while is not dead.
-pub(super) const KEEPALIVE_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
+pub(crate) const KEEPALIVE_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// The flow-control windows of a client's stream and of its connection. The HTTP/2 library also limits the overhead of small
 /// frames that wait to be read: half of the connection's window, at up to 256 bytes for each frame. Beyond that it closes the
@@ -51,7 +51,7 @@ pub enum Audience {
 
 impl Audience {
     /// The windows of a stream and of a connection, in bytes.
-    pub(super) fn windows(self) -> (u32, u32) {
+    pub fn windows(self) -> (u32, u32) {
         match self {
             Self::Clients => (STREAM_WINDOW, CONNECTION_WINDOW),
             Self::Peers => (covey_cluster::STREAM_WINDOW, covey_cluster::CONNECTION_WINDOW),

@@ -6,10 +6,10 @@ use covey_state::NodeId;
 use covey_state::topology::NodeState;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
 
 use super::operate::REPORT_LIMIT;
-use crate::caller::Caller;
-use crate::context::Context;
 
 /// The unit of processor time in the kernel's tables, the same on all platforms that Rust has.
 const TICKS_PER_SECOND: f64 = 100.0;

@@ -4,7 +4,7 @@
 //! Invariants: everything that was acknowledged before the call is included; every value is verified on the way, so damage is never
 //! handed out; one file lies on this node's disk at a time, and the next is written when the caller has taken it.
 
-pub(crate) mod log;
+pub mod log;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,12 +27,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tracing::Instrument as _;
 use uuid::Uuid;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::{Failure, chain};
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
 use crate::durability;
-use crate::error::{Failure, chain};
 
 /// Bytes of a file in one message.
 const PART_BYTES: usize = 1 << 20;
@@ -48,7 +48,7 @@ type Parts = ReceiverStream<Result<v1::BackupPart, Status>>;
 type Sender = mpsc::Sender<Result<v1::BackupPart, Status>>;
 
 /// Hands out a group from this node, or else from the nearest one that has it.
-pub(crate) async fn hand_out(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
+pub async fn hand_out(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
     if !context.control.current().placements.contains_key(&group) {
         return Err(Failure::not_found("group", group.to_string()));
     }
@@ -88,7 +88,7 @@ fn passed_on(mut parts: tonic::Streaming<v1::BackupPart>) -> Parts {
 }
 
 /// Hands out a group from the replica on this node.
-pub(crate) async fn hand_out_here(
+pub async fn hand_out_here(
     context: &Context,
     caller: &Caller,
     group: GroupId,

@@ -9,13 +9,13 @@ use covey_proto::node::v1 as node_v1;
 use covey_state::topology::Placement;
 use covey_state::{Command, GroupId, NodeId, Rejection};
 use tokio::time::{Instant, timeout, timeout_at};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::peers::{Peers, peer_of};
 
 use super::report::may_lead;
-use crate::caller::Caller;
-use crate::context::Context;
 use crate::durability;
-use crate::error::{Failure, chain};
-use crate::peers::{Peers, peer_of};
 
 /// The calls of one node; see [`PeerCalls`].
 #[derive(Clone)]

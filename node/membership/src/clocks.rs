@@ -8,9 +8,9 @@ use covey_state::topology::NodeState;
 use covey_state::{NodeId, Timestamp};
 use futures::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use covey_runtime::caller::Caller;
 
 use super::Membership;
-use crate::caller::Caller;
 
 /// How often all other nodes are asked for the time.
 const ASK_EVERY: Duration = Duration::from_secs(2);

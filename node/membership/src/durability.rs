@@ -11,14 +11,13 @@ mod survey;
 use std::collections::BTreeSet;
 
 use covey_state::{GroupId, NodeId};
+use covey_runtime::artifacts::Check;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
-use crate::artifacts::Check;
-use crate::context::Context;
-use crate::error::Failure;
-
-pub(crate) use monitor::keep_replicated;
-pub(crate) use references::owner;
-pub(crate) use survey::{Findings, Survey};
+pub use monitor::keep_replicated;
+pub use references::owner;
+pub use survey::{Findings, Survey};
 
 /// Copies the artifacts of a group that this node leads to `voters`. Succeeds when every new voter, every reachable voter and a
 /// majority store them.
@@ -50,7 +49,7 @@ pub(crate) async fn prepare_voters(
 }
 
 /// The nodes that should store a group's artifacts: its placed members. Only groups of the default namespace have artifacts.
-pub(crate) fn placed_members(context: &Context, group: GroupId) -> BTreeSet<NodeId> {
+pub fn placed_members(context: &Context, group: GroupId) -> BTreeSet<NodeId> {
     let catalog = context.control.current();
     let placement = catalog.placements.get(&group);
     placement

@@ -7,14 +7,14 @@ use covey_state::id::ParseIdError;
 use covey_state::placement::{moves, place};
 use covey_state::topology::{Pins, Placement};
 use covey_state::{Command, GroupId, NodeId};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
 
 use super::operate::{REPORT_LIMIT, fresh_catalog};
 use super::plan::{decide, problem};
 use super::report::{Reports, is_settled};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::Failure;
 
 /// Describes one group: its placement and its replicas as they are.
 pub async fn show(context: &Context, caller: &Caller, group: GroupId) -> Result<v1::GroupDetail, Failure> {

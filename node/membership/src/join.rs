@@ -18,14 +18,14 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tonic::{Code, Request, Status};
 use uuid::Uuid;
+use covey_runtime::caller::Caller;
+use covey_runtime::config::Config;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::identity::{DataDir, Identity};
+use covey_runtime::peers::peer_of;
 
 use super::{Meeting, Membership};
-use crate::caller::Caller;
-use crate::config::Config;
-use crate::control::ControlState;
-use crate::error::{Failure, chain};
-use crate::identity::{DataDir, Identity};
-use crate::peers::peer_of;
 
 /// The first pause after all nodes were asked without success; it doubles up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(200);

@@ -1,6 +1,10 @@
 //! A node's part in placing the groups: the leader of group 0 decides which nodes hold which group, every node repeats the passes
 //! of [`covey_cluster::Membership`] that carry this out, and the nodes tell each other their addresses and their state.
 
+pub mod upgrade;
+pub mod verify;
+pub mod backup;
+pub mod durability;
 pub mod activity;
 mod calls;
 mod clocks;
@@ -31,10 +35,11 @@ pub use calls::ask_dismissal;
 pub use join::{each_address, join, keep_seeds, spec_of};
 pub use meet::Meeting;
 
+use covey_runtime::context::Context;
+use covey_runtime::error::chain;
+use covey_runtime::supervisor::RootSupervisor;
+
 use self::calls::NodeCalls;
-use crate::context::Context;
-use crate::error::chain;
-use crate::supervisor::RootSupervisor;
 
 /// How often each pass is repeated when the catalog does not change: no event tells this node that a replica has caught up, that
 /// a leader answers again, or that damage was found.

@@ -13,10 +13,9 @@ use covey_proto::v1::cluster_client::ClusterClient;
 use futures::StreamExt as _;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
-
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::peers::{Met, dial};
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::peers::{Met, dial};
 
 /// How long the cluster may take to record a start before the node searches for the others; most starts are recorded at once.
 const ASK_AROUND_AFTER: Duration = Duration::from_secs(1);

@@ -5,12 +5,12 @@ use covey_proto::v1;
 use covey_state::namespace::{Namespace, Policy};
 use covey_state::placement::{feasible, score};
 use covey_state::{Command, GroupId};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
 
 use super::operate::fresh_catalog;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::Failure;
 
 /// All namespaces, with everything that was decided before the call.
 pub async fn list(context: &Context, caller: &Caller) -> Result<v1::ListNamespacesReply, Failure> {

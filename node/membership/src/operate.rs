@@ -11,13 +11,13 @@ use covey_state::topology::NodeSpec;
 use covey_state::topology::{Cluster, Node, NodeState};
 use covey_state::{Command, GroupId, NodeId};
 use uuid::Uuid;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
 
 use super::removal;
 use super::report::{Reports, is_settled};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::Failure;
 
 /// How long a node may take to report before it counts as unreachable.
 pub(super) const REPORT_LIMIT: Duration = Duration::from_secs(1);

@@ -8,13 +8,13 @@ use covey_state::placement::{Demand, Problem, place};
 use covey_state::topology::{NodeState, Placement};
 use covey_state::{Command, GroupId, Rejection};
 use tokio::time::timeout;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::liveness::Observed;
 
 use super::Membership;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::{Failure, chain};
-use crate::liveness::Observed;
 
 /// How often the placement is checked when the catalog does not change.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

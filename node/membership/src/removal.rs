@@ -4,14 +4,14 @@
 use covey_state::topology::{NodeState, Placement};
 use covey_state::{GroupId, NodeId, Rejection};
 use futures::stream::{self, StreamExt as _};
+use covey_runtime::artifacts::Check;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::operate::{REPORT_LIMIT, fresh_catalog};
 use super::report::Reports;
-use crate::artifacts::Check;
-use crate::caller::Caller;
-use crate::context::Context;
 use crate::durability::Survey;
-use crate::error::Failure;
 
 /// Groups surveyed concurrently. Each takes several round trips, and all must fit in one request.
 const SURVEYS_MAX: usize = 16;

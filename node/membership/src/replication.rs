@@ -6,13 +6,13 @@ use covey_proto::v1;
 use covey_state::placement::{Problem, place};
 use covey_state::topology::NodeState;
 use covey_state::{Command, GroupId, Rejection};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::operate::{REPORT_LIMIT, fresh_catalog};
 use super::plan::problem;
 use super::report::Reports;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// Sets the replication factor. The leader of the control group then places the groups anew.
 pub async fn set_factor(

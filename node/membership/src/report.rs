@@ -12,13 +12,13 @@ use covey_state::{GroupId, NodeId};
 use covey_tls::Identity;
 use futures::future::join_all;
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::config::Config;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::liveness::{Observed, Said};
 
 use super::machine;
-use crate::caller::Caller;
-use crate::config::Config;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::liveness::{Observed, Said};
 
 /// The shortest silence of a node that is shown. A shorter one is only the time between two requests.
 const UNHEARD_MIN: Duration = Duration::from_secs(4);

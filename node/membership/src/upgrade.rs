@@ -11,12 +11,12 @@ use covey_proto::v1;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection};
 use tokio_util::sync::CancellationToken;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::Failure;
-use crate::membership::operate::fresh_catalog;
+use crate::operate::fresh_catalog;
 
 /// How often to check whether every node runs a newer release, if the operator has enabled automatic finalization.
 const LOOK_EVERY: Duration = Duration::from_secs(10);

@@ -16,12 +16,12 @@ use covey_state::{GroupId, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
+use covey_runtime::artifacts::Check;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 
-use crate::artifacts::Check;
-use crate::caller::Caller;
-use crate::context::Context;
 use crate::durability::{Findings, Survey};
-use crate::error::{Failure, chain};
 
 /// How often to check whether the comparison of a group is due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

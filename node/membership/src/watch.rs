@@ -5,10 +5,10 @@ use std::time::Duration;
 use covey_state::topology::NodeState;
 use covey_state::{GroupId, NodeId};
 use tokio::time::{MissedTickBehavior, interval};
+use covey_runtime::caller::Caller;
 
 use super::Membership;
 use super::report::Reports;
-use crate::caller::Caller;
 
 /// How often all nodes are asked.
 const ASK_EVERY: Duration = Duration::from_secs(2);

@@ -18,16 +18,16 @@ use covey_state::alerting::{AlertBook, AlertCommand, AlertRule};
 use covey_state::{Command, GroupId, Key, Record, Timestamp};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use covey_runtime::caller::Caller;
+use covey_runtime::config::{Receiver, Receivers, Way};
+use covey_runtime::context::Context;
+use covey_runtime::error::{BoxError, Failure, chain};
+use covey_runtime::group_client::same_kind;
 
 use self::judge::Lasting;
 use self::measure::Measures;
 use self::message::Message;
 use self::telling::{Errand, Telling};
-use crate::caller::Caller;
-use crate::config::{Receiver, Receivers, Way};
-use crate::context::Context;
-use crate::error::{BoxError, Failure, chain};
-use crate::group_client::same_kind;
 
 /// How often the rules are checked.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -37,13 +37,13 @@ const SEND_LIMIT: Duration = Duration::from_secs(5);
 const RULES_MAX: usize = 1_000;
 
 /// Declares or changes a rule.
-pub(crate) async fn apply(context: &Context, caller: &Caller, rule: AlertRule) -> Result<AlertRule, Failure> {
+pub async fn apply(context: &Context, caller: &Caller, rule: AlertRule) -> Result<AlertRule, Failure> {
     change(context, caller, AlertCommand::Put(rule.clone())).await?;
     Ok(rule)
 }
 
 /// Tells nobody of a rule's alerts until this moment.
-pub(crate) async fn silence(
+pub async fn silence(
     context: &Context,
     caller: &Caller,
     name: String,
@@ -53,12 +53,12 @@ pub(crate) async fn silence(
 }
 
 /// Removes a rule with its alerts.
-pub(crate) async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
+pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     change(context, caller, AlertCommand::Remove(name)).await
 }
 
 /// The rules with their alerts.
-pub(crate) async fn list(
+pub async fn list(
     context: &Context,
     caller: &Caller,
 ) -> Result<Vec<v1::list_alert_rules_reply::Listed>, Failure> {
@@ -91,7 +91,7 @@ async fn books(
 }
 
 /// Checks the rules and tells their receivers for as long as this node leads the control group.
-pub(crate) async fn keep_told(context: Context) {
+pub async fn keep_told(context: Context) {
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut watching = Watching::new(context);

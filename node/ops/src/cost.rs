@@ -15,14 +15,14 @@ use covey_state::{Digest, NodeId};
 use covey_storage::Weights;
 use futures::future::{join, join_all};
 use tokio::time::{Instant, timeout_at};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_features::dataset;
+use covey_membership::activity;
+use covey_registry::registry;
 
 use self::bill::{Bill, Files};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::features::dataset;
-use crate::membership::activity;
-use crate::registry;
 
 /// How long a node may take to answer, and how much of that to weigh its state.
 const TELL_LIMIT: Duration = Duration::from_secs(20);

@@ -16,17 +16,16 @@ use covey_proto::v1::list_groups_reply::Replica;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, GroupId, NodeId, Timestamp};
 use tokio::time::timeout;
+use covey_runtime::artifacts::Check;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_membership::durability::{Survey, placed_members};
+use covey_runtime::error::Failure;
+use covey_membership::operate::fresh_catalog;
+use covey_membership::report::Reports;
 
-use crate::artifacts::Check;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::durability::{Survey, placed_members};
-use crate::error::Failure;
-use crate::membership::operate::fresh_catalog;
-use crate::membership::report::Reports;
-
-pub(crate) use evidence::{evidence_here, evidence_of};
+pub use evidence::{evidence_here, evidence_of};
 
 /// How long a node may take to report before it counts as unreachable.
 const REPORT_LIMIT: Duration = Duration::from_secs(1);
@@ -60,7 +59,7 @@ struct Group {
 
 /// The source of the artifact counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ArtifactCounts {
+pub enum ArtifactCounts {
     /// The leaders' latest periodic checks, for callers that poll.
     Cached,
     /// A new survey.
@@ -68,7 +67,7 @@ pub(crate) enum ArtifactCounts {
 }
 
 /// Everything that was found, the worst first.
-pub(crate) async fn examine(
+pub async fn examine(
     context: &Context,
     caller: &Caller,
     counts: ArtifactCounts,

@@ -26,15 +26,14 @@ use covey_state::erasure::Erasure;
 use covey_state::source::{Source, SourceBook};
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
 use uuid::Uuid;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::drift;
-use crate::error::Failure;
-use crate::rows::TableRows;
 use target::Target;
 
-pub(crate) use cleaning::{clean, keep_clean};
+pub use cleaning::{clean, keep_clean};
 
 /// Whether a file is about one of the entities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +80,7 @@ async fn sources_of(ctx: &Context, caller: &Caller, target: &Target) -> Result<V
 }
 
 /// Erases the entities with these join keys, one in each row.
-pub(crate) async fn erase(
+pub async fn erase(
     ctx: &Context,
     caller: &Caller,
     entities: &TableRows,
@@ -97,7 +96,7 @@ pub(crate) async fn erase(
     // The rows go first, so that no prediction or training set that comes later is made of them.
     traces::erase_rows(ctx, caller, &target, &mut report).await?;
     // Nodes hold their newest predictions back for some seconds.
-    drift::flush_everywhere(ctx, caller, "").await?;
+    covey_drift::flush_everywhere(ctx, caller, "").await?;
     traces::erase_predictions(ctx, caller, &target, &mut report).await?;
     let sets = datasets::erase(ctx, caller, &target, &mut report).await?;
     batches::erase(ctx, caller, (&target, &sets), &mut report).await?;

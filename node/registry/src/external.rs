@@ -19,10 +19,10 @@ mod output;
 mod process;
 
 pub(crate) use description::Description;
-pub(crate) use folder::{Folder, clean};
-pub(crate) use guard::{guard, own_binary};
-pub(crate) use job::{JobProcess, Way, has_container_engine};
-pub(crate) use model::ExternalModel;
+pub use folder::{Folder, clean};
+pub use guard::{guard, own_binary};
+pub use job::{JobProcess, Way, has_container_engine};
+pub use model::ExternalModel;
 
 /// The name under which versions with external models are registered, in place of an algorithm.
 pub(crate) const ALGORITHM: &str = "external";

@@ -11,16 +11,16 @@ use covey_proto::v1;
 use covey_state::Digest;
 use covey_state::plan::check_name;
 use covey_state::registry::{Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::frames::DatasetFile;
+use covey_runtime::memory::Purpose;
+use covey_runtime::rows::quoted;
+use covey_runtime::service_plan::ServicePlan;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::frames::DatasetFile;
-use crate::memory::Purpose;
 use crate::registry::{AliasChange, check_cluster, create_model, external, register, set_alias};
-use crate::rows::quoted;
 use crate::scorer::{READ_LIMIT, Scorer};
-use crate::service_plan::ServicePlan;
 
 /// The purpose of the reserved memory, for error messages.
 const IMPORTING: Purpose = Purpose {

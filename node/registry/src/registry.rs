@@ -1,8 +1,8 @@
 //! The model registry. A model, its versions and its aliases are stored in the group to which the model's name belongs.
 
 mod check;
-pub(crate) mod external;
-pub(crate) mod report;
+pub mod external;
+pub mod report;
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,10 @@ use covey_state::registry::{
     AliasMove, FeatureKind, Model, ModelVersion, ProtectionCommand, SignatureField, VersionSpec,
 };
 use covey_state::{Command, Key, Record, Rejection, RequestId, Timestamp};
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-pub(crate) use check::check_cluster;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+pub use check::check_cluster;
 
 /// A change of an alias, with its precondition.
 #[derive(Debug, Clone)]
@@ -297,7 +296,7 @@ async fn get(context: &Context, caller: &Caller, model: &str, key: Key) -> Resul
 }
 
 /// The reference profile of a version, if it has one.
-pub(crate) async fn profile(
+pub async fn profile(
     context: &Context,
     version: &ModelVersion,
 ) -> Result<Option<ReferenceProfile>, Failure> {
@@ -318,7 +317,7 @@ pub(crate) async fn profile(
 }
 
 /// The inputs of a model as a version declares them.
-pub(crate) fn signature(features: &[FeatureSpec]) -> Vec<SignatureField> {
+pub fn signature(features: &[FeatureSpec]) -> Vec<SignatureField> {
     let field = |feature: &FeatureSpec| SignatureField {
         name: feature.name.clone(),
         kind: match feature.kind {

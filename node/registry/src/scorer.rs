@@ -9,8 +9,8 @@ use covey_ml::profile::ReferenceProfile;
 use covey_ml::{Frame, Model, Output};
 use covey_state::registry::{FeatureKind, SignatureField};
 use tokio::time::Instant;
+use covey_runtime::error::Failure;
 
-use crate::error::Failure;
 use crate::external::{self, Description, ExternalModel};
 
 /// Time limit for reading a model file.

@@ -32,11 +32,11 @@ use crate::disk::Disks;
 use crate::error::{Failure, MissingChunk};
 use crate::peers::Peers;
 
-pub(crate) use copies::{Check, WriteKind};
-pub(crate) use pieces::{Finished, Piece};
-pub(crate) use scrub::keep_sound;
-pub(crate) use stored::{KEPT_BYTES, Stored};
-pub(crate) use upload::Upload;
+pub use copies::{Check, WriteKind};
+pub use pieces::{Finished, Piece};
+pub use scrub::keep_sound;
+pub use stored::{KEPT_BYTES, Stored};
+pub use upload::Upload;
 
 /// The largest file that a node reads itself, in bytes.
 pub const ARTIFACT_BYTES_MAX: u64 = 1 << 30;
@@ -45,7 +45,7 @@ const RUN_FILE_BYTES_MAX: u64 = 64 << 30;
 /// The timeout for transferring one chunk to or from a peer, while others are transferred at the same time.
 const CHUNK_LIMIT: Duration = Duration::from_secs(30);
 /// Chunks of one file that are transferred concurrently: enough to fill a connection of 1 Gbit/s with a latency of 130 ms.
-pub(crate) const CHUNKS_AT_ONCE: usize = 16;
+pub const CHUNKS_AT_ONCE: usize = 16;
 /// Chunks of all files that a node stores or fetches concurrently. Others wait.
 const CHUNKS_MAX: usize = 64;
 /// Limit of chunks that a majority has and that are still being sent to the remaining nodes. Beyond it, those nodes get them
@@ -171,7 +171,7 @@ impl Artifacts {
     }
 
     /// Stores a chunk on this node, durably, if its disk has room.
-    pub(crate) async fn put_local(&self, bytes: Bytes, kind: WriteKind) -> Result<Digest, Failure> {
+    pub async fn put_local(&self, bytes: Bytes, kind: WriteKind) -> Result<Digest, Failure> {
         self.disks.admit_file()?;
         let store = self.store.clone();
         let write = move || match kind {
@@ -182,7 +182,7 @@ impl Artifacts {
     }
 
     /// Those of these chunks that this node has, each with the time at which it was last stored here.
-    pub(crate) async fn stored_here(
+    pub async fn stored_here(
         &self,
         digests: Vec<Digest>,
     ) -> Result<Vec<(Digest, SystemTime)>, Failure> {
@@ -197,7 +197,7 @@ impl Artifacts {
     }
 
     /// Deletes chunks on this node that were stored last at these times; see [`Artifacts::stored_here`].
-    pub(crate) async fn remove_local(&self, chunks: Vec<(Digest, SystemTime)>) -> Result<(), Failure> {
+    pub async fn remove_local(&self, chunks: Vec<(Digest, SystemTime)>) -> Result<(), Failure> {
         let store = self.store.clone();
         let mut chunks = chunks.into_iter();
         blocking(move || chunks.try_for_each(|(digest, stored)| store.remove(digest, stored))).await
@@ -245,7 +245,7 @@ impl Artifacts {
     }
 
     /// The nodes that may have a copy of any chunk: this one and all that store files.
-    pub(crate) fn holders(&self) -> BTreeSet<NodeId> {
+    pub fn holders(&self) -> BTreeSet<NodeId> {
         self.others().into_iter().chain([self.node]).collect()
     }
 

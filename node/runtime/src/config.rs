@@ -22,15 +22,16 @@ pub use key::KeySource;
 pub use options::Options;
 pub use receivers::{AlertFormat, Receiver, Receivers, Way};
 
+use covey_files::address::Address;
+use covey_proto::API_PORT;
+use covey_state::Length;
+use covey_tls::{Identity, Oldest};
+
 use crate::byte_count::ByteCount;
 use crate::error::Failure;
 use crate::issuer::Issuer;
 use crate::memory::{MEMORY_MIN, memory_of_this_machine};
 use crate::trace::Collector;
-use covey_files::address::Address;
-use covey_proto::API_PORT;
-use covey_state::Length;
-use covey_tls::{Identity, Oldest};
 
 /// The default port for peers.
 pub const PEER_PORT: u16 = 7401;

@@ -22,7 +22,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// Waits until this node's copy of the catalog satisfies `applied`, and until every other node that answers has reached the same
 /// index.
-pub(crate) async fn wait_until_known(
+pub async fn wait_until_known(
     context: &Context,
     caller: &Caller,
     applied: impl FnMut(&ControlState) -> bool,

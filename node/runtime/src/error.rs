@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 use crate::byte_count::ByteCount;
 use crate::clock::Skew;
 use crate::disk::NoRoom;
-pub(crate) use moments::readable;
+pub use moments::readable;
 
 /// When to try again after a queue of the consensus layer was full.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
@@ -275,7 +275,7 @@ impl Failure {
     }
 
     /// The gRPC code and the stable name that programs match on.
-    pub(crate) fn code(&self) -> (Code, &'static str) {
+    pub fn code(&self) -> (Code, &'static str) {
         match self {
             // `busy` promises that nothing was done, but here a part was.
             Self::InPart { source, .. } => match source.code() {

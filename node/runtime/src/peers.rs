@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use acquaintances::Acquaintances;
 use covey_cluster::{Host, Peer, PeerChannel};
 use covey_proto::node::v1::node_peer_client::NodePeerClient;
 use covey_state::NodeId;
 use covey_state::topology::Node;
+
+use acquaintances::Acquaintances;
 
 pub use acquaintances::Met;
 pub use dial::dial;

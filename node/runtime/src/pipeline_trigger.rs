@@ -14,7 +14,7 @@ use crate::error::Failure;
 const PART_LIMIT: Duration = Duration::from_secs(120);
 
 /// Starts a run and returns its number. Rejected while another run is open, and during the cooldown.
-pub(crate) async fn start(
+pub async fn start(
     context: &Context,
     caller: &Caller,
     name: &str,
@@ -48,7 +48,7 @@ pub(crate) async fn start(
 
 /// A caller for a driver, with a request id that is derived from the operation. So a repetition, even by another node, repeats
 /// the same request.
-pub(crate) fn deterministic_caller(what: &str, by: &str) -> Caller {
+pub fn deterministic_caller(what: &str, by: &str) -> Caller {
     let digest = Digest::of(what.as_bytes());
     let mut number = [0; 16];
     number.copy_from_slice(&digest.as_bytes()[..16]);

@@ -13,7 +13,7 @@ use crate::error::Failure;
 
 /// Rows with named columns, stored by column.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct TableRows {
+pub struct TableRows {
     /// Those of a tensor's columns are made when somebody asks for them.
     names: OnceLock<Vec<String>>,
     /// The name of the tensor; empty if the columns have names of their own.
@@ -30,7 +30,7 @@ impl PartialEq for TableRows {
 
 impl TableRows {
     /// Creates a table from columns with unique names and equal lengths. `field` is the path of the table in errors.
-    pub(crate) fn new(field: &str, names: Vec<String>, columns: Vec<Vec<Value>>) -> Result<Self, Failure> {
+    pub fn new(field: &str, names: Vec<String>, columns: Vec<Vec<Value>>) -> Result<Self, Failure> {
         let rows = columns.first().map_or(0, Vec::len);
         let mut known = HashSet::with_capacity(names.len());
         for (name, column) in names.iter().zip(&columns) {
@@ -53,7 +53,7 @@ impl TableRows {
     }
 
     /// The columns of a tensor, which have its name and their numbers as in `input[3]`.
-    pub(crate) fn of_tensor(tensor: String, columns: Vec<Vec<Value>>) -> Self {
+    pub fn of_tensor(tensor: String, columns: Vec<Vec<Value>>) -> Self {
         Self {
             rows: columns.first().map_or(0, Vec::len),
             names: OnceLock::new(),
@@ -71,32 +71,32 @@ impl TableRows {
     }
 
     /// Converts a table from a request. `field` is the path of the table in errors.
-    pub(crate) fn from_wire(field: &str, wire: Table) -> Result<Self, Failure> {
+    pub fn from_wire(field: &str, wire: Table) -> Result<Self, Failure> {
         let (names, columns) =
             table::from_wire(wire).map_err(|error| Failure::invalid(field, error.to_string()))?;
         Self::new(field, names, columns)
     }
 
     /// The same, but keeps numbers that are not finite, for callers that validate each row separately.
-    pub(crate) fn as_given(field: &str, wire: Table) -> Result<Self, Failure> {
+    pub fn as_given(field: &str, wire: Table) -> Result<Self, Failure> {
         let (names, columns) = table::as_given(wire);
         Self::new(field, names, columns)
     }
 
     /// Converts the table for a reply.
-    pub(crate) fn into_wire(self) -> Table {
+    pub fn into_wire(self) -> Table {
         let (names, columns) = self.into_parts();
         table::to_wire(names, columns)
     }
 
     /// The names and the columns.
-    pub(crate) fn into_parts(mut self) -> (Vec<String>, Vec<Vec<Value>>) {
+    pub fn into_parts(mut self) -> (Vec<String>, Vec<Vec<Value>>) {
         self.names();
         (self.names.take().unwrap_or_default(), self.columns)
     }
 
     /// The rows with these numbers, in this order.
-    pub(crate) fn select(&self, rows: &[usize]) -> Self {
+    pub fn select(&self, rows: &[usize]) -> Self {
         let column = |column: &Vec<Value>| rows.iter().map(|row| column[*row].clone()).collect();
         Self {
             columns: self.columns.iter().map(column).collect(),
@@ -106,7 +106,7 @@ impl TableRows {
     }
 
     /// A table with `rows` rows that has the rows of this table at `places`, and nulls elsewhere.
-    pub(crate) fn spread(&self, places: &[usize], rows: usize) -> Self {
+    pub fn spread(&self, places: &[usize], rows: usize) -> Self {
         let column = |column: &Vec<Value>| {
             let mut spread = vec![Value::Null; rows];
             for (place, value) in places.iter().zip(column) {
@@ -123,7 +123,7 @@ impl TableRows {
 
     /// The same table with other values in the column of that name, if there is one.
     #[must_use]
-    pub(crate) fn map_column(mut self, name: &str, change: impl Fn(Value) -> Value) -> Self {
+    pub fn map_column(mut self, name: &str, change: impl Fn(Value) -> Value) -> Self {
         if let Some(position) = self.names().iter().position(|known| known == name) {
             let column = std::mem::take(&mut self.columns[position]);
             self.columns[position] = column.into_iter().map(change).collect();
@@ -132,7 +132,7 @@ impl TableRows {
     }
 
     /// The same table with one more column, which has a value for each row.
-    pub(crate) fn with_column(mut self, name: &str, values: Vec<Value>) -> Result<Self, Failure> {
+    pub fn with_column(mut self, name: &str, values: Vec<Value>) -> Result<Self, Failure> {
         let mut names = self.names().to_vec();
         names.push(name.to_owned());
         self.columns.push(values);
@@ -140,30 +140,30 @@ impl TableRows {
     }
 
     /// The number of rows.
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.rows
     }
 
     /// The names of the columns.
-    pub(crate) fn names(&self) -> &[String] {
+    pub fn names(&self) -> &[String] {
         let numbers = 0..self.columns.len();
         let name = |number: usize| format!("{}[{number}]", self.tensor);
         self.names.get_or_init(|| numbers.map(name).collect())
     }
 
     /// The columns, in the order of their names.
-    pub(crate) fn columns(&self) -> &[Vec<Value>] {
+    pub fn columns(&self) -> &[Vec<Value>] {
         &self.columns
     }
 
     /// The column of that name.
-    pub(crate) fn column(&self, name: &str) -> Option<&[Value]> {
+    pub fn column(&self, name: &str) -> Option<&[Value]> {
         let position = self.names().iter().position(|known| known == name)?;
         Some(&self.columns[position])
     }
 
     /// The same, found at once if it is at this place.
-    pub(crate) fn column_near(&self, name: &str, place: usize) -> Option<&[Value]> {
+    pub fn column_near(&self, name: &str, place: usize) -> Option<&[Value]> {
         match self.names().get(place) {
             Some(known) if known == name => Some(&self.columns[place]),
             _ => self.column(name),
@@ -171,13 +171,13 @@ impl TableRows {
     }
 
     /// The column names for an error message.
-    pub(crate) fn names_text(&self) -> String {
+    pub fn names_text(&self) -> String {
         quoted(self.names())
     }
 }
 
 /// Formats names for an error message: "`a`, `b`".
-pub(crate) fn quoted(names: &[impl AsRef<str>]) -> String {
+pub fn quoted(names: &[impl AsRef<str>]) -> String {
     match names {
         [] => "none".to_owned(),
         names => names
@@ -189,7 +189,7 @@ pub(crate) fn quoted(names: &[impl AsRef<str>]) -> String {
 }
 
 /// The values of a column as timestamps. Nulls and other types are refused; the error has the row's number.
-pub(crate) fn moments(field: &str, name: &str, column: &[Value]) -> Result<Vec<Timestamp>, Failure> {
+pub fn moments(field: &str, name: &str, column: &[Value]) -> Result<Vec<Timestamp>, Failure> {
     let moment = |(row, value): (usize, &Value)| match value {
         Value::Timestamp(at) => Ok(*at),
         other => {

@@ -37,7 +37,7 @@ struct Entry {
 }
 
 /// An entry for work on a job; dropping it removes the entry.
-pub(crate) struct Doing {
+pub struct Doing {
     jobs: RunningJobs,
     number: u64,
     _turn: Option<OwnedSemaphorePermit>,
@@ -60,12 +60,12 @@ impl RunningJobs {
     }
 
     /// Whether the node is stopping.
-    pub(crate) fn is_stopped(&self) -> bool {
+    pub fn is_stopped(&self) -> bool {
         self.stopped.is_cancelled()
     }
 
     /// Runs `work`, and aborts it with an error if the node stops.
-    pub(crate) async fn unless_stopped<T>(
+    pub async fn unless_stopped<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
@@ -74,7 +74,7 @@ impl RunningJobs {
     }
 
     /// Adds an entry for work on a job.
-    pub(crate) fn begin(&self, job: &str, progress: v1::JobProgress) -> Doing {
+    pub fn begin(&self, job: &str, progress: v1::JobProgress) -> Doing {
         let mut entries = self.entries();
         let number = entries.next;
         entries.next += 1;
@@ -92,7 +92,7 @@ impl RunningJobs {
     }
 
     /// Waits until no other job is trained by a library on this node.
-    pub(crate) async fn turn(&self, job: &str, rows: u64) -> Doing {
+    pub async fn turn(&self, job: &str, rows: u64) -> Doing {
         let waiting = v1::JobProgress {
             stage: "waiting".to_owned(),
             rows,
@@ -109,7 +109,7 @@ impl RunningJobs {
     }
 
     /// The progress of a job on this node; `None` if the node does not work on it.
-    pub(crate) fn progress(&self, job: &str) -> Option<v1::JobProgress> {
+    pub fn progress(&self, job: &str) -> Option<v1::JobProgress> {
         let entries = self.entries();
         let newest = entries.open.values().rfind(|entry| entry.job == job)?;
         let mut progress = newest.progress.clone();
@@ -128,12 +128,12 @@ impl RunningJobs {
 
 impl Doing {
     /// Replaces the progress.
-    pub(crate) fn report(&self, progress: v1::JobProgress) {
+    pub fn report(&self, progress: v1::JobProgress) {
         self.change(|entry| entry.progress = progress);
     }
 
     /// Updates the progress.
-    pub(crate) fn tell(&self, stage: &str, (done, total): (u32, u32)) {
+    pub fn tell(&self, stage: &str, (done, total): (u32, u32)) {
         self.change(|entry| {
             stage.clone_into(&mut entry.progress.stage);
             (entry.progress.done, entry.progress.total) = (done.into(), total.into());

@@ -16,7 +16,7 @@ use crate::rows::{TableRows, quoted};
 
 /// The source of a feature within its view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum FeatureSource {
+pub enum FeatureSource {
     /// The column at this position in the row.
     Column(usize),
     /// The aggregate at this position in the declaration.
@@ -27,43 +27,43 @@ pub(crate) enum FeatureSource {
 
 /// The features of a vector that come from one view.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct ViewPlan {
+pub struct ViewPlan {
     /// The view with the schema version to read.
-    pub(crate) view: Arc<InstalledView>,
+    pub view: Arc<InstalledView>,
     /// Its join keys, with the names that they have in requests.
-    pub(crate) keys: Vec<JoinKey>,
+    pub keys: Vec<JoinKey>,
     /// Its features, in vector order.
-    pub(crate) sources: Arc<[FeatureSource]>,
+    pub sources: Arc<[FeatureSource]>,
     /// The position of the first of these features in the vector.
-    pub(crate) first: usize,
+    pub first: usize,
 }
 
 /// A transformation with the places of what it reads.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Computed {
+pub struct Computed {
     /// What is computed.
-    pub(crate) formula: Arc<Formula>,
+    pub formula: Arc<Formula>,
     /// The positions of its inputs in the vector.
-    pub(crate) positions: Vec<usize>,
+    pub positions: Vec<usize>,
 }
 
 /// A feature service with resolved names. A vector has the features of the views first, then those of the request, then the computed ones.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct ServicePlan {
+pub struct ServicePlan {
     /// The feature names in vector order: those of the views (see [`ViewSelection::name_of`]), then the others by their own names.
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     /// The types of the features, in the same order.
-    pub(crate) data_types: Vec<DataType>,
+    pub data_types: Vec<DataType>,
     /// The views to read.
-    pub(crate) views: Vec<ViewPlan>,
+    pub views: Vec<ViewPlan>,
     /// The features that the caller must provide.
-    pub(crate) request: Vec<RequestFeature>,
+    pub request: Vec<RequestFeature>,
     /// The transformations.
-    pub(crate) computed: Vec<Computed>,
+    pub computed: Vec<Computed>,
 }
 
 /// Schemas by view name.
-pub(crate) type Schemas = BTreeMap<String, Arc<InstalledView>>;
+pub type Schemas = BTreeMap<String, Arc<InstalledView>>;
 
 /// Cached plans for the current copy of the catalog; they are dropped when the catalog changes. Clones share them.
 #[derive(Clone, Default)]
@@ -79,14 +79,14 @@ struct Kept {
 
 impl Plans {
     /// The cached plan of a service, if it was made from exactly this copy.
-    pub(crate) fn find(&self, catalog: &Arc<ControlState>, service: &str) -> Option<Arc<ServicePlan>> {
+    pub fn find(&self, catalog: &Arc<ControlState>, service: &str) -> Option<Arc<ServicePlan>> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let plan = kept.plans.get(service).cloned();
         plan.filter(|_| Arc::ptr_eq(&kept.of, catalog))
     }
 
     /// Caches a plan that was made from this copy.
-    pub(crate) fn keep(&self, catalog: Arc<ControlState>, service: String, plan: Arc<ServicePlan>) {
+    pub fn keep(&self, catalog: Arc<ControlState>, service: String, plan: Arc<ServicePlan>) {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         if !Arc::ptr_eq(&kept.of, &catalog) {
             *kept = Kept {
@@ -100,7 +100,7 @@ impl Plans {
 
 impl ServicePlan {
     /// The plan of a service according to a copy of the catalog.
-    pub(crate) fn declared(catalog: &ControlState, service: &str) -> Result<Self, Failure> {
+    pub fn declared(catalog: &ControlState, service: &str) -> Result<Self, Failure> {
         let declared = catalog
             .services
             .get(service)
@@ -112,7 +112,7 @@ impl ServicePlan {
     }
 
     /// Resolves the feature names of a service with the schemas of its views.
-    pub(crate) fn resolve(service: &FeatureService, schemas: &Schemas) -> Result<Self, Failure> {
+    pub fn resolve(service: &FeatureService, schemas: &Schemas) -> Result<Self, Failure> {
         let mut plan = Self {
             request: service.request.clone(),
             ..Self::default()
@@ -141,7 +141,7 @@ impl ServicePlan {
     }
 
     /// The number of features that come from views.
-    pub(crate) fn stored(&self) -> usize {
+    pub fn stored(&self) -> usize {
         self.names.len() - self.request.len() - self.computed.len()
     }
 
@@ -150,7 +150,7 @@ impl ServicePlan {
     }
 
     /// Appends a transformation, if the plan has all that it reads.
-    pub(crate) fn compute(&mut self, formula: &Arc<Formula>) {
+    pub fn compute(&mut self, formula: &Arc<Formula>) {
         let positions = formula.inputs.iter().map(|name| self.position(name));
         if let Some(positions) = positions.collect() {
             self.names.push(formula.name.clone());
@@ -208,7 +208,7 @@ impl ServicePlan {
 
     /// A smaller plan, without the parts that the model does not use and that `given` has no columns for: request features, views
     /// whose join keys are missing, and what is computed from these. `None` if there are no such parts.
-    pub(crate) fn without_missing(&self, model: &[SignatureField], given: &TableRows) -> Option<Self> {
+    pub fn without_missing(&self, model: &[SignatureField], given: &TableRows) -> Option<Self> {
         let behind = LazyCell::new(|| self.behind(model));
         let is_read = |name: &String| model.iter().any(|field| field.name == *name) || behind.contains(name);
         let is_given = |name: &str| given.column(name).is_some();
@@ -247,19 +247,19 @@ impl ServicePlan {
     }
 
     /// The features that models can read, with the kind that they treat them as.
-    pub(crate) fn signature(&self) -> BTreeMap<&str, FeatureKind> {
+    pub fn signature(&self) -> BTreeMap<&str, FeatureKind> {
         let kinds = self.data_types.iter().copied().map(DataType::feature_kind);
         let features = self.names.iter().map(String::as_str).zip(kinds);
         features.filter_map(|(name, kind)| Some((name, kind?))).collect()
     }
 
     /// The names of all columns that the caller must provide: join keys first, then request features, without duplicates.
-    pub(crate) fn inputs(&self) -> Vec<&str> {
+    pub fn inputs(&self) -> Vec<&str> {
         self.typed_inputs().into_iter().map(|(name, _)| name).collect()
     }
 
     /// The same with the types of the columns.
-    pub(crate) fn typed_inputs(&self) -> Vec<(&str, DataType)> {
+    pub fn typed_inputs(&self) -> Vec<(&str, DataType)> {
         let join_keys = self.views.iter().flat_map(|plan| &plan.keys);
         let join_keys = join_keys.map(|key| (key.name.as_str(), key.data_type));
         let request = self
@@ -276,8 +276,6 @@ impl ServicePlan {
     }
 }
 
-#[cfg(test)]
-pub(crate) mod sample;
 
 #[cfg(test)]
 mod tests;

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use covey_ml::Frame;
 use tokio::time::Instant;
+use covey_runtime::error::{Failure, chain, readable};
+use covey_runtime::metrics::ModelFault;
+use covey_registry::scorer::Answers;
 
 use super::loaded::Loaded;
 use super::patience::Patience;
 use super::{trial, unanswered};
-use crate::error::{Failure, chain, readable};
-use crate::metrics::ModelFault;
-use crate::scorer::Answers;
 use part::Part;
 pub(super) use part::Scored;
 

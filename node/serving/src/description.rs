@@ -7,17 +7,17 @@ use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::node::v1 as node_v1;
 use covey_state::NodeId;
 use covey_state::deployment::DeploymentRecord;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::online::READ_ROWS_MAX;
+use covey_registry::registry;
 
 use super::seat::replica_of;
 use super::{ask_reports, ensemble, fitting};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::online::READ_ROWS_MAX;
-use crate::registry;
 
 /// A deployment that can predict. Fails if none of its replicas is ready.
-pub(crate) async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<ServedModel, Failure> {
+pub async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<ServedModel, Failure> {
     let catalog = context.control.current();
     let record = catalog.deployments.get(name);
     let record = record.ok_or_else(|| context.control.missing("deployment", name))?;

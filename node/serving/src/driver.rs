@@ -13,15 +13,15 @@ use covey_state::{Command, GroupId, NodeId, Rejection};
 use futures::future::join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::{Instant, timeout};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::memory::resident_of_this_process;
 
 use super::Reports;
 use super::place::{self, Burden, Eligible};
 use super::scaling::Loads;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::{Failure, chain};
-use crate::memory::resident_of_this_process;
 
 /// How often the driver checks whether the nodes respond, and whether placements must change.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

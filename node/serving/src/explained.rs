@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use covey_ml::Frame;
 use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::Purpose;
 
 use super::call;
 use super::loaded::Loaded;
 use super::query::PredictQuery;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::memory::Purpose;
 
 /// Limit of rows in a request for explanations.
 pub(super) const ROWS_MAX: usize = 1_000;
@@ -34,7 +34,7 @@ const EXPLAINING: Purpose = Purpose {
 
 /// The values of some rows, with the names of what they belong to.
 #[derive(Debug, Clone)]
-pub(crate) struct Explained {
+pub struct Explained {
     /// The inputs, in the order of the signature.
     inputs: Vec<String>,
     /// The margins of a row.

@@ -5,15 +5,15 @@ use std::borrow::Cow;
 
 use covey_state::registry::{FeatureKind, ModelVersion};
 use covey_state::{DataType, Timestamp, Value};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::online;
+use covey_runtime::memory;
+use covey_runtime::rows::TableRows;
 
 use super::prepared::PREDICTING;
 use super::query::PredictQuery;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::online;
-use crate::memory;
-use crate::rows::TableRows;
 
 /// Refuses a request that wants another version than the one that would answer.
 pub(super) fn check_version(query: &PredictQuery, version: &ModelVersion) -> Result<(), Failure> {
@@ -144,8 +144,9 @@ fn with_timestamps(rows: TableRows, inputs: &[(String, DataType)]) -> TableRows 
 
 #[cfg(test)]
 mod tests {
+    use covey_features::consistency::Freshness;
+
     use super::*;
-    use crate::features::consistency::Freshness;
 
     fn inputs() -> Vec<(String, DataType)> {
         vec![

@@ -15,13 +15,13 @@ use covey_state::registry::VersionId;
 use covey_state::{Key, Record, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_registry::registry;
 
 use super::loaded;
 use super::replica_table::ServedDeployment;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::registry;
 
 /// How often the log of the model's group is checked for new entries; without any, a check costs only one comparison.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

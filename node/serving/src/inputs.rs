@@ -4,9 +4,8 @@ use covey_ml::frame::{Column, Frame};
 use covey_state::Value;
 use covey_state::registry::{FeatureKind, SignatureField};
 use covey_state::value::Content;
-
-use crate::error::Failure;
-use crate::rows::TableRows;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 
 /// The inputs of a model in the order of its signature. The error for a missing column or a wrong type names the column and what
 /// is expected.

@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 
 use covey_state::registry::ModelVersion;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, readable};
+use covey_features::{lookup, online, retention};
 
 use super::inputs;
 use super::query::{PredictQuery, Prediction};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, readable};
-use crate::features::{lookup, online, retention};
 
 /// The verdict on each row of a request.
 pub(super) struct Judged {

@@ -53,21 +53,20 @@ use covey_state::{Command, GroupId, NodeId};
 use futures::future::join_all;
 use ractor::{ActorRef, call};
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::declared::wait_until_known;
+use covey_drift::Tallies;
+use covey_runtime::error::Failure;
+use covey_runtime::supervisor;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::declared::wait_until_known;
-use crate::drift::Tallies;
-use crate::error::Failure;
-use crate::supervisor;
-
-pub(crate) use description::describe;
-pub(crate) use pinned::{Pinned, version_of};
-pub(crate) use query::{PredictQuery, Prediction};
-pub(crate) use replica_table::ReplicaTable;
-pub(crate) use repository::{load, unload};
-pub(crate) use rollout::steer;
+pub use description::describe;
+pub use pinned::{Pinned, version_of};
+pub use query::{PredictQuery, Prediction};
+pub use replica_table::ReplicaTable;
+pub use repository::{load, unload};
+pub use rollout::steer;
 
 /// Time limit for a node to report the state of its replicas.
 const REPORT_WITHIN: Duration = Duration::from_secs(1);
@@ -76,7 +75,7 @@ const REPORT_WITHIN: Duration = Duration::from_secs(1);
 type Reports = BTreeMap<NodeId, Option<Vec<node_v1::DeploymentReplicas>>>;
 
 /// Starts the serving actors of this node. `tallies` counts the served rows.
-pub(crate) async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
+pub async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Failure> {
     let node = context.groups.node();
     let reconciler = (context.clone(), ReplicaTable::new(tallies));
     let starts = vec![
@@ -92,7 +91,7 @@ pub(crate) async fn spawn(context: &Context, tallies: Tallies) -> Result<(), Fai
 }
 
 /// Creates or changes a deployment.
-pub(crate) async fn apply(
+pub async fn apply(
     context: &Context,
     caller: &Caller,
     spec: Deployment,
@@ -110,7 +109,7 @@ pub(crate) async fn apply(
 }
 
 /// Removes a deployment.
-pub(crate) async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
+pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     let command = Command::Remove(Removable::Deployment, name);
     context
         .groups
@@ -120,7 +119,7 @@ pub(crate) async fn remove(context: &Context, caller: &Caller, name: String) -> 
 }
 
 /// Removes a monitor of this deployment.
-pub(crate) async fn unwatch(
+pub async fn unwatch(
     context: &Context,
     caller: &Caller,
     deployment: &str,
@@ -143,7 +142,7 @@ pub(crate) async fn unwatch(
 }
 
 /// The deployment with this name, or all deployments, with the state of their replicas.
-pub(crate) async fn list(
+pub async fn list(
     context: &Context,
     caller: &Caller,
     name: &str,
@@ -170,7 +169,7 @@ pub(crate) async fn list(
 }
 
 /// Predicts with a replica on any node. `replica_table` is the one of this node.
-pub(crate) async fn predict(
+pub async fn predict(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,
@@ -184,7 +183,7 @@ pub(crate) async fn predict(
 
 /// Answers the request `NodePeer.Predict` of another node. It is never forwarded to a third one. `replica_table` is the one of this
 /// node.
-pub(crate) async fn predict_here(
+pub async fn predict_here(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,
@@ -201,12 +200,12 @@ pub(crate) async fn predict_here(
 }
 
 /// The state of the replicas on this node, for `NodePeer.Report`.
-pub(crate) async fn report(context: &Context) -> Result<Vec<node_v1::DeploymentReplicas>, Failure> {
+pub async fn report(context: &Context) -> Result<Vec<node_v1::DeploymentReplicas>, Failure> {
     Ok(replica_table(context).await?.report(context.groups.node()))
 }
 
 /// The replica table of this node, which exists as long as the node runs.
-pub(crate) async fn replica_table(context: &Context) -> Result<ReplicaTable, Failure> {
+pub async fn replica_table(context: &Context) -> Result<ReplicaTable, Failure> {
     let not_running = || Failure::unavailable(format!("serving on {}", context.groups.node()));
     let reconciler: ActorRef<reconciler::Message> =
         ActorRef::where_is(reconciler_name(context)).ok_or_else(not_running)?;

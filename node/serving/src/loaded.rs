@@ -8,16 +8,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use covey_ml::profile::ReferenceProfile;
 use covey_state::registry::{ModelVersion, VersionId};
+use covey_runtime::context::{ComputePool, Context, Overdue};
+use covey_runtime::error::Failure;
+use covey_runtime::metrics::{Account, InMemory, Metrics, ModelFault};
+use covey_registry::registry;
+use covey_registry::scorer::{READ_LIMIT, Scorer};
 
 use super::cache::Cache;
 use super::pace::Pace;
 use super::sample::Sample;
 use super::trial;
-use crate::context::{ComputePool, Context, Overdue};
-use crate::error::Failure;
-use crate::metrics::{Account, InMemory, Metrics, ModelFault};
-use crate::registry;
-use crate::scorer::{READ_LIMIT, Scorer};
 
 /// A model version that can score.
 #[derive(Debug)]

@@ -4,9 +4,8 @@
 
 use tokio::time::Instant;
 use tonic::Code;
-
-use crate::context::Context;
-use crate::error::Failure;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 /// A request under way. One that is dropped when its time is up has failed.
 pub(super) struct Outcome<'a> {

@@ -11,26 +11,26 @@ use covey_state::deployment::Target;
 use covey_state::ensemble::Member;
 use covey_state::registry::{ModelVersion, VersionId};
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_registry::registry;
+use covey_registry::scorer::Scorer;
 
 use super::loaded::{self, Loaded};
 use super::patience::Patience;
 use super::prepared::prepare;
 use super::query::{PredictQuery, Prediction};
 use super::{call, judge};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::registry;
-use crate::scorer::Scorer;
 
 /// Time limit for one call. No client waits for it, so a slow model may take longer than for a request.
 const CALL_LIMIT: Duration = Duration::from_secs(3_600);
 
 /// A loaded version.
-pub(crate) struct Pinned(Arc<Loaded>);
+pub struct Pinned(Arc<Loaded>);
 
 /// The version that a deployment serves, or is about to serve. Refuses a deployment in which several models answer.
-pub(crate) async fn version_of(
+pub async fn version_of(
     context: &Context,
     caller: &Caller,
     deployment: &str,
@@ -78,7 +78,7 @@ pub(super) async fn resolve(
 
 impl Pinned {
     /// Loads a version, unless a deployment on this node serves it.
-    pub(crate) async fn load(context: &Context, caller: &Caller, id: &VersionId) -> Result<Self, Failure> {
+    pub async fn load(context: &Context, caller: &Caller, id: &VersionId) -> Result<Self, Failure> {
         if let Some(loaded) = super::replica_table(context).await?.version(id) {
             return Ok(Self(loaded));
         }
@@ -87,7 +87,7 @@ impl Pinned {
     }
 
     /// The version as registered.
-    pub(crate) fn version(&self) -> &ModelVersion {
+    pub fn version(&self) -> &ModelVersion {
         &self.0.version
     }
 
@@ -97,12 +97,12 @@ impl Pinned {
     }
 
     /// The names of the answers of a row, if there are several.
-    pub(crate) fn outputs(&self) -> &[String] {
+    pub fn outputs(&self) -> &[String] {
         self.0.model.outputs()
     }
 
     /// Predicts for each valid row, as long as `is_wanted`; the others get their reasons. The caller reserves the memory.
-    pub(crate) async fn predict(
+    pub async fn predict(
         &self,
         context: &Context,
         caller: &Caller,

@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use covey_ml::Frame;
 use covey_state::registry::ModelVersion;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::consistency::ReadPoints;
+use covey_features::online::{self, OnlineRead};
+use covey_runtime::memory::Purpose;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::ServicePlan;
 
 use super::inputs;
 use super::loaded::Loaded;
 use super::query::PredictQuery;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::consistency::ReadPoints;
-use crate::features::online::{self, OnlineRead};
-use crate::memory::Purpose;
-use crate::rows::TableRows;
-use crate::service_plan::ServicePlan;
 
 /// The purpose of the reserved memory, for error messages.
 pub(super) const PREDICTING: Purpose = Purpose {

@@ -4,30 +4,30 @@ use covey_proto::v1;
 use covey_proto::v1::predict_reply::AnsweredBy;
 use covey_state::registry::{ModelVersion, VersionId};
 use covey_state::{NodeId, Timestamp};
+use covey_runtime::error::Failure;
+use covey_features::consistency::{Freshness, ReadPoints};
+use covey_features::online::READ_ROWS_MAX;
+use covey_runtime::rows::TableRows;
+use covey_registry::scorer::Answers;
 
 use super::explained::{self, Explained};
 use super::loaded::Loaded;
-use crate::error::Failure;
-use crate::features::consistency::{Freshness, ReadPoints};
-use crate::features::online::READ_ROWS_MAX;
-use crate::rows::TableRows;
-use crate::scorer::Answers;
 
 /// A valid prediction request: its times and ids match its rows.
 #[derive(Debug, Clone)]
-pub(crate) struct PredictQuery {
+pub struct PredictQuery {
     /// The deployment's name.
-    pub(crate) deployment: String,
+    pub deployment: String,
     /// Join keys and request features, or the inputs of the model.
-    pub(crate) rows: TableRows,
+    pub rows: TableRows,
     /// Whether `rows` has the inputs of the model.
-    pub(crate) raw: bool,
+    pub raw: bool,
     /// One event time for each row, or one for all rows; empty to read the current values.
-    pub(crate) as_of: Vec<Timestamp>,
+    pub as_of: Vec<Timestamp>,
     /// One id for each row; empty if the request has no ids.
-    pub(crate) ids: Vec<String>,
+    pub ids: Vec<String>,
     /// The consistency with which the features are read.
-    pub(crate) consistency: Freshness,
+    pub consistency: Freshness,
     /// Whether the answer should include the features.
     pub(crate) return_features: bool,
     /// Whether an invalid row fails alone, instead of failing the whole request.
@@ -38,44 +38,44 @@ pub(crate) struct PredictQuery {
 
 /// The answer to a request.
 #[derive(Debug, Clone)]
-pub(crate) struct Prediction {
+pub struct Prediction {
     /// The answers for each row.
-    pub(crate) answers: Answers,
+    pub answers: Answers,
     /// The names of the answers of a row, if there are several.
-    pub(crate) outputs: Vec<String>,
+    pub outputs: Vec<String>,
     /// Whether these answers are the probabilities of classes.
     pub(crate) classes: bool,
     /// The model's name.
-    pub(crate) model: String,
+    pub model: String,
     /// The version that answered.
-    pub(crate) version: u64,
+    pub version: u64,
     /// The log positions and the staleness of the features.
-    pub(crate) read_point: ReadPoints,
+    pub read_point: ReadPoints,
     /// The node on which the replica runs.
-    pub(crate) node: NodeId,
+    pub node: NodeId,
     /// The features that the model saw, if they were requested.
-    pub(crate) features: Option<TableRows>,
+    pub features: Option<TableRows>,
     /// What each input added, if it was requested.
     pub(crate) explained: Option<Explained>,
     /// The number of rows that were answered from the cache.
     pub(crate) cached: u32,
     /// If any row was refused, the reason for each row, which is empty for the others.
-    pub(crate) reasons: Vec<String>,
+    pub reasons: Vec<String>,
     /// If several models have answered, all of them.
     pub(crate) answered_by: Vec<VersionId>,
     /// For each row the position of its model among them; empty if all of them have answered every row.
-    pub(crate) answered: Vec<u32>,
+    pub answered: Vec<u32>,
 }
 
 impl PredictQuery {
     /// Converts and validates a request.
-    pub(crate) fn from_wire(mut wire: v1::PredictRequest) -> Result<Self, Failure> {
+    pub fn from_wire(mut wire: v1::PredictRequest) -> Result<Self, Failure> {
         let rows = TableRows::from_wire("rows", wire.rows.take().unwrap_or_default())?;
         Self::new(rows, wire)
     }
 
     /// The request for these rows; `wire` has everything else.
-    pub(crate) fn new(rows: TableRows, mut wire: v1::PredictRequest) -> Result<Self, Failure> {
+    pub fn new(rows: TableRows, mut wire: v1::PredictRequest) -> Result<Self, Failure> {
         let ids = std::mem::take(&mut wire.ids);
         let count = rows.len();
         if count == 0 || count > READ_ROWS_MAX {
@@ -119,7 +119,7 @@ impl PredictQuery {
 
     /// The request for rows that a node predicts for by itself, with whether they have the inputs of the model. Each row is
     /// validated separately. `as_of` has one time for each row, or one for all.
-    pub(crate) fn of_rows(
+    pub fn of_rows(
         deployment: &str,
         (rows, raw): (TableRows, bool),
         as_of: Vec<Timestamp>,
@@ -278,7 +278,7 @@ impl Prediction {
     }
 
     /// The answer as a protocol message.
-    pub(crate) fn into_wire(self) -> v1::PredictReply {
+    pub fn into_wire(self) -> v1::PredictReply {
         let answered_by = self.answered_by.into_iter().map(|version| AnsweredBy {
             model: version.model,
             version: version.number,

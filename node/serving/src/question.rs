@@ -11,6 +11,11 @@ use covey_ml::Frame;
 use covey_state::Timestamp;
 use prometheus::IntCounter;
 use tokio::time::Instant;
+use covey_runtime::context::Context;
+use covey_drift::{Ingredients, Served};
+use covey_runtime::error::Failure;
+use covey_runtime::metrics::{Account, Effort, Meter, ServingMetrics};
+use covey_registry::scorer::Answers;
 
 use super::call::{self, Scored};
 use super::loaded::Loaded;
@@ -18,11 +23,6 @@ use super::patience::Patience;
 use super::replica_slot::ReplicaSlot;
 use super::replica_table::ServedDeployment;
 use super::unanswered;
-use crate::context::Context;
-use crate::drift::{self, Ingredients, Served};
-use crate::error::Failure;
-use crate::metrics::{Account, Effort, Meter, ServingMetrics};
-use crate::scorer::Answers;
 
 /// Rows for a model.
 pub(super) struct Question {
@@ -157,10 +157,10 @@ impl Place<'_> {
             at,
             ids,
             ingredients,
-            window_micros: drift::window_micros_of(&context.control.current(), name),
+            window_micros: covey_drift::window_micros_of(&context.control.current(), name),
         };
         if self.local.tally.count(&served) {
-            drift::flush_soon(context, name);
+            covey_drift::flush_soon(context, name);
         }
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use covey_state::deployment::DeploymentRecord;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent, cast};
 use tokio::time::Instant;
+use covey_runtime::context::Context;
 
 use super::ensemble::{self, deployment_of};
 use super::follower::{self, Follower};
@@ -18,7 +19,6 @@ use super::replica::{self, Replica};
 use super::replica_slot::{ReplicaSlot, Standing};
 use super::replica_table::{ReplicaTable, ServedDeployment};
 use super::rollout;
-use crate::context::Context;
 
 /// How often the catalog is compared with the running replicas; without changes this costs almost nothing.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

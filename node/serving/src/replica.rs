@@ -14,6 +14,9 @@ use covey_ml::frame::Frame;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
 use tokio::time::Instant;
 use tracing::{Instrument, Span};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::admission::Permit;
 use super::call::{self, Scored};
@@ -22,9 +25,6 @@ use super::patience::Patience;
 use super::question::{Answered, Asked, Place};
 use super::replica_slot::ReplicaSlot;
 use super::replica_table::ServedDeployment;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// The actor type.
 pub(super) struct Replica;

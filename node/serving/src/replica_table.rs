@@ -13,6 +13,10 @@ use covey_state::NodeId;
 use covey_state::deployment::Deployment;
 use covey_state::registry::VersionId;
 use tokio::time::Instant;
+use covey_drift::{Tallies, Tally};
+use covey_registry::external::ExternalModel;
+use covey_runtime::metrics::Meter;
+use covey_registry::scorer::Scorer;
 
 use super::ensemble::{Lineup, deployment_of};
 use super::loaded::Loaded;
@@ -21,17 +25,13 @@ use super::replica_slot::{ReplicaSlot, Standing};
 use super::scaling;
 use super::seat::Taken;
 use super::traffic::Traffic;
-use crate::drift::{Tallies, Tally};
-use crate::external::ExternalModel;
-use crate::metrics::Meter;
-use crate::scorer::Scorer;
 
 /// For this long a request that has found no replica is told of.
 const MISSED_FOR: Duration = Duration::from_secs(2);
 
 /// Everything that is served on one node. Clones share it.
 #[derive(Clone)]
-pub(crate) struct ReplicaTable {
+pub struct ReplicaTable {
     parts: Arc<Parts>,
 }
 
@@ -124,7 +124,7 @@ impl ReplicaTable {
     }
 
     /// The number of requests that wait for replicas on this node, or are being answered by them.
-    pub(crate) fn waiting(&self) -> u32 {
+    pub fn waiting(&self) -> u32 {
         let deployments = lock(&self.parts.deployments);
         deployments.values().map(|local| local.waiting()).sum()
     }
@@ -157,7 +157,7 @@ impl ReplicaTable {
     }
 
     /// The state of every replica on this node, by deployment.
-    pub(crate) fn report(&self, node: NodeId) -> Vec<node_v1::DeploymentReplicas> {
+    pub fn report(&self, node: NodeId) -> Vec<node_v1::DeploymentReplicas> {
         let report = |(deployment, local): (String, Arc<ServedDeployment>)| {
             let loaded = local.loaded();
             let model = loaded.as_ref().map(|loaded| &loaded.model);
@@ -177,7 +177,7 @@ impl ReplicaTable {
     }
 
     /// The counts and durations of the versions that are served on this node, by deployment.
-    pub(crate) fn statistics(&self) -> Vec<ModelStatistics> {
+    pub fn statistics(&self) -> Vec<ModelStatistics> {
         let deployments = self.deployments().into_iter();
         let statistics = deployments.filter_map(|(name, local)| {
             let (loaded, meter) = local.served()?;

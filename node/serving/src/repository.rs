@@ -6,12 +6,12 @@ use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
 use covey_state::deployment::Deployment;
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_registry::registry;
 
 use super::{apply, list, remove};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::registry;
 
 /// The alias that is served if the model has it.
 const ALIAS: &str = "champion";
@@ -20,7 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Deploys the model of that name, unless there is a deployment of that name, and waits until a replica is ready. The deployment
 /// follows the alias `champion`, or has the newest version if there is no such alias.
-pub(crate) async fn load(context: &Context, caller: &Caller, name: &str) -> Result<(), Failure> {
+pub async fn load(context: &Context, caller: &Caller, name: &str) -> Result<(), Failure> {
     if !context.control.current().deployments.contains_key(name) {
         let model = registry::model(context, caller, name).await?;
         let target = match registry::alias(context, caller, name, ALIAS).await? {
@@ -40,7 +40,7 @@ pub(crate) async fn load(context: &Context, caller: &Caller, name: &str) -> Resu
 }
 
 /// Removes the deployment of that name. This node does not know it any more when it answers.
-pub(crate) async fn unload(context: &Context, caller: &Caller, name: &str) -> Result<(), Failure> {
+pub async fn unload(context: &Context, caller: &Caller, name: &str) -> Result<(), Failure> {
     if !context.control.current().deployments.contains_key(name) {
         return Err(context.control.missing("deployment", name));
     }

@@ -20,6 +20,13 @@ use covey_state::registry::VersionId;
 use covey_state::rollout::{Order, RolloutChange};
 use covey_state::{Command, GroupId, Value};
 use futures::future::try_join;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_features::consistency::ReadPoints;
+use covey_runtime::metrics::Answering;
+use covey_runtime::rows::TableRows;
 
 use super::ask_reports;
 use super::ensemble::gather;
@@ -27,13 +34,6 @@ use super::query::{PredictQuery, Prediction};
 use super::replica_table::ServedDeployment;
 use super::route::judged;
 use super::seat::Seat;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::Failure;
-use crate::features::consistency::ReadPoints;
-use crate::metrics::Answering;
-use crate::rows::TableRows;
 
 pub(super) use driver::Driver;
 pub(super) use evidence::status;
@@ -176,7 +176,7 @@ fn joined_features(rows: usize, parts: &[(Vec<usize>, Prediction); 2]) -> Option
 }
 
 /// Does with the rollout of a deployment what somebody wants, and says how it stands then.
-pub(crate) async fn steer(
+pub async fn steer(
     context: &Context,
     caller: &Caller,
     name: &str,

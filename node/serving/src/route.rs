@@ -10,6 +10,12 @@ use std::time::Duration;
 use covey_proto::v1;
 use covey_state::NodeId;
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_drift::Ingredients;
+use covey_runtime::error::Failure;
+use covey_runtime::memory;
+use covey_runtime::metrics::Answering;
 
 use super::ensemble::{self, Who};
 use super::fitting::{check_version, fit};
@@ -20,12 +26,6 @@ use super::replica_table::{ReplicaTable, ServedDeployment};
 use super::seat::{Seat, replica_of};
 use super::traffic::{Chosen, QUEUE};
 use super::{explained, ingredients, judge, rollout};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::drift::Ingredients;
-use crate::error::Failure;
-use crate::memory;
-use crate::metrics::Answering;
 
 /// The pause after every node has been tried.
 pub(super) const ROUND_PAUSE: Duration = Duration::from_millis(20);
@@ -324,7 +324,7 @@ fn prefer(last: &mut Option<Failure>, failure: Failure) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::serving::seat::BUSY_PAUSE;
+    use crate::seat::BUSY_PAUSE;
 
     #[test]
     fn a_wrong_request_is_not_tried_elsewhere_and_a_full_queue_is() {

@@ -208,7 +208,7 @@ mod tests {
     use covey_state::window::SECOND;
 
     use super::*;
-    use crate::serving::replica_table::tests::live;
+    use crate::replica_table::tests::live;
 
     fn record(replicas: u32) -> DeploymentRecord {
         let scaling = Scaling {

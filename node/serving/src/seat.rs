@@ -9,6 +9,10 @@ use std::time::Duration;
 use ractor::{ActorRef, call};
 use tokio::time::Instant;
 use tracing::Span;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::metrics::Meter;
 
 use super::admission::Permit;
 use super::call::INLINE_MAX;
@@ -19,10 +23,6 @@ use super::question::{Answered, Asked, Place, Question};
 use super::replica::{Message, Work};
 use super::replica_slot::ReplicaSlot;
 use super::replica_table::{Closed, ServedDeployment};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::metrics::Meter;
 
 /// The pause before a client should retry a request because all queues were full.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);

@@ -11,15 +11,15 @@ use covey_ml::Frame;
 use covey_ml::frame::{Column, ColumnValues};
 use covey_ml::profile::{FeatureShape, ReferenceProfile};
 use covey_state::registry::{FeatureKind, SignatureField};
+use covey_runtime::error::{BoxError, chain};
+use covey_registry::scorer::Answers;
 
 use super::call::{contained, predict};
 use super::loaded::Loaded;
 use super::pace::Pace;
-use crate::error::{BoxError, chain};
-use crate::scorer::Answers;
 
 /// Time limit for the trial. A model that does not answer a row within it would answer no request, unless this had a deadline of its own.
-pub(super) const LIMIT: Duration = crate::caller::DEADLINE_DEFAULT;
+pub(super) const LIMIT: Duration = covey_runtime::caller::DEADLINE_DEFAULT;
 /// The rows.
 const ROWS: usize = 8;
 /// After this time no more calls are made just to measure them.

@@ -4,12 +4,12 @@
 
 use covey_ml::Frame;
 use covey_ml::frame::ColumnValues;
+use covey_runtime::error::Failure;
+use covey_runtime::metrics::ModelFault;
+use covey_runtime::rows::quoted;
+use covey_registry::scorer::Answers;
 
 use super::loaded::Loaded;
-use crate::error::Failure;
-use crate::metrics::ModelFault;
-use crate::rows::quoted;
-use crate::scorer::Answers;
 
 /// The most inputs that a reason names.
 const NAMED_MAX: usize = 5;

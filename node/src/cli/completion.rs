@@ -2,9 +2,9 @@
 
 use clap::CommandFactory;
 use clap_complete::Shell;
+use covey_cli_core::error::CliError;
 
 use super::Cli;
-use covey_cli::error::CliError;
 
 /// Options of `covey completion`.
 #[derive(Debug, clap::Args)]
@@ -22,7 +22,7 @@ impl Completion {
     pub(super) fn run(self) -> Result<(), CliError> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "covey", &mut script);
-        covey_cli::output::say(&String::from_utf8_lossy(&script));
+        covey_cli_core::output::say(&String::from_utf8_lossy(&script));
         Ok(())
     }
 }

@@ -1,8 +1,7 @@
 //! `covey fit`: trains a model with a library in a separate process, which the node can kill. Users do not run it, so it is
 //! hidden.
 
-use crate::training;
-use covey_cli::error::CliError;
+use covey_cli_core::error::CliError;
 
 /// `covey fit` has no options: what to fit comes by its standard input.
 #[derive(Debug, clap::Args)]
@@ -10,7 +9,7 @@ pub(super) struct Fit {}
 
 impl Fit {
     pub(super) fn run(self) -> Result<(), CliError> {
-        training::serve_fit()
+        covey_training::serve_fit()
             .map_err(|error| CliError::refused(format!("cannot fit: {error}"), "see `covey train --help`"))
     }
 }

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, remark};
+
 use crate::run::{self, NewCluster};
-use covey_cli::error::CliError;
-use covey_cli::output::{Card, Output, remark};
 
 /// Options of `covey init`.
 #[derive(Debug, clap::Args)]

@@ -1,7 +1,7 @@
 //! `covey kv-node`: a node of the consensus benchmark. Users do not run it, so it is hidden.
 
-use crate::kv_node::{self, KvNodeOptions};
-use covey_cli::error::CliError;
+use covey_bench::kv_node::{self, KvNodeOptions};
+use covey_cli_core::error::CliError;
 
 /// Options of `covey kv-node`.
 #[derive(Debug, clap::Args)]

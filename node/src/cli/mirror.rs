@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use covey_cli::access::Access;
-use covey_cli::error::CliError;
-use covey_cli::output::{Card, Output, remark};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, remark};
 use covey_files::moment_text;
 use covey_proto::v1;
 use tokio::signal::unix::{SignalKind, signal};
+use covey_runtime::config::{Config, Options};
 
-use crate::config::{Config, Options};
 use crate::run::mirror::{Mirror, Standing};
 
 /// Verbs of `covey mirror`.

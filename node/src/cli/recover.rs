@@ -1,11 +1,11 @@
 //! `covey recover`: makes a cluster of one node that is left.
 
-use covey_cli::error::CliError;
-use covey_cli::output::{Card, Output, remark, say, say_json};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, remark, say, say_json};
 use covey_files::moment_text;
 use serde_json::{Value as Json, json};
+use covey_runtime::config::{Config, Options};
 
-use crate::config::{Config, Options};
 use crate::run::{self, Survey};
 
 /// Options of `covey recover`.

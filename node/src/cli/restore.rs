@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use covey_cli::backup::Moment;
-use covey_cli::backup::sealed::KeyFile;
-use covey_cli::error::CliError;
-use covey_cli::output::{Card, Output, remark};
+use covey_backup::Moment;
+use covey_backup::sealed::KeyFile;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, remark};
 use covey_files::{moment_of_text, moment_text};
 use covey_state::Timestamp;
+use covey_runtime::config::{Config, Options};
 
-use crate::config::{Config, Options};
 use crate::run;
 
 /// Options of `covey restore`.

@@ -1,8 +1,8 @@
 //! `covey run-external`: stands between the node and the process of an external model. Users do not run it, so it is hidden.
 
-use crate::external;
-use covey_cli::error::CliError;
-use covey_cli::output::remark;
+use covey_registry::external;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
 /// Options of `covey run-external`.
 #[derive(Debug, clap::Args)]

@@ -1,9 +1,10 @@
 //! `covey start`: runs a node until it receives a signal to stop.
 
-use crate::config::{Config, Options};
-use crate::run::{self, Beginning, NewCluster};
-use covey_cli::error::CliError;
+use covey_runtime::config::{Config, Options};
+use covey_cli_core::error::CliError;
 use covey_tls::Invitation;
+
+use crate::run::{self, Beginning, NewCluster};
 
 /// Options of `covey start`.
 #[derive(Debug, clap::Args)]

@@ -7,12 +7,11 @@ use anyhow::Context as _;
 use covey_storage::{Encryption, Error, Keyring, OperatorKey};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
-
-use crate::config::{Config, KeySource};
-use crate::context::Context;
-use crate::error::chain;
-use crate::identity::DataDir;
-use crate::supervisor::RootSupervisor;
+use covey_runtime::config::{Config, KeySource};
+use covey_runtime::context::Context;
+use covey_runtime::error::chain;
+use covey_runtime::identity::DataDir;
+use covey_runtime::supervisor::RootSupervisor;
 
 /// The directories of the data directory that hold users' data.
 const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];

@@ -18,12 +18,12 @@ use covey_proto::v1;
 use covey_state::{GroupId, Timestamp};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::{MissedTickBehavior, interval};
+use covey_runtime::config::Config;
+use covey_runtime::identity::{DataDir, Identity};
+use covey_runtime::metrics::Metrics;
 
 use super::node::Opened;
 use super::{encryption, restore, telemetry};
-use crate::config::Config;
-use crate::identity::{DataDir, Identity};
-use crate::metrics::Metrics;
 pub use standing::Standing;
 
 /// How often a mirror that has caught up asks for more.

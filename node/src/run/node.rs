@@ -12,32 +12,31 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
+use covey_auth::{Door, Observed};
+use covey_http::{Audience, Gate, Health, Ports};
+use covey_runtime::artifacts::Artifacts;
+use covey_runtime::clock::{Clock, TimedMachine};
+use covey_runtime::config::Config;
+use covey_runtime::context::{self, Background, ComputePool, Context};
+use covey_runtime::control::{ControlState, ControlWatch, confirm, feed};
+use covey_runtime::disk::Disks;
+use covey_runtime::error::chain;
+use covey_registry::external;
+use covey_runtime::group_client::{GroupClient, Parts};
+use covey_runtime::identity::{DataDir, Identity};
+use covey_runtime::liveness::Liveness;
+use covey_membership::Membership;
+use covey_runtime::memory::{Division, Memory};
+use covey_runtime::metrics::Metrics;
+use covey_runtime::peers::Peers;
+use covey_registry::registry::external::FOLDER;
+use covey_runtime::running_jobs::RunningJobs;
+use covey_runtime::service_plan::Plans;
+use covey_runtime::stored_rows::StoredRows;
+use covey_runtime::supervisor::RootSupervisor;
 
 use super::encryption::keep_wrapped;
 use super::{founding, rebuild, services, settings};
-use crate::access::{Door, Observed};
-use crate::api::{self, Audience, Gate, Health, Ports};
-use crate::artifacts::Artifacts;
-use crate::clock::{Clock, TimedMachine};
-use crate::config::Config;
-use crate::context::{self, Background, ComputePool, Context};
-use crate::control::{ControlState, ControlWatch, confirm, feed};
-use crate::disk::Disks;
-use crate::drift;
-use crate::error::chain;
-use crate::external;
-use crate::group_client::{GroupClient, Parts};
-use crate::identity::{DataDir, Identity};
-use crate::liveness::Liveness;
-use crate::membership::{self, Membership};
-use crate::memory::{Division, Memory};
-use crate::metrics::Metrics;
-use crate::peers::Peers;
-use crate::registry::external::FOLDER;
-use crate::running_jobs::RunningJobs;
-use crate::service_plan::Plans;
-use crate::stored_rows::StoredRows;
-use crate::supervisor::RootSupervisor;
 
 /// How long handing over the leaderships may take when the node stops.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(1);
@@ -119,7 +118,7 @@ impl RunningNode {
             context.clone(),
             membership.clone(),
             door,
-            crate::api::mlflow::refusal,
+            covey_mlflow::refusal,
         );
         let peer_routes = services::peer_routes(&context, &membership, gate.clone());
         listening
@@ -160,7 +159,7 @@ impl RunningNode {
         self.health.stop().await;
         self.ports.api.cancel();
         self.context.jobs.stop();
-        drift::flush_before_stop(&self.context).await;
+        covey_drift::flush_before_stop(&self.context).await;
         self.membership.members().hand_over(HAND_OVER_LIMIT).await;
         self.root.stop().await;
         // Consensus stops first, because the peers' streams end with it, and the port would wait for them.
@@ -321,7 +320,7 @@ fn keep_seeds(context: &Context, root: &RootSupervisor, data: &Arc<DataDir>, ide
         ..identity
     };
     root.run("seeds", move || {
-        membership::keep_seeds(catalog.changes(), Arc::clone(&data), identity.clone())
+        covey_membership::keep_seeds(catalog.changes(), Arc::clone(&data), identity.clone())
     });
 }
 
@@ -376,7 +375,7 @@ impl Listening {
         };
         let failed = self.failed.clone();
         let task = tokio::spawn(async move {
-            if let Err(error) = api::serve(port, audience, routes, stopping).await {
+            if let Err(error) = covey_http::serve(port, audience, routes, stopping).await {
                 // The channel has room for a failure of each port; more cannot come.
                 drop(failed.try_send(error));
             }

@@ -26,12 +26,11 @@ use covey_proto::v1::cluster_client::ClusterClient;
 use covey_state::{GroupId, NodeId};
 use covey_storage::{RaftDb, RaftDbConfig, StateDb, StateDbConfig};
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::config::Config;
-use crate::error::chain;
-use crate::identity::Identity;
-use crate::membership::ask_dismissal;
-use crate::peers::{Peers, dial};
+use covey_runtime::config::Config;
+use covey_runtime::error::chain;
+use covey_runtime::identity::Identity;
+use covey_membership::ask_dismissal;
+use covey_runtime::peers::{Peers, dial};
 
 /// The mark file of step 2.
 const LET_GO: &str = "let-go";
@@ -184,8 +183,9 @@ fn sync(directory: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use covey_runtime::config::Options;
+
     use super::*;
-    use crate::config::Options;
 
     fn config(directory: &Path) -> Config {
         let options = Options {

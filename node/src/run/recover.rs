@@ -13,12 +13,12 @@ use covey_cluster::remains::{self, Remains};
 use covey_state::clock::GroupClock;
 use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
 use covey_storage::Encryption;
+use covey_runtime::config::Config;
+use covey_runtime::identity::{DataDir, Identity};
+use covey_runtime::metrics::Metrics;
 
 use super::node::Opened;
 use super::{encryption, restore};
-use crate::config::Config;
-use crate::identity::{DataDir, Identity};
-use crate::metrics::Metrics;
 
 /// What a node has of its cluster.
 #[derive(Debug)]

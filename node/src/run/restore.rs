@@ -14,7 +14,7 @@ use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
-use covey_cli::backup::{Backup, Group, GroupFile, Moment};
+use covey_backup::{Backup, Group, GroupFile, Moment};
 use covey_cluster::Peer;
 use covey_cluster::replay::replay;
 use covey_cluster::restore::begin_again;
@@ -24,14 +24,14 @@ use covey_storage::artifacts::CHUNK_BYTES;
 use covey_storage::{ArtifactStore, Encryption, SnapshotFile, SnapshotManifest};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
+use covey_runtime::config::Config;
+use covey_runtime::control::ControlState;
+use covey_runtime::identity::{DataDir, Identity};
+use covey_membership::spec_of;
+use covey_runtime::metrics::Metrics;
 
 use super::encryption;
 use super::node::Opened;
-use crate::config::Config;
-use crate::control::ControlState;
-use crate::identity::{DataDir, Identity};
-use crate::membership::spec_of;
-use crate::metrics::Metrics;
 
 /// What a restore writes, besides the identity.
 pub(super) const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use covey_http::Ports;
+use covey_runtime::config::Config;
+use covey_runtime::identity::{DataDir, Identity};
 
 use super::node::RunningNode;
 use super::{Beginning, driver, encryption, identify};
-use crate::api::Ports;
-use crate::config::Config;
-use crate::identity::{DataDir, Identity};
 
 /// The time allowed for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);

@@ -12,33 +12,32 @@ use covey_proto::v1::sources_server::SourcesServer;
 use covey_proto::v1::tracking_server::TrackingServer;
 use covey_proto::v1::training_server::TrainingServer;
 use tonic::service::Routes;
-
-use crate::access::{Observed, keep_written};
-use crate::api::access::AccessApi;
-use crate::api::alerting::AlertingApi;
-use crate::api::cluster::ClusterApi;
-use crate::api::definitions::DefinitionsApi;
-use crate::api::features::FeaturesApi;
-use crate::api::flight::FlightApi;
-use crate::api::inference::InferenceApi;
-use crate::api::monitoring::MonitoringApi;
-use crate::api::registry::RegistryApi;
-use crate::api::serving::ServingApi;
-use crate::api::sources::SourcesApi;
-use crate::api::tracking::TrackingApi;
-use crate::api::training::TrainingApi;
-use crate::api::{self, Gate, Health};
-use crate::context::Context;
-use crate::drift::Tallies;
-use crate::error::Failure;
-use crate::membership::Membership;
-use crate::node_peer::NodePeerApi;
-use crate::peers::MESSAGE_BYTES_MAX;
-use crate::supervisor::RootSupervisor;
-use crate::{
-    alerts, artifacts, batch, drift, durability, erasure, features, pipelines, serving, tracking, training,
-    upgrade, verify,
-};
+use covey_auth::{Observed, keep_written};
+use covey_api::access::AccessApi;
+use covey_api::alerting::AlertingApi;
+use covey_api::cluster::ClusterApi;
+use covey_api::definitions::DefinitionsApi;
+use covey_api::features::FeaturesApi;
+use covey_api::flight::FlightApi;
+use covey_inference::InferenceApi;
+use covey_api::monitoring::MonitoringApi;
+use covey_api::registry::RegistryApi;
+use covey_api::serving::ServingApi;
+use covey_api::sources::SourcesApi;
+use covey_api::tracking::TrackingApi;
+use covey_api::training::TrainingApi;
+use covey_http::{Gate, Health};
+use covey_runtime::context::Context;
+use covey_drift::Tallies;
+use covey_runtime::error::Failure;
+use covey_membership::Membership;
+use covey_api::node_peer::NodePeerApi;
+use covey_runtime::peers::MESSAGE_BYTES_MAX;
+use covey_runtime::supervisor::RootSupervisor;
+use covey_ops::{alerts, erasure};
+use covey_runtime::artifacts;
+use covey_membership::{durability, upgrade, verify};
+use covey_training::pipelines;
 
 /// Sets the common size limit for the messages of a service. A macro, because the generated types share no trait for it.
 macro_rules! sized {
@@ -64,15 +63,15 @@ pub(super) async fn spawn(
     }
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("schema installer", move || {
-        features::installer::run(ctx.clone(), stop.clone())
+        covey_features::installer::run(ctx.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("clearing of replaced rows", move || {
-        features::load::clearing::run(ctx.clone(), stop.clone())
+        covey_features::load::clearing::run(ctx.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("retention", move || {
-        features::retention::run(ctx.clone(), stop.clone())
+        covey_features::retention::run(ctx.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("artifact repair", move || {
@@ -86,11 +85,11 @@ pub(super) async fn spawn(
     root.run("erasure", move || erasure::keep_clean(ctx.clone(), stop.clone()));
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("runs of jobs", move || {
-        tracking::work::keep_shown(ctx.clone(), stop.clone())
+        covey_tracking::work::keep_shown(ctx.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("runs of deleted experiments", move || {
-        tracking::sweep::keep_swept(ctx.clone(), stop.clone())
+        covey_tracking::sweep::keep_swept(ctx.clone(), stop.clone())
     });
     let (ctx, stop) = (context.clone(), root.stopping());
     root.run("verify", move || verify::keep_verified(ctx.clone(), stop.clone()));
@@ -101,16 +100,16 @@ pub(super) async fn spawn(
     let ctx = context.clone();
     root.run("alerts", move || alerts::keep_told(ctx.clone()));
     let ctx = context.clone();
-    root.run("sources", move || crate::sources::keep_read(ctx.clone()));
-    training::spawn(context).await?;
+    root.run("sources", move || covey_features::sources::keep_read(ctx.clone()));
+    covey_training::spawn(context).await?;
     let tallies = Tallies::default();
-    serving::spawn(context, tallies.clone()).await?;
-    drift::spawn(context, tallies).await?;
-    batch::spawn(context).await?;
+    covey_serving::spawn(context, tallies.clone()).await?;
+    covey_drift::spawn(context, tallies).await?;
+    covey_batch::spawn(context).await?;
     let ctx = context.clone();
-    root.run("batch predictions", move || batch::keep_coordinating(ctx.clone()));
+    root.run("batch predictions", move || covey_batch::keep_coordinating(ctx.clone()));
     let ctx = context.clone();
-    root.run("programs", move || crate::programs::keep_running(ctx.clone()));
+    root.run("programs", move || covey_training::programs::keep_running(ctx.clone()));
     pipelines::spawn(context).await
 }
 
@@ -118,7 +117,7 @@ pub(super) async fn spawn(
 pub(super) fn peer_routes(context: &Context, membership: &Membership, gate: Gate) -> Routes {
     let node_peer = NodePeerApi::server(context.clone(), membership.clone());
     let cluster = ClusterApi::new(context.clone()).cluster();
-    let asked = api::behind_front(Routes::new(node_peer).add_service(cluster), gate.for_peers());
+    let asked = covey_http::behind_front(Routes::new(node_peer).add_service(cluster), gate.for_peers());
     let consensus = Routes::new(context.groups.host().peer_service()).into_axum_router();
     // Consensus streams have no caller and no deadline, so they bypass the first stage of requests (`api/front.rs`).
     Routes::from(asked.into_axum_router().merge(consensus.reset_fallback()))
@@ -151,8 +150,8 @@ pub(super) async fn public_routes(context: &Context, gate: Gate) -> anyhow::Resu
     let services = services
         .into_axum_router()
         .merge(inference.routes())
-        .merge(api::mlflow::routes(context.clone()))
-        .merge(api::feast::routes(context.clone()));
+        .merge(covey_mlflow::routes(context.clone()))
+        .merge(covey_feast::routes(context.clone()));
     let services = Routes::from(services);
-    Ok((health, api::public_routes(services, gate)?))
+    Ok((health, covey_http::public_routes(services, gate)?))
 }

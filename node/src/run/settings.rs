@@ -3,9 +3,8 @@
 
 use covey_cluster::HostConfig;
 use covey_storage::{Encryption, RaftDbConfig, StateDbConfig};
-
-use crate::config::Config;
-use crate::memory::{Division, open_files_of_this_process};
+use covey_runtime::config::Config;
+use covey_runtime::memory::{Division, open_files_of_this_process};
 
 /// Memtables that fill up or are written out at one time, of the state and of the log.
 const MEMTABLES: u64 = 4;
@@ -59,8 +58,9 @@ fn size(bytes: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use covey_runtime::memory::MEMORY_MIN;
+
     use super::*;
-    use crate::memory::MEMORY_MIN;
 
     #[test]
     fn the_least_memory_still_holds_the_largest_entries() {

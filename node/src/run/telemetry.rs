@@ -7,9 +7,9 @@ use tracing_subscriber::fmt::time::SystemTime;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, fmt, registry};
+use covey_runtime::config::{Config, LogFormat};
+use covey_runtime::recent_log::RecentLog;
 
-use crate::config::{Config, LogFormat};
-use crate::recent_log::RecentLog;
 use lines::Lines;
 
 /// Writes log lines to standard error as configured, and keeps the last ones. A subscriber that is installed already stays.
@@ -35,8 +35,9 @@ mod tests {
     use std::io::{self, Write};
     use std::sync::{Arc, Mutex};
 
+    use covey_runtime::config::Options;
+
     use super::*;
-    use crate::config::Options;
 
     #[derive(Clone, Default)]
     struct Written(Arc<Mutex<Vec<u8>>>);

@@ -16,7 +16,7 @@ use crate::serving::world::{self, inputs, keys, trips};
 use crate::serving::{learnt, request};
 
 /// A model with a category, and the rows and values of its library.
-const SAMPLE: &str = "../formats/tests/data/explained/lightgbm-categories";
+const SAMPLE: &str = "../data/formats/tests/data/explained/lightgbm-categories";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_explains_what_it_predicts() {

@@ -294,7 +294,7 @@ const LINEAR_INPUTS: usize = 8;
 /// Registers a linear regression of scikit-learn, which has no answer for a row with a missing input.
 async fn import_linear(cluster: &Cluster) {
     let file =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats/tests/data/onnx/linear_regression.onnx");
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/formats/tests/data/onnx/linear_regression.onnx");
     let names: Vec<String> = (0..LINEAR_INPUTS).map(|place| format!("x{place}")).collect();
     let output = Command::new(env!("CARGO_BIN_EXE_covey"))
         .args([

@@ -12,7 +12,7 @@ fn covey(nodes: &Nodes, line: &str) -> Result<String, String> {
     let output = Command::new(env!("CARGO_BIN_EXE_covey"))
         .args(line.split(' '))
         .args(["--endpoint", &format!("http://{}", nodes.node(0).api())])
-        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats/tests/data/onnx"))
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/formats/tests/data/onnx"))
         .output()
         .unwrap();
     let [printed, said] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());

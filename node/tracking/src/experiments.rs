@@ -6,12 +6,12 @@ use covey_cluster::Consistency;
 use covey_state::answer::Answer;
 use covey_state::tracking::{Experiment, ExperimentChange, TrackingCommand};
 use covey_state::{Command, GroupId, Key, Record, Rejection, StateReader, Timestamp};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
 
 use super::group;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::group_client::same_kind;
 
 /// What messages call an experiment.
 const KIND: &str = "experiment";

@@ -4,11 +4,11 @@ use covey_cluster::Consistency;
 use covey_state::registry::Artifact;
 use covey_state::tracking::{FileEntry, RunChange, RunFile, RunPart};
 use covey_state::{Key, Record};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::{change, group};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// Notes a file of a run under its path, such as `model/MLmodel`. Its content was uploaded with `artifacts::Upload`.
 pub async fn put_file(

@@ -8,9 +8,9 @@ mod files;
 mod group;
 mod notes;
 mod searching;
-pub(crate) mod sweep;
+pub mod sweep;
 mod token;
-pub(crate) mod work;
+pub mod work;
 
 use covey_cluster::Consistency;
 use covey_state::tracking::{
@@ -25,9 +25,9 @@ pub use files::{file, files, put_file, remove_file};
 pub use notes::{note, notes};
 pub use searching::{PAGE_POINTS_MAX, PAGE_RUNS_MAX, history, search};
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 /// A new id for a run, or for a model with `m-` before it. The same request gets the same ids when it is repeated.
 pub fn new_id(caller: &Caller, kind: RunKind) -> String {

@@ -7,11 +7,11 @@ use covey_state::tracking::{
 };
 use covey_state::{GroupId, Key, Timestamp};
 use futures::future::try_join_all;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::{experiments, group, token};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// The largest page of runs.
 pub const PAGE_RUNS_MAX: usize = 50_000;

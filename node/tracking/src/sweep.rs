@@ -7,11 +7,11 @@ use std::time::Duration;
 use covey_state::GroupId;
 use covey_state::tracking::{Experiment, Lifecycle, RunKind, Search, find, inhabited};
 use tokio_util::sync::CancellationToken;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 
 use super::{delete_run, experiments, group};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
 
 /// How often the leader of a group looks for such runs.
 const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
@@ -19,7 +19,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
 const RUNS_AT_ONCE: usize = 100;
 
 /// Deletes such runs until `stop` is cancelled.
-pub(crate) async fn keep_swept(context: Context, stop: CancellationToken) {
+pub async fn keep_swept(context: Context, stop: CancellationToken) {
     let mut sweep = tokio::time::interval(SWEEP_EVERY);
     sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while stop.run_until_cancelled(sweep.tick()).await.is_some() {

@@ -3,8 +3,7 @@
 use covey_state::Digest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::error::Failure;
+use covey_runtime::error::Failure;
 
 /// The token of a position in the answer to a question.
 pub(super) fn write<P: Serialize>(question: &impl std::fmt::Debug, position: &P) -> String {

@@ -13,21 +13,21 @@ use covey_state::due::{Due, FINISHED_WORK_KEPT_MICROS};
 use covey_state::tracking::DELETED_KEPT_MICROS;
 use covey_state::{ClusterVersion, GroupId, Key, Rejection, Timestamp};
 use tokio_util::sync::CancellationToken;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::group_client::{LedGroups, same_kind};
 
 use super::{About, create_experiment, experiment_named};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::group_client::{LedGroups, same_kind};
 use shown::Shown;
 
 /// The experiment of Covey's own work.
-pub(crate) const EXPERIMENT: &str = "Covey";
+pub const EXPERIMENT: &str = "Covey";
 /// How often this node looks for changes in the groups that it leads.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Keeps the runs up to date until `stop` is cancelled.
-pub(crate) async fn keep_shown(context: Context, stop: CancellationToken) {
+pub async fn keep_shown(context: Context, stop: CancellationToken) {
     let mut look = tokio::time::interval(LOOK_EVERY);
     look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut led = LedGroups::new(context.groups.clone());

@@ -6,8 +6,7 @@ use covey_ml::search::{Outcome, Search};
 use covey_ml::training::trainer::Trainer;
 use covey_state::ClusterVersion;
 use serde::{Deserialize, Serialize};
-
-use crate::error::Failure;
+use covey_runtime::error::Failure;
 
 /// The first byte of a checkpoint with named fields, which are encoded as CBOR. Checkpoints of cluster version 1 are encoded with
 /// postcard and begin with the number of the algorithm.

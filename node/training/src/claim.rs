@@ -8,11 +8,10 @@ use covey_cluster::Consistency;
 use covey_state::answer::Answer;
 use covey_state::job::Job;
 use covey_state::{Command, GroupId, Key, Record, Rejection};
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::group_client::same_kind;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::group_client::same_kind;
 
 /// How often to check, while the work is done, whether the job is still needed.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -20,7 +19,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const COORDINATOR: &str = "job coordinator";
 
 /// The unfinished jobs of a group whose entry in the index of open jobs has this kind.
-pub(crate) async fn unfinished(
+pub async fn unfinished(
     context: &Context,
     group: GroupId,
     is_of_kind: fn(&Record) -> bool,
@@ -46,14 +45,14 @@ pub(crate) async fn unfinished(
 
 /// A job that this node coordinates, with the epoch of the claim.
 #[derive(Clone)]
-pub(crate) struct Claim {
-    pub(crate) context: Context,
-    pub(crate) job: Job,
+pub struct Claim {
+    pub context: Context,
+    pub job: Job,
 }
 
 impl Claim {
     /// Claims the job with the next epoch.
-    pub(crate) async fn make(context: &Context, id: &str) -> Result<Self, Failure> {
+    pub async fn make(context: &Context, id: &str) -> Result<Self, Failure> {
         let caller = Caller::internal(COORDINATOR);
         let group = context.groups.group_of_name(id);
         let claim = Command::ClaimJob {
@@ -70,7 +69,7 @@ impl Claim {
     }
 
     /// Commits the next step.
-    pub(crate) async fn advance(&mut self, checkpoint: Vec<u8>, loss: f64) -> Result<(), Failure> {
+    pub async fn advance(&mut self, checkpoint: Vec<u8>, loss: f64) -> Result<(), Failure> {
         self.advance_after(0, checkpoint, loss).await
     }
 
@@ -86,7 +85,7 @@ impl Claim {
     }
 
     /// Commits the next step, which only adds to the checkpoint.
-    pub(crate) async fn extend(&mut self, more: Vec<u8>, loss: f64) -> Result<(), Failure> {
+    pub async fn extend(&mut self, more: Vec<u8>, loss: f64) -> Result<(), Failure> {
         let step = self.job.step + 1;
         let advance = Command::AdvanceJob {
             id: self.job.id.clone(),
@@ -103,7 +102,7 @@ impl Claim {
     }
 
     /// Sends a command about the job to its group.
-    pub(crate) async fn ask(&self, command: Command) -> Result<(), Failure> {
+    pub async fn ask(&self, command: Command) -> Result<(), Failure> {
         let caller = Caller::internal(COORDINATOR);
         let groups = &self.context.groups;
         let group = groups.group_of_name(&self.job.id);
@@ -111,7 +110,7 @@ impl Claim {
     }
 
     /// Returns when this node should stop working on the job: it was cancelled, another node leads its group, or this node stops.
-    pub(crate) async fn taken_away(&self) {
+    pub async fn taken_away(&self) {
         let (context, id) = (&self.context, &self.job.id);
         let (groups, group) = (&context.groups, context.groups.group_of_name(id));
         let mut looks = tokio::time::interval(LOOK_EVERY);
@@ -131,7 +130,7 @@ impl Claim {
     }
 
     /// Marks the job as failed if the error is permanent; after a temporary one, the next coordinator continues.
-    pub(crate) async fn give_up(&self, error: &Failure) {
+    pub async fn give_up(&self, error: &Failure) {
         let id = &self.job.id;
         match error {
             Failure::Rejected(Rejection::Conflict { .. } | Rejection::WrongState { .. }) => {

@@ -8,11 +8,10 @@ use covey_state::dataset::DatasetManifest;
 use covey_state::registry::FeatureKind;
 use covey_state::{ClusterVersion, DataType};
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
-
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::Failure;
-use crate::service_plan::ServicePlan;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::ServicePlan;
 
 /// The inputs of a model trained on `dataset`, in service order, without the excluded ones.
 pub(super) fn features(

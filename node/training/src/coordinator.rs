@@ -8,16 +8,15 @@ use covey_state::Command;
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::checkpoint::Kept;
 use super::claim::Claim;
 use super::finish::Findings;
 use super::order::Order;
 use super::{checkpoint, columns, dating, fan_out, finish, growth, progress, reporting, searching, settings};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features;
 
 /// The actor type.
 pub(super) struct Coordinator;
@@ -115,7 +114,7 @@ impl Claimed {
         job: &Job,
     ) -> Result<(DatasetManifest, Option<Search>, usize, Trainer), Failure> {
         let version = Some(job.spec.dataset_version);
-        let dataset = features::dataset::manifest(context, caller, &job.spec.dataset, version).await?;
+        let dataset = covey_features::dataset::manifest(context, caller, &job.spec.dataset, version).await?;
         let Kept {
             search,
             searched,

@@ -17,12 +17,12 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::fan_out::{ROUNDS_MAX, refused, share_out, workers};
 use super::grower::{Grower, sum};
 use super::order::Order;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// A worker that has not answered within this time is replaced.
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);

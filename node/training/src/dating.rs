@@ -4,10 +4,10 @@
 
 use covey_ml::{Trainer, TrainingSpec};
 use covey_state::dataset::{DatasetManifest, Spine};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::evaluate;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// A trainer that has not begun, for the times that its rows have.
 pub(super) async fn trainer(

@@ -10,16 +10,16 @@ use covey_ml::{Column, Output, classes, metrics, model};
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::registry::ModelVersion;
 use tokio::time::Instant;
+use covey_runtime::artifacts::Stored;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::frames::DatasetFile;
+use covey_features::push::EVENT_TIME;
+use covey_runtime::memory::{Holder, Lease};
+use covey_registry::registry::external::{files_of, started};
+use covey_registry::scorer::{Answers, READ_LIMIT, Scorer};
 
 use super::worker::DECODING;
-use crate::artifacts::Stored;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::frames::DatasetFile;
-use crate::features::push::EVENT_TIME;
-use crate::memory::{Holder, Lease};
-use crate::registry::external::{files_of, started};
-use crate::scorer::{Answers, READ_LIMIT, Scorer};
 
 /// The name under which memory for the evaluated rows is reserved, and how long to wait for it. It comes from the budget of
 /// requests, because the one for jobs may be full of cached training sets.

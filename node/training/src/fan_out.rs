@@ -12,11 +12,11 @@ use covey_proto::node::v1 as node_v1;
 use covey_state::NodeId;
 use futures::future::join_all;
 use tokio::time::timeout;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, is_limit};
 
 use super::order::Order;
 use super::worker;
-use crate::context::Context;
-use crate::error::{Failure, is_limit};
 
 /// The number of rounds after which a task fails.
 pub(super) const ROUNDS_MAX: usize = 8;

@@ -17,10 +17,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{ChildStdout, Command};
-
-use crate::context::ComputePool;
-use crate::error::Failure;
-use crate::external::own_binary;
+use covey_runtime::context::ComputePool;
+use covey_runtime::error::Failure;
+use covey_registry::external::own_binary;
 
 /// The verb of the process.
 const VERB: &str = "fit";
@@ -101,7 +100,7 @@ fn ended(status: ExitStatus) -> Failure {
 
 /// The main function of the process. It returns when the answer was written or the input was closed; the training may then still
 /// be running.
-pub(crate) fn serve() -> io::Result<()> {
+pub fn serve() -> io::Result<()> {
     let mut input = io::stdin();
     let mut length = [0; 8];
     input.read_exact(&mut length)?;

@@ -16,13 +16,13 @@ use futures::future::try_join_all;
 use futures::stream::{BoxStream, StreamExt, try_unfold};
 use tokio::sync::oneshot;
 use tonic::{Status, Streaming};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Lease, Purpose};
 
 use super::order::Order;
 use super::spilled;
 use super::worker::{unfit, with_room};
-use crate::context::Context;
-use crate::error::Failure;
-use crate::memory::{Lease, Purpose};
 
 /// The purpose of the reserved memory, for error messages.
 const GROWING: Purpose = Purpose {
@@ -144,7 +144,7 @@ fn last_answer(shard: &mut Shard, orders: &[TreeOrder]) -> covey_ml::Result<Answ
 }
 
 /// Serves `NodePeer.Grow` for a coordinator on another node.
-pub(crate) fn grow(
+pub fn grow(
     context: Context,
     requests: Streaming<node_v1::GrowRequest>,
 ) -> BoxStream<'static, Result<node_v1::GrowReply, Status>> {

@@ -7,13 +7,13 @@ use covey_ml::boosting::coordinator::{Coordinator, Round};
 use covey_ml::training::trainer::Trainer;
 use covey_state::dataset::DatasetManifest;
 use tokio::sync::mpsc;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::claim::Claim;
 use super::crew::Crew;
 use super::order::Order;
 use super::{checkpoint, progress};
-use crate::context::Context;
-use crate::error::Failure;
 
 /// Rounds that wait for the log, at most. If the log is slower than the trees, several rounds make one entry.
 const UNSAVED_MAX: usize = 16;

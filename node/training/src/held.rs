@@ -11,13 +11,13 @@ use covey_ml::training::answer::Kept as KeptRows;
 use covey_ml::training::growing::Place;
 use covey_ml::training::task::Task;
 use covey_state::dataset::DatasetManifest;
+use covey_runtime::artifacts::{KEPT_BYTES, Stored};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::frames::DatasetFile;
+use covey_runtime::memory::{Budget, Holder, Lease, Purpose};
 
 use super::worker::NAME;
-use crate::artifacts::{KEPT_BYTES, Stored};
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::frames::DatasetFile;
-use crate::memory::{Budget, Holder, Lease, Purpose};
 
 /// The purpose of the memory for what is kept of a dataset between the rounds of a clustering.
 const KEEPING: Purpose = Purpose {

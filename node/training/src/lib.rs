@@ -7,6 +7,8 @@
 //! Invariants: each epoch has one coordinator; the state machine refuses an older one, which then stops. The result of a job
 //! depends only on its specification and its dataset.
 
+pub mod programs;
+pub mod pipelines;
 mod checkpoint;
 mod claim;
 mod columns;
@@ -32,18 +34,17 @@ mod worker;
 use covey_cluster::Consistency;
 use covey_state::job::{Job, JobSpec};
 use covey_state::{Command, Key, Record, Rejection};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_registry::registry;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::{features, registry};
-
-pub(crate) use claim::{Claim, unfinished};
+pub use claim::{Claim, unfinished};
 pub use evaluate::{column, evaluate, time_column};
-pub(crate) use fitting::serve as serve_fit;
-pub(crate) use grower::grow;
-pub(crate) use progress::{of as progress, tell as tell_progress};
-pub(crate) use supervisor::spawn;
+pub use fitting::serve as serve_fit;
+pub use grower::grow;
+pub use progress::{of as progress, tell as tell_progress};
+pub use supervisor::spawn;
 pub use worker::train;
 
 /// The parts of a request that submits a job. Their numbers are fixed: a retry that finds the model in place must not use the
@@ -58,7 +59,7 @@ pub async fn submit(context: &Context, caller: &Caller, id: &str, mut spec: JobS
     }
     let algorithm = settings::algorithm(&spec, context.control.current().version())?;
     let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
-    let dataset = features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
+    let dataset = covey_features::dataset::manifest(context, caller, &spec.dataset, newest).await?;
     spec.dataset_version = dataset.version;
     settings::check_columns(&algorithm, &dataset)?;
     if let Some(search) = &spec.search {

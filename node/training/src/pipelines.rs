@@ -19,24 +19,23 @@ use covey_state::pipeline::{Pipeline, PipelineRun};
 use covey_state::schedule::Schedule;
 use covey_state::{Command, Digest, GroupId, Key, Record, Timestamp};
 use tokio::time::Instant;
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::declared::wait_until_known;
-use crate::error::Failure;
-use crate::pipeline_trigger::{self, deterministic_caller};
-use crate::supervisor;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::declared::wait_until_known;
+use covey_runtime::error::Failure;
+use covey_runtime::pipeline_trigger::{self, deterministic_caller};
+use covey_runtime::supervisor;
 
 /// Starts the pipeline driver of this node.
-pub(crate) async fn spawn(context: &Context) -> Result<(), Failure> {
+pub async fn spawn(context: &Context) -> Result<(), Failure> {
     let node = context.groups.node();
     let driver = supervisor::start(format!("{node}-pipelines"), || driver::Driver, context.clone());
     supervisor::keep(node, "pipelines", vec![driver]).await
 }
 
 /// Creates or changes a pipeline.
-pub(crate) async fn apply(
+pub async fn apply(
     context: &Context,
     caller: &Caller,
     mut pipeline: Pipeline,
@@ -64,19 +63,19 @@ pub(crate) async fn apply(
 }
 
 /// Removes a pipeline. Its runs stay.
-pub(crate) async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
+pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     let command = Command::Remove(Removable::Pipeline, name);
     let removed = context.groups.ask_unique(caller, GroupId::CONTROL, command);
     removed.await.map(drop)
 }
 
 /// All pipelines.
-pub(crate) fn list(context: &Context) -> Vec<Pipeline> {
+pub fn list(context: &Context) -> Vec<Pipeline> {
     context.control.current().pipelines.values().cloned().collect()
 }
 
 /// Starts a run. Refused while another run is open, and during the cool-down time.
-pub(crate) async fn start(
+pub async fn start(
     context: &Context,
     caller: &Caller,
     name: &str,
@@ -119,7 +118,7 @@ async fn start_scheduled(
 }
 
 /// The runs of a pipeline, newest first; those of all pipelines if the name is empty.
-pub(crate) async fn runs(
+pub async fn runs(
     context: &Context,
     caller: &Caller,
     name: &str,

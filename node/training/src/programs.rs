@@ -18,15 +18,15 @@ use covey_state::job::{Job, JobSpec};
 use covey_state::program::{Network, Program, is_free};
 use covey_state::{Command, Key, Record, Rejection};
 use tokio::time::{MissedTickBehavior, interval};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_registry::external::has_container_engine;
+use covey_runtime::group_client::same_kind;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::external::has_container_engine;
-use crate::group_client::same_kind;
-use crate::training::{self, Claim};
+use crate::Claim;
 
-pub(crate) use token::{name as token_name, revoke_all as revoke_tokens};
+pub use token::{name as token_name, revoke_all as revoke_tokens};
 
 /// How often a node that has nothing to do looks for a job.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const RUNNER: &str = "job runner";
 
 /// Submits a job with a program for `who`. Submitting the same job again returns the existing one.
-pub(crate) async fn submit(
+pub async fn submit(
     context: &Context,
     (caller, who): (&Caller, &Principal),
     id: &str,
@@ -49,7 +49,7 @@ pub(crate) async fn submit(
 }
 
 /// Checks that this node would run a program for `who` as this job, or as any, and gives the program its role.
-pub(crate) fn admit(
+pub fn admit(
     context: &Context,
     who: &Principal,
     job: &Object,
@@ -76,7 +76,7 @@ pub(crate) async fn enter(
         Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
         Err(failure) => return Err(failure),
     }
-    let known = training::job(context, caller, id).await?;
+    let known = crate::job(context, caller, id).await?;
     if let (Some(asked), Some(there), false) = (&mut spec.run, &known.spec.run, names_role) {
         asked.role.clone_from(&there.role);
     }
@@ -152,7 +152,7 @@ fn check_node(context: &Context, program: &Program) -> Result<(), Failure> {
 }
 
 /// Takes jobs and runs them, one after the other, until the future is dropped.
-pub(crate) async fn keep_running(context: Context) {
+pub async fn keep_running(context: Context) {
     if !context.config.allow_job_commands && !context.config.allow_job_images {
         return;
     }

@@ -11,14 +11,13 @@ use covey_state::job::{Job, JobState};
 use covey_state::topology::NodeState;
 use futures::future::join_all;
 use tokio::time::timeout;
-
-use crate::context::Context;
+use covey_runtime::context::Context;
 
 /// Time limit for the answer of a node.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// The progress of a running job, if any node reports it.
-pub(crate) async fn of(context: &Context, job: &Job) -> Option<v1::JobProgress> {
+pub async fn of(context: &Context, job: &Job) -> Option<v1::JobProgress> {
     if job.state != JobState::Running {
         return None;
     }
@@ -38,7 +37,7 @@ pub(crate) async fn of(context: &Context, job: &Job) -> Option<v1::JobProgress> 
 }
 
 /// The progress of a job on this node, for `NodePeer.TellProgress`.
-pub(crate) fn tell(context: &Context, job: &str) -> Option<v1::JobProgress> {
+pub fn tell(context: &Context, job: &str) -> Option<v1::JobProgress> {
     let mut progress = context.jobs.progress(job)?;
     progress.node = context.groups.node().to_string();
     Some(progress)

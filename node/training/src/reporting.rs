@@ -11,12 +11,12 @@ use covey_ml::training::{Trained, TrainingSpec};
 use covey_state::ClusterVersion;
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
+use covey_runtime::error::Failure;
+use covey_registry::registry::report::{ModelReport, TrainedOn};
 
 use super::claim::Claim;
 use super::fan_out;
 use super::order::Order;
-use crate::error::Failure;
-use crate::registry::report::{ModelReport, TrainedOn};
 
 /// The report; nothing in a cluster with nodes of release 0.1, which cannot answer. `names` are those of the classes, if they have any.
 pub(super) async fn report(

@@ -14,12 +14,12 @@ use covey_ml::{Algorithm, Error, Output};
 use covey_proto::v1;
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::{JobSpec, SearchMethod, SearchSpec};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::claim::Claim;
 use super::order::Order;
 use super::{evaluate, fan_out, growth};
-use crate::context::Context;
-use crate::error::Failure;
 
 /// The algorithm of a job with some of its hyper-parameters replaced.
 pub(super) fn algorithm(spec: &JobSpec, chosen: &BTreeMap<String, f64>) -> covey_ml::Result<Algorithm> {

@@ -5,11 +5,11 @@ use covey_ml::{Algorithm, Error};
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::JobSpec;
 use covey_state::{ClusterVersion, Rejection};
+use covey_runtime::byte_count::ByteCount;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::{fan_out, worker};
-use crate::byte_count::ByteCount;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// The algorithm with the job's name and parameters, as a cluster at `version` trains it. An error names the invalid field of the job.
 pub(super) fn algorithm(spec: &JobSpec, version: ClusterVersion) -> Result<Algorithm, Failure> {

@@ -8,10 +8,9 @@ use std::{fs, io};
 use covey_ml::boosting::binned::{Keep, Store};
 use covey_storage::NewFile;
 use uuid::Uuid;
-
-use crate::byte_count::ByteCount;
-use crate::context::Context;
-use crate::error::Failure;
+use covey_runtime::byte_count::ByteCount;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 /// The share of the free disk that the bins of one training may take.
 const SHARE: u64 = 2;

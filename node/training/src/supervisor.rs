@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use covey_state::Record;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::LedGroups;
+use covey_runtime::supervisor;
 
 use super::claim::unfinished;
 use super::coordinator::{Coordinator, GoOn, Start};
 use super::worker::{self, Worker};
-use crate::context::Context;
-use crate::error::Failure;
-use crate::group_client::LedGroups;
-use crate::supervisor;
 
 /// How often the groups are checked for unfinished trainings.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -33,7 +33,7 @@ struct State {
 }
 
 /// Starts the worker and the supervisor of this node, and restarts them after failures.
-pub(crate) async fn spawn(context: &Context) -> Result<(), Failure> {
+pub async fn spawn(context: &Context) -> Result<(), Failure> {
     let node = context.groups.node();
     let starts = vec![
         supervisor::start(worker::name(context), || Worker, context.clone()),

@@ -16,15 +16,15 @@ use covey_state::dataset::DatasetManifest;
 use futures::future::try_join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tracing::{Instrument, Span};
+use covey_runtime::artifacts::Stored;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::frames::DatasetFile;
+use covey_runtime::memory::{Budget, Holder, Lease, Purpose};
 
 use super::fitting;
 use super::held::Held;
 use super::order::Order;
-use crate::artifacts::Stored;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::frames::DatasetFile;
-use crate::memory::{Budget, Holder, Lease, Purpose};
 
 /// Limit of decoded datasets in the cache.
 const DATASETS_KEPT_MAX: usize = 3;

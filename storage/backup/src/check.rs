@@ -66,8 +66,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::backup::store::Store;
-    use crate::backup::{FORMAT, FORMAT_FIRST, Group, GroupFile, Manifest, UNFINISHED, stored_file};
+    use crate::store::Store;
+    use crate::{FORMAT, FORMAT_FIRST, Group, GroupFile, Manifest, UNFINISHED, stored_file};
 
     /// Writes what a backup of the first form holds, without its name.
     fn written(root: &Path, name: &str) -> Manifest {

@@ -14,10 +14,10 @@
 mod check;
 mod error;
 mod moment;
-pub(crate) mod pieces;
+pub mod pieces;
 pub mod sealed;
-pub(crate) mod shelf;
-pub(crate) mod store;
+pub mod shelf;
+pub mod store;
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -136,7 +136,7 @@ impl Manifest {
 }
 
 /// Formats an entry of [`Manifest::missing`].
-pub(crate) fn describe_missing((sha256, description): (&String, &String)) -> String {
+pub fn describe_missing((sha256, description): (&String, &String)) -> String {
     format!("not in the backup: {description} (SHA-256 {sha256})")
 }
 
@@ -198,7 +198,7 @@ impl Backup {
     }
 
     /// Whether a folder is that of a complete backup.
-    pub(crate) fn is_in(store: &Store, folder: &Path) -> Result<bool, BackupError> {
+    pub fn is_in(store: &Store, folder: &Path) -> Result<bool, BackupError> {
         store.has(&folder.join(MANIFEST))
     }
 

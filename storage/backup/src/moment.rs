@@ -13,7 +13,7 @@ use prost::Message as _;
 
 use super::sealed::Keys;
 use super::{Backup, Piece, describe_missing};
-use crate::backup::BackupError;
+use crate::BackupError;
 
 /// A moment to which a cluster can be restored.
 #[derive(Debug, Clone)]

@@ -15,14 +15,14 @@ static GEAR: [u64; 256] = gear();
 
 /// Cuts what it is given into pieces.
 #[derive(Debug, Default)]
-pub(crate) struct Cutter {
+pub struct Cutter {
     piece: Vec<u8>,
     sum: u64,
 }
 
 impl Cutter {
     /// Takes the next bytes of a file, and hands out each piece that ends in them.
-    pub(crate) fn push<E>(
+    pub fn push<E>(
         &mut self,
         data: &[u8],
         mut take: impl FnMut(&[u8]) -> Result<(), E>,
@@ -41,7 +41,7 @@ impl Cutter {
     }
 
     /// The last piece, if any bytes are left.
-    pub(crate) fn finish(self) -> Option<Vec<u8>> {
+    pub fn finish(self) -> Option<Vec<u8>> {
         Some(self.piece).filter(|piece| !piece.is_empty())
     }
 }

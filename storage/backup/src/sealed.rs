@@ -18,7 +18,7 @@ use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 use super::store::Unfinished;
-use crate::backup::BackupError;
+use crate::BackupError;
 
 const MARK: &[u8; 8] = b"covey-b\x01";
 const ID_BYTES: usize = 8;
@@ -113,12 +113,12 @@ impl Keys {
     }
 
     /// Whether the key with this name is there.
-    pub(crate) fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         self.0.iter().any(|key| key.name() == name)
     }
 
     /// Writes into a file, encrypted if there is a key.
-    pub(crate) fn seal(&self, file: Unfinished) -> io::Result<Target> {
+    pub fn seal(&self, file: Unfinished) -> io::Result<Target> {
         match self.0.first() {
             Some(key) => Ok(Target::Sealed(Box::new(Sealing::begin(file, key)?))),
             None => Ok(Target::Plain(file)),
@@ -126,7 +126,7 @@ impl Keys {
     }
 
     /// Reads an encrypted file.
-    pub(crate) fn open<R: Read>(&self, from: R) -> io::Result<Opening<R>> {
+    pub fn open<R: Read>(&self, from: R) -> io::Result<Opening<R>> {
         let mut from = BufReader::with_capacity(FRAME_BYTES, from);
         let mut header = [0; HEADER_BYTES];
         from.read_exact(&mut header)?;
@@ -158,14 +158,14 @@ fn nonce(number: u64, is_last: bool) -> Nonce {
 }
 
 /// A file of a backup that is being written.
-pub(crate) enum Target {
+pub enum Target {
     Plain(Unfinished),
     Sealed(Box<Sealing<Unfinished>>),
 }
 
 impl Target {
     /// Writes what is left, makes the file durable and gives it its name.
-    pub(crate) fn finish(self) -> io::Result<()> {
+    pub fn finish(self) -> io::Result<()> {
         match self {
             Self::Plain(file) => file.finish(),
             Self::Sealed(sealing) => sealing.finish()?.finish(),
@@ -187,7 +187,7 @@ impl Write for Target {
 }
 
 /// Encrypts what is written.
-pub(crate) struct Sealing<W> {
+pub struct Sealing<W> {
     into: W,
     cipher: LessSafeKey,
     frame: Vec<u8>,
@@ -244,7 +244,7 @@ impl<W: Write> Write for Sealing<W> {
 }
 
 /// Decrypts what is read.
-pub(crate) struct Opening<R> {
+pub struct Opening<R> {
     from: BufReader<R>,
     cipher: LessSafeKey,
     frame: Vec<u8>,

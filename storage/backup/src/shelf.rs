@@ -11,10 +11,10 @@ use covey_state::Digest;
 use super::sealed::{Keys, Target};
 use super::store::Store;
 use super::{Backup, FILES, Piece, UNFINISHED, stored_file};
-use crate::backup::BackupError;
+use crate::BackupError;
 
 /// The shared contents of a folder that are encrypted with the same key, or not at all.
-pub(crate) struct Shelf<'a> {
+pub struct Shelf<'a> {
     store: &'a Store,
     root: &'a Path,
     keys: &'a Keys,
@@ -23,7 +23,7 @@ pub(crate) struct Shelf<'a> {
 
 impl<'a> Shelf<'a> {
     /// The shelf for new backups in `root` with the present key.
-    pub(crate) fn new(store: &'a Store, root: &'a Path, keys: &'a Keys) -> Self {
+    pub fn new(store: &'a Store, root: &'a Path, keys: &'a Keys) -> Self {
         let key = keys.present();
         Self {
             store,
@@ -34,7 +34,7 @@ impl<'a> Shelf<'a> {
     }
 
     /// Stores a content, unless it is there. Returns its name, and how many bytes that took.
-    pub(crate) fn put(&self, content: &[u8]) -> Result<(Piece, u64), BackupError> {
+    pub fn put(&self, content: &[u8]) -> Result<(Piece, u64), BackupError> {
         let piece = Piece {
             sha256: Digest::of(content).to_string(),
             bytes: content.len() as u64,
@@ -49,7 +49,7 @@ impl<'a> Shelf<'a> {
     }
 
     /// Begins the content with this SHA-256; `None` if it is there.
-    pub(crate) fn begin(&self, sha256: &str) -> Result<Option<Target>, BackupError> {
+    pub fn begin(&self, sha256: &str) -> Result<Option<Target>, BackupError> {
         let path = self.path(sha256);
         if self.store.has(&path)? {
             return Ok(None);
@@ -59,7 +59,7 @@ impl<'a> Shelf<'a> {
     }
 
     /// The error of a content that cannot be written.
-    pub(crate) fn failed(&self, sha256: &str, error: &io::Error) -> BackupError {
+    pub fn failed(&self, sha256: &str, error: &io::Error) -> BackupError {
         self.store.failed(&self.path(sha256), error)
     }
 
@@ -105,7 +105,7 @@ impl Read for Joined<'_> {
 
 /// Deletes a backup, and every content that no other backup of its folder refers to, also of backups that were given up. Returns the bytes
 /// that became free.
-pub(crate) fn remove(backup: &Backup) -> Result<u64, BackupError> {
+pub fn remove(backup: &Backup) -> Result<u64, BackupError> {
     let Backup { store, root, .. } = backup;
     let folders = store.folders(root)?;
     for folder in folders.iter().map(|name| root.join(name)) {
@@ -147,7 +147,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::backup::{FORMAT, Group, GroupFile, Manifest};
+    use crate::{FORMAT, Group, GroupFile, Manifest};
 
     /// A backup with one file of a group, made of these contents.
     fn written(root: &Path, name: &str, contents: &[&[u8]]) -> u64 {

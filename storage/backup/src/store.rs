@@ -10,21 +10,21 @@ use std::path::{Path, PathBuf};
 use covey_sources::{Address, Bucket, Folder, ObjectWriter};
 
 use super::{MANIFEST, Manifest, UNFINISHED};
-use crate::backup::error::{BackupError, chain};
+use crate::error::{BackupError, chain};
 
 /// A store has no empty folders, so this object stands in that of a backup that is being written.
 const BEGUN: &str = "begun";
 
 /// Where the files of backups are.
 #[derive(Debug, Clone)]
-pub(crate) enum Store {
+pub enum Store {
     Disk,
     /// With `s3://BUCKET`.
     Bucket(Bucket, PathBuf),
 }
 
 /// A file that does not have its name yet.
-pub(crate) enum Unfinished {
+pub enum Unfinished {
     /// With the path that it is to have.
     File(File, PathBuf),
     Object(ObjectWriter),
@@ -32,7 +32,7 @@ pub(crate) enum Unfinished {
 
 impl Store {
     /// The store that a path of the command line lies in.
-    pub(crate) fn of(path: &Path) -> Result<Self, BackupError> {
+    pub fn of(path: &Path) -> Result<Self, BackupError> {
         let Some(text) = path.to_str().filter(|text| text.contains("://")) else {
             return Ok(Self::Disk);
         };
@@ -49,7 +49,7 @@ impl Store {
     }
 
     /// The error of a file that cannot be read or written.
-    pub(crate) fn failed(&self, path: &Path, error: &io::Error) -> BackupError {
+    pub fn failed(&self, path: &Path, error: &io::Error) -> BackupError {
         match self {
             Self::Disk => BackupError::file(path, error),
             Self::Bucket(..) => BackupError::rejected(
@@ -60,7 +60,7 @@ impl Store {
     }
 
     /// Whether a file is there.
-    pub(crate) fn has(&self, path: &Path) -> Result<bool, BackupError> {
+    pub fn has(&self, path: &Path) -> Result<bool, BackupError> {
         match self {
             Self::Disk => Ok(path.exists()),
             Self::Bucket(bucket, top) => {
@@ -71,7 +71,7 @@ impl Store {
     }
 
     /// The path with the name of its last part spelled out, even if it is relative or ends in `..`.
-    pub(crate) fn absolute(&self, path: &Path) -> Result<PathBuf, BackupError> {
+    pub fn absolute(&self, path: &Path) -> Result<PathBuf, BackupError> {
         match self {
             Self::Disk => path.canonicalize().map_err(|error| self.failed(path, &error)),
             Self::Bucket(..) => Ok(path.to_owned()),
@@ -79,7 +79,7 @@ impl Store {
     }
 
     /// The names of the folders in one. A prefix without any is refused as a missing folder is, because it may be misspelled.
-    pub(crate) fn folders(&self, folder: &Path) -> Result<Vec<String>, BackupError> {
+    pub fn folders(&self, folder: &Path) -> Result<Vec<String>, BackupError> {
         let listed = || -> io::Result<Vec<String>> {
             let Self::Bucket(bucket, top) = self else {
                 let paths = entries(folder)?.into_iter().filter(|path| path.is_dir());
@@ -96,7 +96,7 @@ impl Store {
     }
 
     /// The files in the folders of a folder, with their lengths; in a store, all that are below it.
-    pub(crate) fn files(&self, folder: &Path) -> Result<Vec<(PathBuf, u64)>, BackupError> {
+    pub fn files(&self, folder: &Path) -> Result<Vec<(PathBuf, u64)>, BackupError> {
         let listed = || -> io::Result<Vec<(PathBuf, u64)>> {
             if let Self::Bucket(bucket, top) = self {
                 let objects = bucket.below(key(top, folder)?)?.into_iter();
@@ -115,7 +115,7 @@ impl Store {
     }
 
     /// The content of a file.
-    pub(crate) fn open(&self, path: &Path) -> io::Result<Box<dyn Read>> {
+    pub fn open(&self, path: &Path) -> io::Result<Box<dyn Read>> {
         Ok(match self {
             Self::Disk => Box::new(File::open(path)?),
             Self::Bucket(bucket, top) => Box::new(bucket.read(key(top, path)?)?),
@@ -123,7 +123,7 @@ impl Store {
     }
 
     /// Begins a file.
-    pub(crate) fn create(&self, path: &Path) -> io::Result<Unfinished> {
+    pub fn create(&self, path: &Path) -> io::Result<Unfinished> {
         match self {
             Self::Disk => {
                 path.parent().map(private_folder).transpose()?;
@@ -134,7 +134,7 @@ impl Store {
     }
 
     /// Deletes a file.
-    pub(crate) fn remove(&self, path: &Path) -> Result<(), BackupError> {
+    pub fn remove(&self, path: &Path) -> Result<(), BackupError> {
         let removed = match self {
             Self::Disk => fs::remove_file(path),
             Self::Bucket(bucket, top) => key(top, path).and_then(|key| bucket.remove(key)),
@@ -143,7 +143,7 @@ impl Store {
     }
 
     /// Shows others that the backup with this path is being written, so that they delete nothing that it shares.
-    pub(crate) fn begin(&self, backup: &Path) -> Result<(), BackupError> {
+    pub fn begin(&self, backup: &Path) -> Result<(), BackupError> {
         let folder = unfinished(backup);
         let begun = match self {
             Self::Disk => private_folder(&folder),
@@ -162,7 +162,7 @@ impl Store {
     }
 
     /// Writes what a backup holds and gives it its name, durably. Everything else must be durable.
-    pub(crate) fn complete(&self, backup: &Path, manifest: &Manifest) -> Result<(), BackupError> {
+    pub fn complete(&self, backup: &Path, manifest: &Manifest) -> Result<(), BackupError> {
         let folder = unfinished(backup);
         if !self.is_unfinished(&folder)? {
             let what = format!(
@@ -201,7 +201,7 @@ impl Store {
 
 impl Unfinished {
     /// Makes the file durable and gives it its name.
-    pub(crate) fn finish(self) -> io::Result<()> {
+    pub fn finish(self) -> io::Result<()> {
         match self {
             Self::File(file, path) => file.sync_all().and_then(|()| name(&path)),
             Self::Object(object) => object.finish(),

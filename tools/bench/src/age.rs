@@ -15,7 +15,6 @@ use indicatif::ProgressBar;
 
 use node::{AgingNode, Clock};
 use writers::{Limit, Seen};
-
 use super::percentile;
 
 /// The ages at which the node is measured, in days.

@@ -16,11 +16,11 @@ use anyhow::{Context, Result, ensure};
 use comfy_table::Table;
 use covey_client::Client;
 use indicatif::ProgressBar;
+use covey_demo::{DemoCluster, Security};
 
 use super::failover::load::{declare, item, rows};
 use super::security::{Side, cost};
 use super::{Figures, named};
-use crate::demo::{DemoCluster, Security};
 use load::{Clients, Operation, Rate, Span};
 use servers::{NODES, Servers, System};
 

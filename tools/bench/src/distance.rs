@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use covey_demo::{DemoCluster, NodeProcess, settled};
 
 use super::failover::load::declare;
-use crate::demo::{DemoCluster, NodeProcess, settled};
 use load::Meanwhile;
 use relay::Relay;
 

@@ -10,11 +10,11 @@ use covey_proto::v1::features_client::FeaturesClient;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use covey_demo::NodeProcess;
+use covey_client::{TableBuilder, Transport};
 
 use super::process::{connect, use_of};
 use super::{Figures, percentile};
-use crate::demo::NodeProcess;
-use covey_client::{TableBuilder, Transport};
 
 /// The node's memory limit.
 const MEMORY: &str = "1GiB";

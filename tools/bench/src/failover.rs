@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use covey_proto::v1;
 use indicatif::ProgressBar;
+use covey_demo::{DemoCluster, settled};
 
 use super::percentile;
-use crate::demo::{DemoCluster, settled};
 use load::{Load, declare, entity_of_group, push_one};
 
 /// The number of leaders that are killed, one after the other.

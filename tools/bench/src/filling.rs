@@ -7,9 +7,9 @@ use anyhow::{Result, ensure};
 use indicatif::ProgressBar;
 use rand::Rng as _;
 use tokio::task::JoinSet;
+use covey_demo::Fleet;
 
 use super::failover::load::rows;
-use crate::demo::Fleet;
 
 /// Each push takes its value from another position of one random text: `PLACES` positions, `STRIDE` apart.
 const PLACES: usize = 1 << 20;

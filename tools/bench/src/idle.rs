@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use covey_proto::v1;
+use covey_demo::DemoCluster;
 
 use super::process::{ProcessUse, use_of};
-use crate::demo::DemoCluster;
 
 /// The numbers of data groups, with one cluster for each.
 const GROUPS: [u64; 4] = [1, 64, 256, 1_024];

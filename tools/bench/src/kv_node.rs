@@ -24,8 +24,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
-
-use crate::api::{Audience, serve};
+use covey_http::{Audience, serve};
 
 /// The timeout of a request.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -35,32 +34,32 @@ const IDLE: Duration = Duration::from_millis(1);
 
 /// What one node is started with.
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct KvNodeOptions {
+pub struct KvNodeOptions {
     /// Directory for the node's persistent data
     #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// Position of this node in --peers and --clients, starting at 1
     #[arg(long)]
-    pub(crate) node: u64,
+    pub node: u64,
     /// Number of Raft groups to partition the keys across. Must be a power of two
     #[arg(long)]
-    pub(crate) groups: u64,
+    pub groups: u64,
     /// Peer addresses of all nodes
     #[arg(long, value_delimiter = ',')]
-    pub(crate) peers: Vec<String>,
+    pub peers: Vec<String>,
     /// Client addresses of all nodes
     #[arg(long, value_delimiter = ',')]
-    pub(crate) clients: Vec<String>,
+    pub clients: Vec<String>,
     /// Cluster ID. Use the same value on every node
     #[arg(long)]
-    pub(crate) cluster: Uuid,
+    pub cluster: Uuid,
     /// Minimum duration of each log fsync in milliseconds, to simulate a slow disk
     #[arg(long, default_value_t = 0)]
     pub(crate) sync_takes_ms: u64,
 }
 
 /// Runs a node until it receives a signal to stop. Its client port also serves `/metrics`.
-pub(crate) async fn run(options: KvNodeOptions) -> Result<()> {
+pub async fn run(options: KvNodeOptions) -> Result<()> {
     let place = usize::try_from(options.node).unwrap_or(0).wrapping_sub(1);
     ensure!(
         options.peers.len() == options.clients.len() && place < options.peers.len(),

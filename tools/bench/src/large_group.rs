@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use covey_proto::v1;
 use tokio::task::JoinHandle;
+use covey_demo::{DemoCluster, Fleet, settled};
+use covey_client::TableBuilder;
 
 use super::failover::load::{VIEW, declare, entity_of_group, falls_into, item, rows};
 use super::filling::Filling;
 use super::process::bytes_to_disk;
 use super::{Figures, percentile};
-use crate::demo::{DemoCluster, Fleet, settled};
-use covey_client::TableBuilder;
 
 /// Two data groups: the large one is filled, and the latency of the other is measured.
 const GROUPS: u64 = 2;

@@ -1,5 +1,6 @@
 //! `covey bench`: benchmarks on this machine against real processes, printed as tables and written as JSON files.
 
+pub mod kv_node;
 mod age;
 mod consensus;
 mod distance;
@@ -21,7 +22,7 @@ mod serving;
 mod tracking;
 mod training;
 mod trees;
-pub(crate) mod verb;
+pub mod verb;
 
 use std::path::PathBuf;
 
@@ -30,7 +31,7 @@ use comfy_table::Table;
 
 /// Options of a benchmark run.
 #[derive(Debug, Clone)]
-pub(crate) struct BenchOptions {
+pub struct BenchOptions {
     /// The benchmark to run; `None` runs all.
     pub name: Option<String>,
     /// The folder to which each benchmark writes its results, as `<name>.json`.
@@ -75,7 +76,7 @@ const NAMES: [&str; 18] = [
 type Figures = Vec<(&'static str, f64)>;
 
 /// Runs one benchmark, or all of them. One that fails does not keep the others from being measured.
-pub(crate) async fn run(options: BenchOptions) -> Result<()> {
+pub async fn run(options: BenchOptions) -> Result<()> {
     let Some(name) = &options.name else {
         let mut failed = Vec::new();
         for name in NAMES {

@@ -10,11 +10,11 @@ use anyhow::{Result, bail, ensure};
 use covey_proto::v1;
 use tokio::process::Command;
 use tokio::task::JoinSet;
+use covey_demo::DemoCluster;
 
 use super::Figures;
 use super::failover::load::{declare, rows};
 use super::process::{connect, forget_peaks, peak};
-use crate::demo::DemoCluster;
 
 /// Nodes of the cluster.
 const NODES: usize = 3;

@@ -5,8 +5,7 @@ use std::fmt;
 
 use tokio::time::error::Elapsed;
 use tonic::{Code, Response, Status};
-
-use crate::error::chain;
+use covey_cli_core::error::chain;
 
 /// For each outcome, the number of requests and the first message.
 #[derive(Debug, Default)]

@@ -12,13 +12,13 @@ use covey_proto::v1;
 use futures::future::try_join_all;
 use tokio::task::JoinSet;
 use tonic::Streaming;
+use covey_demo::{DemoCluster, settled};
 
 use super::consensus::slow_disk;
 use super::failover::load::{declare, entity_of_group, rows};
 use super::outcomes::Outcomes;
 use super::process::{connect, forget_peaks, peak};
 use super::{Figures, told};
-use crate::demo::{DemoCluster, settled};
 
 /// Nodes of the cluster.
 const NODES: usize = 3;

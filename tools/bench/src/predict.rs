@@ -13,10 +13,10 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use covey_client::Client;
 use covey_proto::v1;
+use covey_demo::{Prepared, Security, Vectors};
 
 use super::percentile;
 use super::security::{Side, cost};
-use crate::demo::{Prepared, Security, Vectors};
 
 /// Requests before the measurement.
 const WARM_UP: usize = 300;

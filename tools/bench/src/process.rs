@@ -2,8 +2,7 @@
 
 use anyhow::{Context, Result};
 use covey_client::Client;
-
-use crate::demo::DemoCluster;
+use covey_demo::DemoCluster;
 
 /// Clock ticks per second in `/proc`; Linux always reports 100 to user space.
 const TICKS_PER_SECOND: f64 = 100.0;

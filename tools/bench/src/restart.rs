@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use covey_proto::v1;
+use covey_demo::DemoCluster;
 
 use super::Figures;
 use super::failover::load::{declare, item, rows};
 use super::filling::Filling;
 use super::process::use_of;
-use crate::demo::DemoCluster;
 
 /// The number of keys that the rows are spread over.
 const KEYS: u32 = 100_000;

@@ -6,11 +6,11 @@ use anyhow::{Context, Result};
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
 use futures::future::try_join_all;
+use covey_demo::{Prepared, Vectors};
+use covey_cli_core::waiting::{Look, wait_for};
 
 use super::percentile;
 use super::predict::request;
-use crate::demo::{Prepared, Vectors};
-use crate::waiting::{Look, wait_for};
 
 /// Each phase with its clients and its seconds.
 const PHASES: [(&str, usize, u64); 3] = [("before", 3, 20), ("tenfold", 30, 30), ("after", 3, 50)];

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use covey_client::Client;
 use futures::future::try_join_all;
+use covey_demo::{DemoCluster, Security};
 
 use super::{Figures, percentile, told};
-use crate::demo::{DemoCluster, Security};
 
 /// Measurements of each cluster.
 const TURNS: usize = 3;

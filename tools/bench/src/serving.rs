@@ -18,6 +18,7 @@ use std::sync::atomic::AtomicU64;
 
 use anyhow::{Context, Result, ensure};
 use comfy_table::Table;
+use covey_demo::example;
 
 use feast::FeastServer;
 use load::{Cell, Numbers};
@@ -25,8 +26,6 @@ use neighbour::Neighbour;
 use node::Node;
 use peers::Peer;
 use target::{Call, Target};
-
-use crate::demo::example;
 
 /// Turns of each line.
 const TURNS: usize = 3;

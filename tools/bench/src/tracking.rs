@@ -17,7 +17,6 @@ use calls::{Call, Session};
 use load::Cell;
 use postgres::Postgres;
 use system::System;
-
 use super::serving::peers;
 
 /// Turns of each line.

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use covey_cli_core::error::CliError;
+
 use super::{BenchOptions, run};
-use crate::error::CliError;
 
 /// Options of `covey bench`.
 #[derive(Debug, clap::Args)]
@@ -46,7 +47,7 @@ pub struct Bench {
 }
 
 impl Bench {
-    pub(crate) async fn run(self) -> Result<(), CliError> {
+    pub async fn run(self) -> Result<(), CliError> {
         let options = BenchOptions {
             name: self.name,
             output_dir: self.output_dir,

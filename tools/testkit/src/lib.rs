@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
+pub mod sample;
 pub mod binary;
 pub mod distance;
 pub mod http;

@@ -4,7 +4,6 @@ use anyhow::{Result, anyhow};
 use covey_proto::convert::as_given;
 use covey_proto::v1;
 use covey_state::value::Content;
-
 use covey_client::TableBuilder;
 
 /// One value. Numbers are compared by their bits.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::sheet::{Cell, Sheet, SheetRow};
-use crate::demo::flights::{Flight, Plane, WEATHER_COLUMNS, Year};
-use crate::demo::rows::day_name;
+use crate::flights::{Flight, Plane, WEATHER_COLUMNS, Year};
+use crate::rows::day_name;
 
 /// The index of the wind speed among the weather's columns, and the view's upper limit for it. The data has one hour with a wind
 /// speed of 1,048 miles per hour, which the cluster must refuse.

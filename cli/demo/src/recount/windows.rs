@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::sheet::{Cell, Sheet, SheetRow};
-use crate::demo::flights::{DAY, Flight, HOUR, MINUTE, Year};
-use crate::demo::timeline::{month_start, told};
-use crate::demo::told::Told;
+use crate::flights::{DAY, Flight, HOUR, MINUTE, Year};
+use crate::timeline::{month_start, told};
+use crate::told::Told;
 
 /// The distance of the requested times from the beginning of a tile.
 const INSIDE_A_TILE: i64 = 2 * MINUTE + 31_000_000;

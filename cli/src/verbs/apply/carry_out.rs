@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use covey_proto::v1;
 use futures::stream::{self, StreamExt as _};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::warn;
+use covey_cli_core::waiting::{Look, wait_for};
+use covey_client::Client;
 
 use crate::definition::{Kind, Object};
-use crate::error::CliError;
-use crate::output::warn;
 use crate::verbs::{dataset, feature, job, namespace};
-use crate::waiting::{Look, wait_for};
-use covey_client::Client;
 
 /// Applies the objects, which must be sorted by kind. `done` receives the position and the version of each applied object.
 pub(crate) async fn carry_out(

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
+use covey_client::Client;
 
 use crate::definition::{Kind, Object};
-use crate::error::CliError;
 use crate::verbs::model::{Import, Standing};
 use crate::verbs::predict::BatchPrediction;
 use crate::verbs::{alert, dataset, deploy, feature, namespace};
-use covey_client::Client;
 
 /// What applying an object would do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

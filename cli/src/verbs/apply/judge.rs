@@ -3,10 +3,10 @@
 use covey_client::Client;
 use covey_proto::v1;
 use tonic::Code;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
 use crate::definition::Object;
-use crate::error::CliError;
-use crate::output::remark;
 
 /// Fails if the cluster would refuse some of the objects, which must be sorted by kind, and names each with its reason.
 pub(super) async fn judge(client: &Client, objects: &[Object]) -> Result<(), CliError> {

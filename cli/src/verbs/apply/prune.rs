@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use covey_client::Client;
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
 
 use super::compare::everything;
 use crate::definition::{Kind, Object};
-use crate::error::CliError;
 
 /// A kind whose objects can be removed. In the order in which that is done: each may refer to those after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]

@@ -3,11 +3,10 @@
 use covey_proto::v1;
 use covey_state::Digest;
 use sha2::{Digest as _, Sha256};
-
-use crate::backup::pieces::Cutter;
-use crate::backup::shelf::Shelf;
-use crate::backup::{GroupFile, Piece};
-use crate::error::CliError;
+use covey_backup::pieces::Cutter;
+use covey_backup::shelf::Shelf;
+use covey_backup::{GroupFile, Piece};
+use covey_cli_core::error::CliError;
 
 /// The file as far as it has come.
 pub(super) struct Receiving<'a> {

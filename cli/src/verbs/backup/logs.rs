@@ -6,10 +6,10 @@ use covey_client::Client;
 use covey_proto::v1;
 use prost::Message as _;
 use tonic::Code;
+use covey_backup::{Backup, Piece};
+use covey_cli_core::error::CliError;
 
 use super::Taken;
-use crate::backup::{Backup, Piece};
-use crate::error::CliError;
 
 /// How far a log is read.
 #[derive(Clone, Copy)]

@@ -5,12 +5,12 @@
 use std::path::PathBuf;
 
 use covey_client::Client;
+use covey_backup::sealed::{KeyFile, Keys};
+use covey_backup::{Backup, describe_missing, shelf};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
 use super::{Past, create};
-use crate::backup::sealed::{KeyFile, Keys};
-use crate::backup::{Backup, describe_missing, shelf};
-use crate::error::CliError;
-use crate::output::remark;
 
 /// A folder whose backups can be replaced.
 pub(in crate::verbs) struct Replacement {

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use covey_proto::v1;
 use serde::Deserialize;
-
-use crate::error::CliError;
+use covey_cli_core::error::CliError;
 
 const GIB: f64 = 1_073_741_824.0;
 

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use covey_proto::v1;
 use covey_state::DataType;
-
-use crate::error::CliError;
-use crate::verbs::feature::{catalog, request_types};
-use crate::verbs::table_upload;
+use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_files::{Others, Wanted};
+
+use crate::verbs::feature::{catalog, request_types};
+use crate::verbs::table_upload;
 
 /// The columns of a file of examples, by their role.
 pub(super) struct Examples<'a> {

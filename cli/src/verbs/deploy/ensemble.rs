@@ -7,9 +7,8 @@ use covey_proto::v1::ensemble::{
 };
 use covey_state::Value;
 use serde_json::Value as Json;
-
-use crate::error::CliError;
-use crate::output::Card;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Card;
 
 /// Options for the other models.
 #[derive(Debug, clap::Args)]

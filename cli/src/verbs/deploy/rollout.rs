@@ -3,10 +3,10 @@
 use covey_proto::v1;
 use covey_proto::v1::rollout::Step;
 use covey_state::Length;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Card;
 
 use crate::definition::rollout::as_kept;
-use crate::error::CliError;
-use crate::output::Card;
 
 /// The rollout with these steps and the usual limits.
 pub(super) fn steps(text: &str) -> Result<v1::Rollout, CliError> {

@@ -3,10 +3,10 @@
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
 use covey_state::window::window_text;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Card;
 
 use crate::definition::scaling::micros;
-use crate::error::CliError;
-use crate::output::Card;
 
 /// Limits and target.
 pub(super) fn read(text: &str) -> Result<v1::Scaling, CliError> {

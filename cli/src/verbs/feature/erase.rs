@@ -7,12 +7,12 @@ use covey_client::with_long_timeout;
 use covey_proto::convert::table;
 use covey_proto::v1;
 use serde_json::json;
+use covey_backup::sealed::KeyFile;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, remark, say_json};
 
 use super::{Rows, catalog, join_key_types};
-use crate::backup::sealed::KeyFile;
 use crate::cell;
-use crate::error::CliError;
-use crate::output::{Listing, Output, remark, say_json};
 use crate::verbs::backup::Replacement;
 
 /// Options of `covey feature erase`.

@@ -4,14 +4,14 @@ use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::{DataType, Value};
 use serde_json::Value as Json;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, remark};
+use covey_client::Client;
+use covey_files::Batch;
 
 use super::{AsOf, Rows, catalog, request_types};
 use crate::cell;
 use crate::consistency;
-use crate::error::CliError;
-use crate::output::{Listing, Output, remark};
-use covey_client::Client;
-use covey_files::Batch;
 
 /// Options of `covey feature get`.
 #[derive(Debug, clap::Args)]

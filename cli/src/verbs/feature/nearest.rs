@@ -4,12 +4,12 @@ use covey_client::Client;
 use covey_proto::convert::table;
 use covey_proto::v1;
 use serde_json::Value as Json;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, remark};
 
 use super::{Rows, catalog, find_view, join_key_types};
 use crate::cell;
 use crate::consistency::{consistency, staleness};
-use crate::error::CliError;
-use crate::output::{Listing, Output, remark};
 
 /// Options of `covey feature nearest`.
 #[derive(Debug, clap::Args)]

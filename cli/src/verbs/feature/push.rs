@@ -18,13 +18,13 @@ use covey_state::catalog::{FeatureView, JoinKey};
 use futures::stream::{FuturesUnordered, StreamExt};
 use indicatif::ProgressBar;
 use tokio::time::{Duration, Instant, sleep};
-
-use crate::cell;
-use crate::error::CliError;
-use crate::output::{Output, remark};
-use crate::progress;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Output, remark};
+use covey_cli_core::progress;
 use covey_client::Client;
 use covey_files::{Copies, Numbered, Sifted, Wanted};
+
+use crate::cell;
 use files::Files;
 use load::Load;
 use reading::{Read, Reader};

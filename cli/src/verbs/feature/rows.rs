@@ -5,12 +5,12 @@ use std::str::FromStr;
 
 use covey_proto::v1;
 use covey_state::Timestamp;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
+use covey_files::{Batch, TableFile, Types, Wanted};
 
 use crate::cell;
 use crate::consistency::consistency;
-use crate::error::CliError;
-use crate::output::remark;
-use covey_files::{Batch, TableFile, Types, Wanted};
 
 /// The largest number of rows that a file for one request may have.
 const ROWS_MAX: usize = 1_000;

@@ -2,8 +2,7 @@
 
 use covey_proto::v1;
 use covey_state::catalog::{FeatureView, ViewSelection};
-
-use crate::output::Listing;
+use covey_cli_core::output::Listing;
 
 /// Something of the catalog, with all that people have written about it.
 struct Entry<'a> {

@@ -7,9 +7,8 @@ use covey_proto::convert::each;
 use covey_proto::v1;
 use covey_state::catalog::{FeatureView, ViewSelection};
 use covey_state::transformation::Transformation;
-
-use crate::error::CliError;
-use crate::output::Listing;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Listing;
 
 /// The users of a feature.
 #[derive(Debug, Default, PartialEq)]

@@ -3,10 +3,10 @@
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::window::window_text;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, moment, say, say_json};
 
 use super::state_text;
-use crate::error::CliError;
-use crate::output::{Card, Output, moment, say, say_json};
 
 /// Prints the end of what the program has written.
 pub(super) async fn logs(client: &Client, id: String, output: Output) -> Result<(), CliError> {

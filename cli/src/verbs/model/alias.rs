@@ -3,10 +3,10 @@
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::Timestamp;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, moment, remark, version};
 
 use crate::cell;
-use crate::error::CliError;
-use crate::output::{Listing, Output, moment, remark, version};
 
 /// Verbs of `covey model alias`.
 #[derive(Debug, clap::Subcommand)]

@@ -10,11 +10,11 @@ use covey_client::with_long_timeout;
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
 use tonic::Code;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
 use super::{VersionChoice, all_versions, card, version_of};
 use crate::access::Access;
-use crate::error::CliError;
-use crate::output::remark;
 use crate::verbs::artifact;
 
 /// Stands between a cluster's name and that of its job or training set, which cannot have it.

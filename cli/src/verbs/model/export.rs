@@ -6,10 +6,10 @@ use covey_client::Client;
 use covey_formats::{write_lightgbm, write_onnx};
 use covey_ml::Artifact;
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
 use super::VersionChoice;
-use crate::error::CliError;
-use crate::output::remark;
 use crate::verbs::artifact;
 
 /// The library that reads the file.

@@ -7,8 +7,8 @@ use covey_client::Client;
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
 use tempfile::TempDir;
+use covey_cli_core::error::CliError;
 
-use crate::error::CliError;
 use crate::verbs::artifact;
 
 /// The name of a description that is written here.

@@ -9,9 +9,9 @@ use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_files::{Types, Wanted};
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
 
 use super::external::{External, ModelFile};
-use crate::error::CliError;
 use crate::verbs::{artifact, table_upload};
 
 /// Options of `covey model import`.

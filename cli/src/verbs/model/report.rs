@@ -5,11 +5,11 @@ use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
 use covey_proto::v1::model_report::{Calibration, ClassQuality, Slice, TrainedOn};
 use serde_json::{Map, Value as Json, json};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, measure, say, say_json};
 
 use super::VersionChoice;
 use crate::curve;
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, measure, say, say_json};
 
 /// Lines of a table for people; programs get all.
 const LINES_MAX: usize = 10;

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use covey_proto::v1;
 use tokio::time::Instant;
-
-use super::{find, moving, status};
-use crate::error::CliError;
-use crate::output::remark;
-use crate::waiting::{Look, wait_for};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
+use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
 use covey_state::Length;
+
+use super::{find, moving, status};
 
 /// A leadership transfer to the node that began before the drain can still arrive within this time.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(2);

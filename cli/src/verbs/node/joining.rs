@@ -7,10 +7,10 @@ use covey_proto::v1;
 use covey_state::access::{NODE, Secret};
 use covey_state::window::HOUR;
 use tonic::{Code, Status};
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
-use crate::clock::now;
-use crate::error::CliError;
-use crate::output::remark;
 use crate::verbs::cert::Folder;
 
 /// How long the token is good, in microseconds.

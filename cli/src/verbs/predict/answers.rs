@@ -2,11 +2,11 @@
 
 use covey_state::Value;
 use serde_json::Value as Json;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, number, remark};
+use covey_files::Batch;
 
 use super::importance::Importance;
-use crate::error::CliError;
-use crate::output::{Listing, Output, number, remark};
-use covey_files::Batch;
 
 /// The column with the predictions.
 const PREDICTION: &str = "prediction";

@@ -12,11 +12,11 @@ use covey_files::{Types, Wanted};
 use covey_proto::v1;
 use covey_proto::v1::batch_prediction;
 use covey_state::{DataType, Timestamp};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
 use super::inputs::Inputs;
 use super::into_view;
-use crate::error::CliError;
-use crate::output::remark;
 use crate::verbs::dataset::Named;
 use crate::verbs::feature::AsOf;
 use crate::verbs::table_upload::ParquetFile;

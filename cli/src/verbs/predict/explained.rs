@@ -3,8 +3,7 @@
 use covey_proto::convert::explanation::Margin;
 use covey_proto::v1::Explanations;
 use serde_json::Value as Json;
-
-use crate::output::Output;
+use covey_cli_core::output::Output;
 
 /// The name of the column.
 const EXPLANATION: &str = "explanation";

@@ -7,13 +7,13 @@ use covey_proto::v1::get_version_request::Which;
 use covey_proto::v1::value::Kind;
 use covey_state::registry::FeatureKind;
 use covey_state::{DataType, Value};
+use covey_cli_core::error::CliError;
+use covey_client::Client;
+use covey_files::{Batch, Types};
 
-use crate::error::CliError;
 use crate::verbs::deploy;
 use crate::verbs::feature::{catalog, key_names, request_types};
 use crate::verbs::model::version_of;
-use covey_client::Client;
-use covey_files::{Batch, Types};
 
 /// The column with the time as of which a row's features are read, unless another one is named.
 const EVENT_TIME: &str = "event_time";

@@ -9,8 +9,8 @@ use covey_files::EVENT_TIME;
 use covey_proto::v1;
 use covey_proto::v1::batch_prediction::AsOf;
 use covey_state::Timestamp;
+use covey_cli_core::error::CliError;
 
-use crate::error::CliError;
 use crate::verbs::feature::{self, Push};
 
 /// The column of the result that a view has to have.

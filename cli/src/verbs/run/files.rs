@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use covey_client::Client;
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output};
 
-use crate::error::CliError;
-use crate::output::{Listing, Output};
 use crate::verbs::artifact;
 
 /// Options of `covey run files`.

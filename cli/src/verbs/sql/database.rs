@@ -10,9 +10,8 @@ use rusqlite::limits::Limit;
 use rusqlite::types::{Value as Stored, ValueRef};
 use rusqlite::{Connection, Error, ErrorCode, Statement, params_from_iter};
 use serde_json::Value as Json;
-
-use crate::error::CliError;
-use crate::output::{Listing, number};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, number};
 
 /// The clock is read after so many steps of a query.
 const STEPS: i32 = 10_000;

@@ -5,10 +5,10 @@ use covey_files::{TableFile, Types, Wanted};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::{Timestamp, Value};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 
 use super::database::{Database, Shelf, TableName};
-use crate::error::CliError;
-use crate::output::remark;
 use crate::verbs::{artifact, dataset};
 
 /// The dead letters that a node gives at most.

@@ -2,10 +2,10 @@
 
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
+use covey_cli_core::output::{Listing, Output, number, say, say_json};
 
 use super::Sample;
 use super::traffic::Traffic;
-use crate::output::{Listing, Output, number, say, say_json};
 use crate::verbs::status::state_text;
 
 /// What operators ask, this command and the page: it is no work of the cluster.

@@ -4,14 +4,13 @@ use covey_proto::v1;
 use covey_state::ViewId;
 use covey_state::producer::SOURCE_PREFIX;
 use tonic::{Code, Status};
-
-use crate::error::{Failure, readable};
-use crate::features::push::{Push, PushId, Pushed};
-use crate::rows::TableRows;
+use covey_runtime::error::{Failure, readable};
+use covey_features::push::{Push, PushId, Pushed};
+use covey_runtime::rows::TableRows;
 
 /// The failure if a stream of pushes breaks off, or a message of it finds no free memory. The earlier batches have been applied,
 /// so the caller must repeat the rest, unless it has no right to it.
-pub(in crate::api) fn broken_stream(status: Status) -> Failure {
+pub(crate) fn broken_stream(status: Status) -> Failure {
     let reason = status.message().to_owned();
     match status.code() {
         Code::PermissionDenied => return Failure::Denied { reason },
@@ -25,7 +24,7 @@ pub(in crate::api) fn broken_stream(status: Status) -> Failure {
 }
 
 /// The push of a request; `fallback` is its id if it names none.
-pub(in crate::api) fn push_of(request: v1::PushRequest, fallback: u128) -> Result<Push, Failure> {
+pub(crate) fn push_of(request: v1::PushRequest, fallback: u128) -> Result<Push, Failure> {
     let v1::PushRequest {
         view,
         rows,
@@ -68,7 +67,7 @@ pub(in crate::api) fn push_of(request: v1::PushRequest, fallback: u128) -> Resul
     })
 }
 
-pub(in crate::api) fn push_reply(pushed: Pushed) -> v1::PushReply {
+pub(crate) fn push_reply(pushed: Pushed) -> v1::PushReply {
     let refused = pushed.refused.into_iter().map(|(row, reason)| v1::RefusedRow {
         row,
         reason: readable(&reason),

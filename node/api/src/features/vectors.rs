@@ -2,14 +2,13 @@
 
 use covey_proto::convert::packed;
 use covey_proto::v1;
-
-use crate::access::Sight;
-use crate::api::{arrow_table, masked};
-use crate::caller::Caller;
-use crate::error::Failure;
-use crate::features::group::FeatureStatus;
-use crate::features::online::OnlineRows;
-use crate::memory::Budget;
+use covey_auth::Sight;
+use covey_http::{arrow_table, masked};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
+use covey_features::group::FeatureStatus;
+use covey_features::online::OnlineRows;
+use covey_runtime::memory::Budget;
 
 /// The answer in the form that was asked for, without the personal data that the caller may not see.
 pub(super) fn reply(rows: OnlineRows, is_packed: bool, sight: &Sight) -> v1::GetOnlineFeaturesReply {

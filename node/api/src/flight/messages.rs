@@ -2,9 +2,8 @@
 
 use bytes::{BufMut as _, Bytes};
 use covey_proto::flight::FlightData;
-
-use crate::api::arrow_table::stream::{MARK, next};
-use crate::error::Failure;
+use covey_http::arrow_table::stream::{MARK, next};
+use covey_runtime::error::Failure;
 
 /// Descriptions are filled up to a multiple of this.
 const ALIGNMENT: usize = 8;

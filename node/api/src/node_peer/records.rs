@@ -6,12 +6,9 @@ use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_state::{Fault, GroupId, Key, StateReader};
 use covey_storage::GroupView;
-
-use crate::caller::Caller;
-use crate::error::Failure;
-use crate::group_client::{
-    GroupClient, PAGE_RECORDS_MAX, collect, consistency_of, decode, encode, encode_record, same_kind,
-};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::{GroupClient, PAGE_RECORDS_MAX, collect, consistency_of, decode, encode, encode_record, same_kind};
 
 /// What is read.
 enum Wanted {

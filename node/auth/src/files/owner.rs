@@ -7,11 +7,10 @@ use covey_state::job::Job;
 use covey_state::registry::{Artifact, ModelVersion};
 use covey_state::tracking::RunPart;
 use covey_state::{Key, Record};
+use covey_runtime::error::Failure;
 
 use super::FileAccess;
-use crate::access::pii_lineage::stored_manifest;
-use crate::error::Failure;
-use crate::tracking;
+use crate::pii_lineage::stored_manifest;
 
 /// Whether one owner lets the caller read a file.
 pub(super) enum Decision {
@@ -103,7 +102,7 @@ impl FileAccess {
         // The files of a run that is being purged can outlive the run and its experiment.
         let mut experiment = Object::all(ObjectKind::Experiment);
         if let Some(Record::Run(run)) = self.record(&Key::Run(run.to_owned(), RunPart::Head)).await? {
-            match tracking::experiment(&self.context, &self.caller, run.experiment).await {
+            match covey_tracking::experiment(&self.context, &self.caller, run.experiment).await {
                 Ok(found) => experiment.name = Some(found.name),
                 Err(Failure::NotFound { .. }) => {}
                 Err(failure) => return Err(failure),

@@ -9,11 +9,11 @@ use covey_state::access::Object;
 use covey_state::erasure::files::places;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, Key, Record};
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
 
 use super::FileAccess;
 use super::owner::Decision;
-use crate::error::Failure;
-use crate::group_client::same_kind;
 
 /// The search for the owners of one file.
 pub(super) struct Search<'a> {

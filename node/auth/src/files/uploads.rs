@@ -11,9 +11,9 @@ use covey_state::{Digest, NodeId};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::timeout;
 use tonic::{Code, Status};
+use covey_runtime::context::UploadReceipts;
 
 use super::FileAccess;
-use crate::context::UploadReceipts;
 
 /// The timeout for querying one node.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);

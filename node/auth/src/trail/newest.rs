@@ -5,11 +5,11 @@ use std::cmp::Reverse;
 use covey_proto::convert::access::audit_record;
 use covey_proto::v1;
 use covey_state::{Key, Record};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::{book, groups, page};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// How many records are given if the request does not say, and at most.
 const DEFAULT: u32 = 100;

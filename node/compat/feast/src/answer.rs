@@ -9,17 +9,17 @@ use axum::response::Response;
 use covey_files::moment_text;
 use covey_state::Value;
 use serde::{Serialize, Serializer};
+use covey_auth::Sight;
+use covey_http::body::{compressed, text, with_length};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::group::FeatureStatus;
+use covey_runtime::memory::Purpose;
+use covey_runtime::service_plan::ViewPlan;
 
 use super::INLINE_MAX;
 use super::reading::Found;
-use crate::access::Sight;
-use crate::api::body::{compressed, text, with_length};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::group::FeatureStatus;
-use crate::memory::Purpose;
-use crate::service_plan::ViewPlan;
 
 /// The purpose of the reserved memory, for error messages.
 const WRITING: Purpose = Purpose {

@@ -17,13 +17,13 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use serde::de::DeserializeOwned;
 use tonic::Status;
+use covey_http::front::Guard;
+use covey_http::body::{receive_within, with_length};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Purpose, VALUE_BYTES};
 
-use super::front::Guard;
-use crate::api::body::{receive_within, with_length};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::memory::{Purpose, VALUE_BYTES};
 use reading::Asked;
 use refusal::Refused;
 use writing::{Pushed, Written};
@@ -45,7 +45,7 @@ const NO_SEARCH: &str =
     "Covey does not search for similar vectors; read features by their entities with /get-online-features";
 
 /// Its routes.
-pub(crate) fn routes(context: Context) -> Router {
+pub fn routes(context: Context) -> Router {
     Router::new()
         .route("/get-online-features", post(get_online_features))
         .route("/write-to-online-store", post(write_to_online_store))

@@ -8,15 +8,14 @@ use covey_state::catalog::{FeatureService, ViewSelection};
 use covey_state::{DataType, Value};
 use serde::Deserialize;
 use serde_json::Value as Json;
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::consistency::Freshness;
-use crate::features::online::{self, OnlineRows};
-use crate::features::{plan, schema};
-use crate::rows::TableRows;
-use crate::service_plan::{FeatureSource, Schemas, ServicePlan, ViewPlan};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::consistency::Freshness;
+use covey_features::online::{self, OnlineRows};
+use covey_features::{plan, schema};
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::{FeatureSource, Schemas, ServicePlan, ViewPlan};
 
 /// A request for features.
 #[derive(Debug, Deserialize)]
@@ -178,9 +177,9 @@ pub(super) fn values(
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::service_plan::sample;
 
     fn named(features: &[&str]) -> Vec<String> {
         features.iter().map(|name| (*name).to_owned()).collect()

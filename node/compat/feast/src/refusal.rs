@@ -3,9 +3,8 @@
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value as Json, json};
 use tonic::Status;
-
-use crate::api::body::{refusal, refused};
-use crate::error::Failure;
+use covey_http::body::{refusal, refused};
+use covey_runtime::error::Failure;
 
 /// The exception for everything that has none of its own.
 const ANY: &str = "FeastError";

@@ -8,14 +8,14 @@ use covey_state::catalog::InstalledView;
 use covey_state::{DataType, Timestamp, Value};
 use serde::Deserialize;
 use serde_json::Value as Json;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::push::{self, EVENT_TIME, Push, PushId};
+use covey_features::schema;
+use covey_runtime::rows::TableRows;
 
 use super::reading::values;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::push::{self, EVENT_TIME, Push, PushId};
-use crate::features::schema;
-use crate::rows::TableRows;
 
 /// A data frame, column by column.
 type DataFrame = BTreeMap<String, Vec<Json>>;
@@ -191,9 +191,9 @@ fn copies(rows: &TableRows) -> Vec<u32> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::service_plan::sample;
 
     fn frame(json: Json) -> DataFrame {
         serde_json::from_value(json).unwrap()

@@ -5,11 +5,11 @@ use covey_proto::convert::inference::request::InferRequest;
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
 use tonic::Status;
+use covey_auth::Sight;
+use covey_http::masked;
+use covey_runtime::caller::Caller;
 
 use super::InferenceApi;
-use crate::access::Sight;
-use crate::api::masked;
-use crate::caller::Caller;
 
 impl InferenceApi {
     /// The prediction for each row with its margins: which margin is expected if nothing is known, and what each input adds to it.

@@ -12,11 +12,10 @@ use covey_proto::convert::inference::error::InferError;
 use serde::Deserialize;
 use serde_json::json;
 use tonic::Status;
+use covey_runtime::error::Failure;
+use covey_http::body::{self, refusal};
 
 use super::InferenceApi;
-use crate::error::Failure;
-
-use crate::api::body::{self, refusal};
 
 /// A model in the path of a request.
 #[derive(Debug, Clone, Deserialize)]
@@ -56,7 +55,7 @@ impl From<InferError> for Refused {
 
 impl InferenceApi {
     /// The routes of the protocol.
-    pub(crate) fn routes(self) -> Router {
+    pub fn routes(self) -> Router {
         table().with_state(self)
     }
 }

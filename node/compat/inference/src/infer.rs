@@ -11,14 +11,14 @@ use covey_proto::v1::predict_request::Tensors;
 use futures::stream::{BoxStream, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status, Streaming};
+use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Purpose, VALUE_BYTES};
+use covey_runtime::rows::TableRows;
+use covey_serving::PredictQuery;
 
 use super::InferenceApi;
 use super::models::unknown;
-use crate::caller::{Caller, DEADLINE_DEFAULT};
-use crate::error::Failure;
-use crate::memory::{Purpose, VALUE_BYTES};
-use crate::rows::TableRows;
-use crate::serving::{self, PredictQuery};
 
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {
@@ -157,7 +157,7 @@ impl InferenceApi {
             ..wire
         };
         let query = PredictQuery::new(rows, wire)?;
-        let asked = serving::predict(&self.context, self.replicas().await?, &caller, &query);
+        let asked = covey_serving::predict(&self.context, self.replicas().await?, &caller, &query);
         let late = |_| Failure::DeadlineExceeded {
             what: format!("predicting with `{model}`"),
         };

@@ -29,15 +29,14 @@ use covey_proto::inference::{
 use futures::stream::BoxStream;
 use tokio::sync::OnceCell;
 use tonic::{Request, Response, Status, Streaming};
-
-use crate::api::front::Guard;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::serving::ReplicaTable;
+use covey_http::front::Guard;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_serving::ReplicaTable;
 
 /// The implementation of the protocol. Clones share it.
 #[derive(Clone)]
-pub(crate) struct InferenceApi {
+pub struct InferenceApi {
     context: Context,
     /// Looked up once, so that predictions need no lookup.
     replica_table: Arc<OnceCell<ReplicaTable>>,
@@ -45,7 +44,7 @@ pub(crate) struct InferenceApi {
 
 impl InferenceApi {
     /// The protocol on a running node.
-    pub(crate) fn new(context: Context) -> Self {
+    pub fn new(context: Context) -> Self {
         Self {
             context,
             replica_table: Arc::default(),

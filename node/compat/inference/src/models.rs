@@ -6,13 +6,13 @@ use covey_proto::convert::inference::request::version;
 use covey_proto::inference::{ModelStatistics, RepositoryIndexResponse};
 use covey_proto::v1;
 use tonic::{Code, Status};
+use covey_auth::Sight;
+use covey_http::masked;
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
+use covey_serving::ReplicaTable;
 
 use super::InferenceApi;
-use crate::access::Sight;
-use crate::api::masked;
-use crate::caller::Caller;
-use crate::error::Failure;
-use crate::serving::{self, ReplicaTable};
 
 /// The name of a model and its version, as a request has them. Without a version, the one that is served is meant.
 pub(super) type Named<'a> = (&'a str, &'a str);
@@ -20,7 +20,7 @@ pub(super) type Named<'a> = (&'a str, &'a str);
 impl InferenceApi {
     /// The replicas of this node.
     pub(super) async fn replicas(&self) -> Result<&ReplicaTable, Failure> {
-        let find = || serving::replica_table(&self.context);
+        let find = || covey_serving::replica_table(&self.context);
         self.replica_table.get_or_try_init(find).await
     }
 
@@ -52,7 +52,7 @@ impl InferenceApi {
         if here.any(|report| report.replicas.iter().any(is_ready)) {
             return Ok(true);
         }
-        let deployments = serving::list(&self.context, caller, name).await?;
+        let deployments = covey_serving::list(&self.context, caller, name).await?;
         let mut replicas = deployments.iter().flat_map(|deployment| &deployment.replicas);
         Ok(replicas.any(is_ready))
     }
@@ -66,7 +66,7 @@ impl InferenceApi {
     ) -> Result<ServedModel, Status> {
         let wanted = version(number)?;
         self.known(name)?;
-        let model = serving::describe(&self.context, caller, name).await?;
+        let model = covey_serving::describe(&self.context, caller, name).await?;
         match wanted.filter(|wanted| !model.versions.contains(wanted)) {
             None => Ok(masked::served_model(&self.context, caller, model, sight).await?),
             Some(wanted) => Err(unknown(format!("'{name}' version {wanted} is not found"))),
@@ -93,19 +93,19 @@ impl InferenceApi {
         caller: &Caller,
         ready: bool,
     ) -> Result<RepositoryIndexResponse, Status> {
-        let deployments = serving::list(&self.context, caller, "").await?;
+        let deployments = covey_serving::list(&self.context, caller, "").await?;
         Ok(repository::index(&deployments, ready))
     }
 
     /// Deploys a registered model.
     pub(super) async fn load(&self, caller: &Caller, name: &str) -> Result<(), Status> {
-        let loaded = serving::load(&self.context, caller, name).await;
+        let loaded = covey_serving::load(&self.context, caller, name).await;
         loaded.map_err(|failure| in_context(failure, &format!("failed to load '{name}'")))
     }
 
     /// Removes a deployment.
     pub(super) async fn unload(&self, caller: &Caller, name: &str) -> Result<(), Status> {
-        let unloaded = serving::unload(&self.context, caller, name).await;
+        let unloaded = covey_serving::unload(&self.context, caller, name).await;
         unloaded.map_err(|failure| in_context(failure, &format!("failed to unload '{name}'")))
     }
 }

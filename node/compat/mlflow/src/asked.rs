@@ -8,16 +8,16 @@ use axum::extract::{FromRequest, RawPathParams, Request};
 use axum::http::Method;
 use covey_state::Timestamp;
 use serde_json::{Map, Value as Json};
+use covey_auth::FileAccess;
+use covey_http::body::receive_within;
+use covey_http::front::Guard;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::memory::Purpose;
 
 use super::importer::Importing;
 use super::query;
 use super::refused::Refused;
-use crate::access::FileAccess;
-use crate::api::body::receive_within;
-use crate::api::front::Guard;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::memory::Purpose;
 
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {

@@ -10,7 +10,6 @@ use super::found::{Found, Value, select};
 use super::location;
 use super::refused::Refused;
 use super::reply::{Answer, Reply};
-use crate::tracking;
 
 /// The largest page of experiments.
 const PAGE_MAX: usize = 50_000;
@@ -49,20 +48,20 @@ pub(super) async fn create(asked: Asked) -> Answer {
     let (name, tags) = (asked.fields.text("name")?, asked.fields.tags()?);
     let files_at = asked.fields.some_text("artifact_location")?;
     let files_at = files_at.map(location::read).transpose()?;
-    let about = tracking::About { tags, files_at };
-    let experiment = tracking::create_experiment(&asked.context, &asked.caller, name, about).await?;
+    let about = covey_tracking::About { tags, files_at };
+    let experiment = covey_tracking::create_experiment(&asked.context, &asked.caller, name, about).await?;
     Ok(Reply::new(&json!({"experiment_id": experiment.id.to_string()})))
 }
 
 pub(super) async fn get(asked: Asked) -> Answer {
     let id = number(asked.fields.text("experiment_id")?)?;
-    let experiment = tracking::experiment(&asked.context, &asked.caller, id).await?;
+    let experiment = covey_tracking::experiment(&asked.context, &asked.caller, id).await?;
     Ok(Reply::new(&json!({"experiment": form(&experiment)})))
 }
 
 pub(super) async fn get_by_name(asked: Asked) -> Answer {
     let name = asked.fields.text("experiment_name")?;
-    let found = tracking::experiment_named(&asked.context, &asked.caller, name).await;
+    let found = covey_tracking::experiment_named(&asked.context, &asked.caller, name).await;
     let found = found
         .map_err(Refused::from)
         .map_err(|refused| match refused.is_missing() {
@@ -95,7 +94,7 @@ pub(super) async fn search(asked: Asked) -> Answer {
     let clauses = filter::clauses(fields.any_text("filter")?, &EXPERIMENTS).map_err(Refused::invalid)?;
     let order = filter::columns(&fields.texts("order_by")?, &EXPERIMENTS).map_err(Refused::invalid)?;
     let limit = fields.count("max_results", 1_000, PAGE_MAX)?;
-    let mut all = tracking::experiments(&asked.context, &asked.caller).await?;
+    let mut all = covey_tracking::experiments(&asked.context, &asked.caller).await?;
     all.retain(|experiment| lifecycle.takes(experiment.deleted_at.is_some()));
     // The newest come first where the order says nothing.
     all.reverse();
@@ -105,7 +104,7 @@ pub(super) async fn search(asked: Asked) -> Answer {
 
 async fn change(asked: &Asked, change: ExperimentChange) -> Answer {
     let id = number(asked.fields.text("experiment_id")?)?;
-    tracking::change_experiment(&asked.context, &asked.caller, id, change).await?;
+    covey_tracking::change_experiment(&asked.context, &asked.caller, id, change).await?;
     Ok(Reply::empty())
 }
 

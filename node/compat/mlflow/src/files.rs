@@ -13,6 +13,13 @@ use covey_state::registry::Artifact;
 use covey_state::tracking::FileEntry;
 use futures::StreamExt as _;
 use serde_json::{Value as Json, json};
+use covey_auth::FileAccess;
+use covey_http::front::Guard;
+use covey_http::idle::broken;
+use covey_runtime::artifacts::Upload;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_registry::registry;
 
 use super::asked::{Asked, Fields};
 use super::location::artifact_uri;
@@ -23,13 +30,6 @@ use super::query::decoded;
 use super::refused::Refused;
 use super::reply::{Answer, Reply};
 use super::runs::run_of;
-use crate::access::FileAccess;
-use crate::api::front::Guard;
-use crate::api::idle::broken;
-use crate::artifacts::Upload;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::{registry, tracking};
 
 /// The last part of a path.
 pub(super) fn name_of(path: &str) -> &str {
@@ -52,7 +52,7 @@ pub(super) async fn upload(
             ));
         }
     };
-    if tracking::run(&context, &caller, &id)
+    if covey_tracking::run(&context, &caller, &id)
         .await?
         .run
         .deleted_at
@@ -68,7 +68,7 @@ pub(super) async fn upload(
         upload.push(part.map_err(broken)?).await?;
     }
     let content = upload.finish().await?;
-    tracking::put_file(&context, &caller, (&id, &path), content).await?;
+    covey_tracking::put_file(&context, &caller, (&id, &path), content).await?;
     Ok(Reply::empty())
 }
 
@@ -86,7 +86,7 @@ pub(super) async fn of_version(
 /// The file at a place.
 pub(super) async fn file(context: &Context, caller: &Caller, place: &Place) -> Result<Artifact, Refused> {
     match place {
-        Place::Run { id, path } => Ok(tracking::file(context, caller, id, path).await?.content),
+        Place::Run { id, path } => Ok(covey_tracking::file(context, caller, id, path).await?.content),
         Place::Version { model, number, path } => {
             let mut files = of_version(context, caller, (model, *number)).await?;
             let missing = || Refused::missing(format!("No such artifact: '{path}'"));
@@ -169,11 +169,11 @@ pub(super) async fn delete(
         return Err(Refused::invalid("The files of a registered version never change"));
     };
     let gone = match path.as_str() {
-        "" => tracking::files(&context, &caller, &id, "").await?,
+        "" => covey_tracking::files(&context, &caller, &id, "").await?,
         _ => vec![FileEntry { path, bytes: None }],
     };
     for entry in gone {
-        tracking::remove_file(&context, &caller, &id, &entry.path).await?;
+        covey_tracking::remove_file(&context, &caller, &id, &entry.path).await?;
     }
     Ok(Reply::empty())
 }
@@ -211,7 +211,7 @@ fn form(path: &str, bytes: Option<u64>) -> Json {
 pub(super) async fn entries(asked: &Asked, folder: Place) -> Result<Vec<FileEntry>, Refused> {
     let (context, caller) = (&asked.context, &asked.caller);
     Ok(match folder {
-        Place::Run { id, path } => tracking::files(context, caller, &id, &path).await?,
+        Place::Run { id, path } => covey_tracking::files(context, caller, &id, &path).await?,
         Place::Version { model, number, path } => {
             let files = of_version(context, caller, (&model, number)).await?;
             below(
@@ -238,7 +238,7 @@ fn folder(fields: &Fields, name: &str) -> Result<String, Refused> {
 }
 
 async fn listed(asked: &Asked, run: &covey_state::tracking::Run, folder: &str) -> Answer {
-    let entries = tracking::files(&asked.context, &asked.caller, &run.id, folder).await?;
+    let entries = covey_tracking::files(&asked.context, &asked.caller, &run.id, folder).await?;
     let files: Vec<Json> = entries
         .iter()
         .map(|entry| form(&entry.path, entry.bytes))

@@ -15,7 +15,6 @@ use super::places::{Place, plain};
 use super::refused::Refused;
 use super::reply::{Answer, Reply};
 use super::versions;
-use crate::tracking;
 
 const SCHEME: &str = "dbfs:";
 /// The file that describes a model.
@@ -39,7 +38,7 @@ pub(super) async fn source(asked: &Asked, given: &str) -> Result<String, Refused
     let Some(Ok(Place::Run { id, path })) = place.map(Place::read) else {
         return Ok(given.to_owned());
     };
-    let run = tracking::run(&asked.context, &asked.caller, &id).await?.run;
+    let run = covey_tracking::run(&asked.context, &asked.caller, &id).await?.run;
     let files = versions::files(asked, &id, "").await?;
     let folder = meant(files.keys().map(String::as_str), &path);
     let source = format!("{}/{folder}", artifact_uri(&run));

@@ -30,16 +30,16 @@ use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{any, delete, get, patch, post};
 use axum::{Extension, Router};
+use covey_runtime::context::Context;
 
-use crate::context::Context;
 use refused::Refused;
-pub(super) use refused::refusal;
+pub use refused::refusal;
 
 /// The release of MLflow whose API this is.
 const RELEASE: &str = "3.17.2";
 
 /// Its routes.
-pub(crate) fn routes(context: Context) -> Router {
+pub fn routes(context: Context) -> Router {
     let for_importer = all().layer(Extension(importer::Importing));
     all().nest("/import", for_importer).with_state(context)
 }
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn every_route_has_its_row_in_the_table_of_rights() {
-        let source = include_str!("mlflow.rs");
+        let source = include_str!("lib.rs");
         let source = source.split("#[cfg(test)]").next().unwrap();
         let literals = source.split('"').skip(1).step_by(2);
         let routes = literals

@@ -7,7 +7,6 @@ use covey_state::tracking::{Experiment, Run, RunKind, RunSpec};
 use super::asked::Asked;
 use super::places::{SCHEME, plain};
 use super::refused::Refused;
-use crate::tracking;
 
 /// The schemes of locations. HTTP is none: clients would send their tokens for this cluster to a host that somebody else has chosen.
 const STORES: [&str; 8] = ["file", "s3", "gs", "wasbs", "abfss", "hdfs", "r2", "b2"];
@@ -61,7 +60,7 @@ fn below(root: &str, kind: RunKind, id: &str) -> String {
 
 /// A new run with its folder at the location of its experiment, if that has one.
 pub(super) async fn placed(asked: &Asked, spec: RunSpec) -> Result<RunSpec, Refused> {
-    let experiment = tracking::experiment(&asked.context, &asked.caller, spec.experiment).await?;
+    let experiment = covey_tracking::experiment(&asked.context, &asked.caller, spec.experiment).await?;
     let files_at = experiment.files_at.map(|root| below(&root, spec.kind, &spec.id));
     Ok(RunSpec { files_at, ..spec })
 }

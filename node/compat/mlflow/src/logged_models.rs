@@ -14,7 +14,6 @@ use super::location::{self, artifact_uri};
 use super::refused::Refused;
 use super::reply::{Answer, Reply};
 use super::runs::{conditions, experiments};
-use crate::tracking;
 
 /// The largest page, which is also the usual one.
 const PAGE_MAX: usize = 100;
@@ -60,7 +59,7 @@ fn form(content: &RunContent) -> Json {
 /// A model that a run has logged.
 pub(super) async fn model(asked: &Asked, id: &str) -> Result<RunContent, Refused> {
     let missing = || Refused::missing(format!("Logged model with ID '{id}' not found."));
-    let found = tracking::run(&asked.context, &asked.caller, id).await;
+    let found = covey_tracking::run(&asked.context, &asked.caller, id).await;
     let found = found
         .map_err(Refused::from)
         .map_err(|refused| match refused.is_missing() {
@@ -82,7 +81,7 @@ async fn answer(asked: &Asked) -> Answer {
 
 pub(super) async fn create(asked: Asked) -> Answer {
     let fields = &asked.fields;
-    let id = tracking::new_id(&asked.caller, RunKind::Model);
+    let id = covey_tracking::new_id(&asked.caller, RunKind::Model);
     let name = fields.some_text("name")?.map(str::to_owned);
     let spec = RunSpec {
         kind: RunKind::Model,
@@ -102,7 +101,7 @@ pub(super) async fn create(asked: Asked) -> Answer {
         files_at: None,
     };
     let spec = location::placed(&asked, spec).await?;
-    let made = tracking::create_run(&asked.context, &asked.caller, spec).await?;
+    let made = covey_tracking::create_run(&asked.context, &asked.caller, spec).await?;
     Ok(Reply::new(
         &json!({"model": form(&importer::shown(&asked, made))}),
     ))
@@ -125,19 +124,19 @@ pub(super) async fn finalize(asked: Asked) -> Answer {
         status: Some(status),
         ..RunUpdate::default()
     };
-    tracking::update_run(&asked.context, &asked.caller, id, update).await?;
+    covey_tracking::update_run(&asked.context, &asked.caller, id, update).await?;
     answer(&asked).await
 }
 
 pub(super) async fn delete(asked: Asked) -> Answer {
     let found = model(&asked, asked.fields.text("model_id")?).await?;
-    tracking::delete_run(&asked.context, &asked.caller, &found.run.id).await?;
+    covey_tracking::delete_run(&asked.context, &asked.caller, &found.run.id).await?;
     Ok(Reply::empty())
 }
 
 async fn log(asked: &Asked, batch: Batch) -> Result<(), Refused> {
     let found = model(asked, asked.fields.text("model_id")?).await?;
-    Ok(tracking::log(&asked.context, &asked.caller, &found.run.id, batch).await?)
+    Ok(covey_tracking::log(&asked.context, &asked.caller, &found.run.id, batch).await?)
 }
 
 pub(super) async fn set_tags(asked: Asked) -> Answer {
@@ -163,7 +162,7 @@ pub(super) async fn log_params(asked: Asked) -> Answer {
 pub(super) async fn delete_tag(asked: Asked) -> Answer {
     let found = model(&asked, asked.fields.text("model_id")?).await?;
     let key = asked.fields.text("tag_key")?;
-    tracking::remove_tag(&asked.context, &asked.caller, &found.run.id, key).await?;
+    covey_tracking::remove_tag(&asked.context, &asked.caller, &found.run.id, key).await?;
     Ok(Reply::empty())
 }
 
@@ -228,7 +227,7 @@ pub(super) async fn search(asked: Asked) -> Answer {
     };
     let limit = fields.count("max_results", PAGE_MAX, PAGE_MAX)?;
     let from = (limit, fields.any_text("page_token")?);
-    let page = tracking::search(&asked.context, &asked.caller, &search, from).await?;
+    let page = covey_tracking::search(&asked.context, &asked.caller, &search, from).await?;
     Ok(Reply::page("models", page.items.iter().map(form), page.next))
 }
 

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use covey_state::tracking::{Batch, DatasetInput, DatasetRef, Links, MetricValue, Point, RunUpdate};
 use serde_json::{Value as Json, json};
+use covey_tracking::PAGE_POINTS_MAX;
 
 use super::asked::{Asked, Fields};
 use super::forms::point;
 use super::refused::Refused;
 use super::reply::{Answer, Reply};
 use super::runs::{NAME_TAG, run_of};
-use crate::tracking::{self, PAGE_POINTS_MAX};
 
 /// The most parameters, tags and metrics of a batch, as MLflow has them; the group limits them all together.
 const PARAMS_MAX: usize = 100;
@@ -58,20 +58,20 @@ async fn log(asked: &Asked, batch: Batch) -> Answer {
     }
     let name = batch.tags.iter().rfind(|(key, _)| key == NAME_TAG);
     let name = name.map(|(_, name)| name.clone());
-    tracking::log(context, caller, run, batch).await?;
+    covey_tracking::log(context, caller, run, batch).await?;
     for (model, points) in of_models {
         let batch = Batch {
             points,
             ..Batch::default()
         };
-        tracking::log(context, caller, &model, batch).await?;
+        covey_tracking::log(context, caller, &model, batch).await?;
     }
     if name.is_some() {
         let update = RunUpdate {
             name,
             ..RunUpdate::default()
         };
-        tracking::update_run(context, caller, run, update).await?;
+        covey_tracking::update_run(context, caller, run, update).await?;
     }
     Ok(Reply::empty())
 }
@@ -111,7 +111,7 @@ pub(super) async fn set_tag(asked: Asked) -> Answer {
 
 pub(super) async fn delete_tag(asked: Asked) -> Answer {
     let (run, key) = (asked.fields.run_id()?, asked.fields.text("key")?);
-    let removed = tracking::remove_tag(&asked.context, &asked.caller, run, key).await;
+    let removed = covey_tracking::remove_tag(&asked.context, &asked.caller, run, key).await;
     removed.map_err(Refused::from)?;
     Ok(Reply::empty())
 }
@@ -167,7 +167,7 @@ pub(super) async fn log_inputs(asked: Asked) -> Answer {
             .collect::<Result<_, _>>()?,
         written: Vec::new(),
     };
-    tracking::link(&asked.context, &asked.caller, fields.run_id()?, links).await?;
+    covey_tracking::link(&asked.context, &asked.caller, fields.run_id()?, links).await?;
     Ok(Reply::empty())
 }
 
@@ -185,7 +185,7 @@ pub(super) async fn log_outputs(asked: Asked) -> Answer {
             .collect::<Result<_, _>>()?,
         ..Links::default()
     };
-    tracking::link(&asked.context, &asked.caller, fields.run_id()?, links).await?;
+    covey_tracking::link(&asked.context, &asked.caller, fields.run_id()?, links).await?;
     Ok(Reply::empty())
 }
 
@@ -217,7 +217,7 @@ pub(super) async fn history(asked: Asked) -> Answer {
     let limit = fields.count("max_results", PAGE_POINTS_MAX, PAGE_POINTS_MAX)?;
     let (metric, token) = (fields.text("metric_key")?, fields.any_text("page_token")?);
     let from = (found.run.id.as_str(), metric);
-    let page = tracking::history(&asked.context, &asked.caller, from, (limit, token)).await?;
+    let page = covey_tracking::history(&asked.context, &asked.caller, from, (limit, token)).await?;
     let points = page.items.iter().map(|measured| point(&found.run, measured));
     Ok(Reply::page("metrics", points, page.next))
 }

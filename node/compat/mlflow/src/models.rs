@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use covey_state::tracking::Test;
 use covey_state::tracking::filter::{self, Entity, MODELS, Name};
 use serde_json::json;
+use covey_registry::registry::{self, AliasChange};
 
 use super::asked::{Asked, Fields};
 use super::forms::millis;
@@ -13,8 +14,6 @@ use super::names::own;
 use super::refused::Refused;
 use super::registered::{Registered, note};
 use super::reply::{Answer, Reply};
-use crate::registry::{self, AliasChange};
-use crate::tracking;
 
 /// The usual page of models, and the largest.
 const PAGE: usize = 100;
@@ -34,7 +33,7 @@ pub(super) async fn annotate(
     if set.is_empty() && remove.is_empty() {
         return Ok(());
     }
-    Ok(tracking::note(&asked.context, &asked.caller, (model, number), set, remove).await?)
+    Ok(covey_tracking::note(&asked.context, &asked.caller, (model, number), set, remove).await?)
 }
 
 /// The notes for the tags and the description of a request.

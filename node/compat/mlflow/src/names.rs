@@ -56,7 +56,7 @@ pub(super) fn escaped(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::mlflow::query::decoded;
+    use crate::query::decoded;
 
     #[test]
     fn names_that_covey_allows_stay_and_others_become_some_that_it_does() {

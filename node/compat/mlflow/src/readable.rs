@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use covey_formats::Format;
 use covey_state::registry::{Artifact, FeatureKind, SignatureField, VersionSpec};
+use covey_runtime::error::Failure;
+use covey_runtime::memory::Purpose;
+use covey_registry::registry::check_cluster;
+use covey_registry::scorer::{KEPT, READ_LIMIT, Scorer};
 
 use super::asked::Asked;
 use super::names::{FILE_BYTES_MAX, escaped};
 use super::refused::Refused;
-use crate::error::Failure;
-use crate::memory::Purpose;
-use crate::registry::check_cluster;
-use crate::scorer::{KEPT, READ_LIMIT, Scorer};
 
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {

@@ -8,9 +8,8 @@ use axum::response::{IntoResponse, Response};
 use covey_state::Rejection;
 use serde_json::json;
 use tonic::{Code, Status};
-
-use crate::api::body::refused;
-use crate::error::Failure;
+use covey_http::body::refused;
+use covey_runtime::error::Failure;
 
 /// The reason why a request is not carried out.
 #[derive(Debug)]
@@ -183,7 +182,7 @@ fn reworded(failure: &Failure) -> Option<String> {
 }
 
 /// A refusal in the form of the API, for what refuses requests before they are here.
-pub(in crate::api) fn refusal(status: &Status) -> Response {
+pub fn refusal(status: &Status) -> Response {
     Refused::from(status.clone()).into_response()
 }
 

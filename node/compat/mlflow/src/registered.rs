@@ -10,6 +10,7 @@ use covey_state::notes::Notes;
 use covey_state::registry::{Model, ModelVersion};
 use covey_state::tracking::filter::Entity;
 use serde_json::{Value as Json, json};
+use covey_registry::registry;
 
 use super::asked::Asked;
 use super::forms::{millis, pairs};
@@ -17,8 +18,6 @@ use super::found::{Found, Value};
 use super::names::own;
 use super::places;
 use super::refused::Refused;
-use crate::registry;
-use crate::tracking;
 
 /// The stages of versions.
 pub(super) const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
@@ -28,29 +27,29 @@ const PROMPT_TAG: &str = "mlflow.prompt.is_prompt";
 /// The names of notes. Those of tags and aliases go on with the name of the tag or the alias.
 pub(super) mod note {
     /// The name of a model, if Covey has another one for it.
-    pub(in crate::api::mlflow) const NAME: &str = "name";
-    pub(in crate::api::mlflow) const DESCRIPTION: &str = "description";
-    pub(in crate::api::mlflow) const TAG: &str = "tag.";
+    pub const NAME: &str = "name";
+    pub(crate) const DESCRIPTION: &str = "description";
+    pub(crate) const TAG: &str = "tag.";
     /// The name of an alias, if Covey has another one for it.
-    pub(in crate::api::mlflow) const ALIAS: &str = "alias.";
+    pub(crate) const ALIAS: &str = "alias.";
     /// Of a model: the number of the next version when it was deleted last. Older ones are hidden.
-    pub(in crate::api::mlflow) const FIRST: &str = "first";
-    pub(in crate::api::mlflow) const DELETED: &str = "deleted";
+    pub(crate) const FIRST: &str = "first";
+    pub(crate) const DELETED: &str = "deleted";
     /// When it was made, in milliseconds, if Covey's record says otherwise: it was deleted and made again, or had another name.
-    pub(in crate::api::mlflow) const MADE: &str = "made";
+    pub(crate) const MADE: &str = "made";
     /// Of a version: who made it under another name.
-    pub(in crate::api::mlflow) const MAKER: &str = "maker";
+    pub(crate) const MAKER: &str = "maker";
     /// Of a model: its version that was moved to another stage, or deleted, last.
-    pub(in crate::api::mlflow) const MOVED: &str = "moved";
-    pub(in crate::api::mlflow) const STAGE: &str = "stage";
-    pub(in crate::api::mlflow) const SOURCE: &str = "source";
-    pub(in crate::api::mlflow) const RUN: &str = "run_id";
-    pub(in crate::api::mlflow) const RUN_LINK: &str = "run_link";
-    pub(in crate::api::mlflow) const MODEL: &str = "model_id";
+    pub(crate) const MOVED: &str = "moved";
+    pub(crate) const STAGE: &str = "stage";
+    pub(crate) const SOURCE: &str = "source";
+    pub(crate) const RUN: &str = "run_id";
+    pub(crate) const RUN_LINK: &str = "run_link";
+    pub(crate) const MODEL: &str = "model_id";
     /// Where the files of a version are, if they are not here.
-    pub(in crate::api::mlflow) const ELSEWHERE: &str = "elsewhere";
+    pub(crate) const ELSEWHERE: &str = "elsewhere";
     /// Why a version cannot be served.
-    pub(in crate::api::mlflow) const KEPT: &str = "status_message";
+    pub const KEPT: &str = "status_message";
 }
 
 /// A model and everything that is known of it.
@@ -93,7 +92,7 @@ impl Registered {
     pub(super) async fn of(asked: &Asked, model: Model) -> Result<Self, Refused> {
         let (context, caller) = (&asked.context, &asked.caller);
         let aliases = registry::aliases(context, caller, &model.name).await?;
-        let notes = tracking::notes(context, caller, &model.name).await?;
+        let notes = covey_tracking::notes(context, caller, &model.name).await?;
         let versions = registry::versions(context, caller, &model.name).await?;
         let mut found = Self {
             model,

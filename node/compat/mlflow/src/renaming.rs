@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use covey_state::registry::ModelVersion;
+use covey_registry::registry;
 
 use super::asked::Asked;
 use super::models::{annotate, answer, check_name, former, hide, moved};
@@ -15,7 +16,6 @@ use super::names::own;
 use super::refused::Refused;
 use super::registered::{Registered, Version, note};
 use super::reply::Answer;
-use crate::registry;
 
 pub(super) async fn rename(asked: Asked) -> Answer {
     let (context, caller) = (&asked.context, &asked.caller);

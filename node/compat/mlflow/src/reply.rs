@@ -3,9 +3,9 @@
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::Value as Json;
+use covey_http::body::with_length;
 
 use super::refused::Refused;
-use crate::api::body::with_length;
 
 /// An answer in JSON.
 pub(super) struct Reply(Vec<u8>);

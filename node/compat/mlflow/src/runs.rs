@@ -6,6 +6,7 @@ use covey_state::tracking::{
     Attribute, Batch, Column, Condition, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search, Test,
     filter,
 };
+use covey_tracking::PAGE_RUNS_MAX;
 
 use super::asked::{Asked, Fields};
 use super::experiments::{number, view};
@@ -13,7 +14,6 @@ use super::forms::{Form, Info};
 use super::refused::Refused;
 use super::reply::{Answer, Reply};
 use super::{importer, location};
-use crate::tracking::{self, PAGE_RUNS_MAX};
 
 /// The tag that is the name of a run, too.
 pub(super) const NAME_TAG: &str = "mlflow.runName";
@@ -23,7 +23,7 @@ const SHORT_ID: usize = 8;
 /// The run that a request names. A model that was logged is none.
 pub(super) async fn run_of(asked: &Asked) -> Result<RunContent, Refused> {
     let id = asked.fields.run_id()?;
-    let found = tracking::run(&asked.context, &asked.caller, id).await?;
+    let found = covey_tracking::run(&asked.context, &asked.caller, id).await?;
     match found.run.kind {
         RunKind::Run => Ok(found),
         RunKind::Model => Err(Refused::missing(format!("Run with id={id} not found"))),
@@ -37,7 +37,7 @@ fn answer(asked: &Asked, run: RunContent) -> Reply {
 
 pub(super) async fn create(asked: Asked) -> Answer {
     let fields = &asked.fields;
-    let id = tracking::new_id(&asked.caller, RunKind::Run);
+    let id = covey_tracking::new_id(&asked.caller, RunKind::Run);
     let mut tags = fields.tags()?;
     let name = match (fields.some_text("run_name")?, tags.get(NAME_TAG)) {
         (Some(name), Some(tag)) if name != tag => {
@@ -70,7 +70,7 @@ pub(super) async fn create(asked: Asked) -> Answer {
         files_at: None,
     };
     let spec = location::placed(&asked, spec).await?;
-    let made = tracking::create_run(&asked.context, &asked.caller, spec).await?;
+    let made = covey_tracking::create_run(&asked.context, &asked.caller, spec).await?;
     Ok(answer(&asked, made))
 }
 
@@ -105,19 +105,19 @@ pub(super) async fn update(asked: Asked) -> Answer {
             tags,
             ..Batch::default()
         };
-        tracking::log(&asked.context, &asked.caller, id, batch).await?;
+        covey_tracking::log(&asked.context, &asked.caller, id, batch).await?;
     }
-    let run = tracking::update_run(&asked.context, &asked.caller, id, update).await?;
+    let run = covey_tracking::update_run(&asked.context, &asked.caller, id, update).await?;
     Ok(Reply::new(&BTreeMap::from([("run_info", Info::from(&run))])))
 }
 
 pub(super) async fn delete(asked: Asked) -> Answer {
-    tracking::delete_run(&asked.context, &asked.caller, asked.fields.run_id()?).await?;
+    covey_tracking::delete_run(&asked.context, &asked.caller, asked.fields.run_id()?).await?;
     Ok(Reply::empty())
 }
 
 pub(super) async fn restore(asked: Asked) -> Answer {
-    tracking::restore_run(&asked.context, &asked.caller, asked.fields.run_id()?).await?;
+    covey_tracking::restore_run(&asked.context, &asked.caller, asked.fields.run_id()?).await?;
     Ok(Reply::empty())
 }
 
@@ -155,7 +155,7 @@ pub(super) async fn search(asked: Asked) -> Answer {
     };
     let limit = fields.count("max_results", 1_000, PAGE_RUNS_MAX)?;
     let from = (limit, fields.any_text("page_token")?);
-    let page = tracking::search(&asked.context, &asked.caller, &search, from).await?;
+    let page = covey_tracking::search(&asked.context, &asked.caller, &search, from).await?;
     Ok(Reply::page("runs", page.items.iter().map(Form::from), page.next))
 }
 

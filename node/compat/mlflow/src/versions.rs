@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use covey_state::registry::Artifact;
 use covey_state::tracking::filter::{self, VERSIONS};
 use serde_json::json;
+use covey_registry::registry;
 
 use super::asked::{Asked, Fields};
 use super::found::select;
@@ -16,7 +17,6 @@ use super::refused::Refused;
 use super::registered::{Registered, STAGES, Version, note};
 use super::reply::{Answer, Reply};
 use super::{importer, location};
-use crate::{registry, tracking};
 
 /// The usual page of versions, and the largest.
 const PAGE: usize = 10_000;
@@ -45,12 +45,12 @@ pub(super) async fn files(asked: &Asked, id: &str, top: &str) -> Result<BTreeMap
     let (context, caller) = (&asked.context, &asked.caller);
     let (mut folders, mut found) = (vec![top.to_owned()], BTreeMap::new());
     while let Some(folder) = folders.pop() {
-        for entry in tracking::files(context, caller, id, &folder).await? {
+        for entry in covey_tracking::files(context, caller, id, &folder).await? {
             if entry.bytes.is_none() {
                 folders.push(entry.path);
                 continue;
             }
-            let file = tracking::file(context, caller, id, &entry.path).await?;
+            let file = covey_tracking::file(context, caller, id, &entry.path).await?;
             let inner = entry.path.strip_prefix(top).unwrap_or(&entry.path);
             found.insert(inner.trim_start_matches('/').to_owned(), file.content);
         }
@@ -64,7 +64,7 @@ async fn is_outside(asked: &Asked, source: &str) -> Result<bool, Refused> {
         let Some(id) = asked.fields.some_text(field)? else {
             continue;
         };
-        match tracking::run(&asked.context, &asked.caller, id)
+        match covey_tracking::run(&asked.context, &asked.caller, id)
             .await
             .map_err(Refused::from)
         {
@@ -83,7 +83,7 @@ async fn made_from(asked: &Asked, source: &str, target: &str) -> Result<Made, Re
     }
     let (model, which) = match Source::read(source)? {
         Source::Here(Place::Run { id, path }) => {
-            let found = tracking::run(&asked.context, &asked.caller, &id).await;
+            let found = covey_tracking::run(&asked.context, &asked.caller, &id).await;
             let found = match found.map_err(Refused::from) {
                 Err(refused) if refused.is_missing() => return elsewhere(asked, source).await,
                 found => found?,

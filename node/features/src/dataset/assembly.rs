@@ -11,6 +11,12 @@ use arrow_array::RecordBatch;
 use arrow_select::concat::concat_batches;
 use covey_state::dataset::{DatasetSpec, Spine};
 use futures::future::{try_join, try_join_all};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{self, Lease, Purpose};
+use covey_runtime::rows::TableRows;
+use covey_files::encode::DatasetWriter;
 
 use super::destination::Destination;
 use super::examples::{ExampleSource, Examples};
@@ -18,15 +24,9 @@ use super::file_spine::FileSpine;
 use super::layout::{Layout, partition_sizes};
 use super::served_spine::ServedSpine;
 use super::{Fixed, unhurried, view_spine};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::group::{self, Bounds, Query, Reply};
-use crate::features::lookup::{self, Moments, Times, Vectors};
-use crate::features::{retention, transform};
-use crate::memory::{self, Lease, Purpose};
-use crate::rows::TableRows;
-use covey_files::encode::DatasetWriter;
+use crate::group::{self, Bounds, Query, Reply};
+use crate::lookup::{self, Moments, Times, Vectors};
+use crate::{retention, transform};
 
 /// The purpose of the reserved memory, for error messages.
 pub(super) const BUILDING: Purpose = Purpose {

@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use covey_state::Digest;
 use sha2::{Digest as _, Sha256};
-
-use crate::artifacts::Upload;
-use crate::error::Failure;
+use covey_runtime::artifacts::Upload;
+use covey_runtime::error::Failure;
 
 /// A consumer of a file's bytes, in their order.
 pub(super) trait Destination {

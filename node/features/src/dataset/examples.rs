@@ -1,13 +1,13 @@
 //! The examples of a training set before the features are joined, and their sources.
 
 use covey_state::{DataType, Timestamp, Value};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 
 use super::file_spine::FileSpine;
 use super::served_spine::ServedSpine;
 use super::view_spine::ViewSpine;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::rows::TableRows;
 
 /// A typed column of the examples.
 #[derive(Debug, Clone, PartialEq, Eq)]

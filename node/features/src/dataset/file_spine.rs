@@ -9,15 +9,15 @@ use std::sync::Arc;
 
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::{DataType, Timestamp, Value};
+use covey_runtime::artifacts::KEPT_BYTES;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Lease, Purpose};
+use covey_runtime::rows::moments;
+use covey_runtime::service_plan::ServicePlan;
 
 use super::examples::{ExampleColumn, Examples};
-use crate::artifacts::KEPT_BYTES;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::memory::{Lease, Purpose};
-use crate::rows::moments;
-use crate::service_plan::ServicePlan;
 use columns::{Columns, WantedColumn};
 
 /// The purpose of the reserved memory, for error messages.

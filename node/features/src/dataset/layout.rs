@@ -6,13 +6,13 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use arrow_schema::{Field, Schema, SchemaRef};
 use covey_state::{DataType, Value};
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::ServicePlan;
+use covey_files::{arrow_array, arrow_type};
 
 use super::examples::Examples;
-use crate::error::Failure;
-use crate::features::lookup::{Moments, Vectors};
-use crate::rows::TableRows;
-use crate::service_plan::ServicePlan;
-use covey_files::{arrow_array, arrow_type};
+use crate::lookup::{Moments, Vectors};
 
 /// The number of rows in a logical partition, unless that would make too many partitions.
 const PARTITION_ROWS: u64 = 8_192;
@@ -147,14 +147,13 @@ impl Layout {
 mod tests {
     use covey_files::encode;
     use covey_state::read::Cutoff;
-
-    use crate::features::lookup::Times;
     use covey_state::Timestamp;
     use covey_state::catalog::RequestFeature;
 
+    use crate::lookup::Times;
     use super::*;
-    use crate::features::dataset::examples::ExampleColumn;
-    use crate::features::frames::DatasetFile;
+    use crate::dataset::examples::ExampleColumn;
+    use crate::frames::DatasetFile;
 
     fn plan() -> ServicePlan {
         ServicePlan {

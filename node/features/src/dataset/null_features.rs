@@ -12,18 +12,17 @@ use covey_state::registry::Artifact;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
 use tokio::time::timeout;
-
-use crate::context::Context;
-use crate::error::Failure;
-use crate::rows::quoted;
-use crate::service_plan::{FeatureSource, ServicePlan};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::quoted;
+use covey_runtime::service_plan::{FeatureSource, ServicePlan};
 
 /// The time limit for fetching the footer from other nodes.
 const FOOTER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Logs and returns one warning per cause, ignoring the features in `exclude`. A failed check is a warning, too: the training set
 /// or job already exists, so its request must not fail.
-pub(crate) async fn warnings(ctx: &Context, dataset: &DatasetManifest, exclude: &[String]) -> Vec<String> {
+pub async fn warnings(ctx: &Context, dataset: &DatasetManifest, exclude: &[String]) -> Vec<String> {
     let name = format!("training set `{}` version {}", dataset.spec.name, dataset.version);
     let describe = |(cause, features): (String, Vec<String>)| {
         let (noun, verb) = if features.len() == 1 {

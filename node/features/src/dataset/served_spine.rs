@@ -8,16 +8,16 @@ use std::sync::Arc;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::served::ServedRows;
 use covey_state::{DataType, Timestamp, Value};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::ServicePlan;
 
 use super::examples::{ExampleColumn, Examples};
 use super::{Fixed, unhurried};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::push::EVENT_TIME;
-use crate::rows::TableRows;
+use crate::push::EVENT_TIME;
 use crate::served::{Labelled, Reach, Reader};
-use crate::service_plan::ServicePlan;
 
 /// The unread examples.
 pub(super) struct ServedSpine {

@@ -9,18 +9,18 @@ use covey_state::catalog::InstalledView;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::{DataType, GroupId, Timestamp, Value};
 use futures::future::try_join_all;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::Lease;
+use covey_runtime::rows::{TableRows, quoted};
+use covey_runtime::service_plan::ServicePlan;
 
 use super::Fixed;
 use super::assembly::BUILDING;
 use super::examples::{ExampleColumn, Examples};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::group::{self, Bounds, Query, Reply, SpinePage, SpineRow};
-use crate::features::push::EVENT_TIME;
-use crate::memory::Lease;
-use crate::rows::{TableRows, quoted};
-use crate::service_plan::ServicePlan;
+use crate::group::{self, Bounds, Query, Reply, SpinePage, SpineRow};
+use crate::push::EVENT_TIME;
 
 /// A row is temporarily in memory twice: as it was read, and in the columns.
 const COPIES: u64 = 2;

@@ -5,10 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::metrics::Metrics;
+
 use super::{Query, Reply};
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::metrics::Metrics;
 
 /// The accounts, and the catalog with the names of the views.
 #[derive(Clone)]

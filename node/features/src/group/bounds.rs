@@ -6,18 +6,18 @@ use covey_state::catalog::InstalledView;
 
 /// The bounds of a query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Bounds {
+pub struct Bounds {
     /// The consistency that the replica must provide.
-    pub(crate) consistency: Consistency,
+    pub consistency: Consistency,
     /// The last log index whose rows are visible; `None` for all rows.
-    pub(crate) through: Option<u64>,
+    pub through: Option<u64>,
     /// A replica that has not applied this index has only a part of a load that is read, whatever consistency it provides.
     pub(super) whole_from: u64,
 }
 
 impl Bounds {
     /// All rows that a replica has, with this consistency.
-    pub(crate) const fn fresh(consistency: Consistency) -> Self {
+    pub const fn fresh(consistency: Consistency) -> Self {
         Self {
             consistency,
             through: None,
@@ -26,7 +26,7 @@ impl Bounds {
     }
 
     /// The state of the group after it had applied `index`.
-    pub(crate) const fn through(index: u64) -> Self {
+    pub const fn through(index: u64) -> Self {
         Self {
             through: Some(index),
             ..Self::fresh(Consistency::AtLeast(index))
@@ -53,8 +53,9 @@ impl Bounds {
 
 #[cfg(test)]
 mod tests {
+    use covey_testkit::sample;
+
     use super::*;
-    use crate::service_plan::sample;
 
     #[test]
     fn a_replica_that_has_only_a_part_of_a_load_is_waited_for() {

@@ -13,17 +13,17 @@ const SAMPLE_MAX: usize = 2_000;
 
 /// The current rows of a view in one group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct CurrentRows {
+pub struct CurrentRows {
     /// The entities that were counted.
-    pub(crate) entities: u64,
+    pub entities: u64,
     /// Whether these are all.
-    pub(crate) complete: bool,
+    pub complete: bool,
     /// The oldest and the newest event time.
-    pub(crate) times: Option<(Timestamp, Timestamp)>,
+    pub times: Option<(Timestamp, Timestamp)>,
     /// The values of every so many-th row.
-    pub(crate) sample: Vec<Vec<Value>>,
+    pub sample: Vec<Vec<Value>>,
     /// For how many rows each of the sample stands.
-    pub(crate) weight: u64,
+    pub weight: u64,
 }
 
 /// Looks at the current rows of a view.
@@ -75,9 +75,10 @@ impl CurrentRows {
 
 #[cfg(test)]
 mod tests {
+    use covey_testkit::sample;
+
     use super::*;
-    use crate::features::group::replay::Replay;
-    use crate::service_plan::sample;
+    use crate::group::replay::Replay;
 
     #[test]
     fn every_entity_counts_once_with_its_current_row() {

@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 
 /// A dead letter and its position in the log of its group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct FoundLetter {
+pub struct FoundLetter {
     /// The log index of the command, and the row's position within the command.
-    pub(crate) place: (u64, u32),
+    pub place: (u64, u32),
     /// The row with the reason.
-    pub(crate) letter: DeadLetter,
+    pub letter: DeadLetter,
 }
 
 /// The approximate limit for the values in an answer, in bytes. The newest dead letter is always included, however large it is.
@@ -56,9 +56,10 @@ fn size(letter: &DeadLetter) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use covey_testkit::sample;
+
     use super::*;
-    use crate::features::group::replay::Replay;
-    use crate::service_plan::sample;
+    use crate::group::replay::Replay;
 
     #[test]
     fn the_newest_letters_are_kept_in_the_order_in_which_they_came() {

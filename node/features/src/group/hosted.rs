@@ -8,12 +8,12 @@ use std::time::Instant;
 use covey_state::{Fault, StateReader};
 use covey_storage::GroupView;
 use futures::future::join_all;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::books::Books;
 use super::{Query, READING, Reply, ViewRead, answer};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// Queries for at most this many rows in all are answered by the thread that asks, because another one would take longer to begin.
 const ROWS_AT_ONCE: usize = 16;

@@ -173,10 +173,10 @@ mod tests {
     use covey_state::read::{self, AsOf, Moment};
     use covey_state::window::{Aggregate, Function, HOUR, MINUTE};
     use covey_state::{Timestamp, Value};
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::features::group::replay::Replay;
-    use crate::service_plan::sample;
+    use crate::group::replay::Replay;
 
     #[test]
     fn reads_through_it_equal_reads_beneath_in_any_order() {

@@ -12,35 +12,35 @@ pub(crate) const LOOKED_AT_MAX: u64 = 2_000_000;
 
 /// What is searched for.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Wanted {
-    pub(crate) view: ViewId,
+pub struct Wanted {
+    pub view: ViewId,
     /// The position of the column with the vectors.
-    pub(crate) column: usize,
+    pub column: usize,
     /// What these are compared with, of the same dimension.
-    pub(crate) vector: Vector,
+    pub vector: Vector,
     pub(crate) similarity: Similarity,
     /// How many entities are wanted.
-    pub(crate) count: usize,
+    pub count: usize,
     /// Rows from before this are left out.
-    pub(crate) since: Option<Timestamp>,
+    pub since: Option<Timestamp>,
     /// An entity that is left out.
     pub(crate) but: Option<EntityKey>,
 }
 
 /// An entity with the similarity of its vector.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Neighbour {
-    pub(crate) entity: EntityKey,
+pub struct Neighbour {
+    pub entity: EntityKey,
     pub(crate) similarity: f64,
 }
 
 /// The nearest entities of a group.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub(crate) struct Neighbours {
+pub struct Neighbours {
     /// The nearest first, and equally near ones in the order of their keys.
-    pub(crate) found: Vec<Neighbour>,
+    pub found: Vec<Neighbour>,
     /// How many vectors were compared.
-    pub(crate) compared: u64,
+    pub compared: u64,
     /// Whether there were more than [`LOOKED_AT_MAX`] rows; then the others are missing.
     pub(crate) is_cut: bool,
 }
@@ -81,7 +81,7 @@ impl Wanted {
     }
 
     /// Keeps the nearest ones, in their order.
-    pub(crate) fn shorten(&self, found: &mut Vec<Neighbour>) {
+    pub fn shorten(&self, found: &mut Vec<Neighbour>) {
         let nearness = |neighbour: &Neighbour| self.similarity.nearness(neighbour.similarity);
         found.sort_by(|one, other| {
             let by_nearness = nearness(other).total_cmp(&nearness(one));
@@ -94,10 +94,10 @@ impl Wanted {
 #[cfg(test)]
 mod tests {
     use covey_state::DataType;
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::features::group::replay::Replay;
-    use crate::service_plan::sample;
+    use crate::group::replay::Replay;
 
     #[test]
     fn the_nearest_are_found_among_current_rows_and_in_order() {

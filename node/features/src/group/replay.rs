@@ -10,16 +10,16 @@ use covey_state::{
 };
 
 /// A group with a single view.
-pub(crate) struct Replay {
+pub struct Replay {
     /// The state of the group.
-    pub(crate) group: MemoryState,
+    pub group: MemoryState,
     view: InstalledView,
     index: u64,
 }
 
 impl Replay {
     /// A group that has installed the view's schema at log index 1.
-    pub(crate) fn of(view: InstalledView) -> Self {
+    pub fn of(view: InstalledView) -> Self {
         let mut replay = Self {
             group: MemoryState::default(),
             view: view.clone(),
@@ -30,7 +30,7 @@ impl Replay {
     }
 
     /// Pushes one row in a separate log entry, and returns the index of the entry.
-    pub(crate) fn push(&mut self, entity: Value, at: i64, values: Vec<Value>) -> u64 {
+    pub fn push(&mut self, entity: Value, at: i64, values: Vec<Value>) -> u64 {
         let event_time = Timestamp::from_micros(at);
         let row = IncomingRow {
             key: vec![entity],

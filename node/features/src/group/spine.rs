@@ -10,8 +10,7 @@ use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::read::{self, AsOf};
 use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
-
-use crate::memory;
+use covey_runtime::memory;
 
 /// Rows of one page.
 pub(crate) const PAGE_ROWS_MAX: usize = 20_000;
@@ -20,37 +19,37 @@ pub(super) const PAGE_BYTES_MAX: usize = 8 << 20;
 
 /// A request for a page of a view's history.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct SpinePage {
+pub struct SpinePage {
     /// The view.
-    pub(crate) view: ViewId,
+    pub view: ViewId,
     /// The position of the column with an example's time; `None` for the event time.
-    pub(crate) timestamp: Option<usize>,
+    pub timestamp: Option<usize>,
     /// The earliest time of an example.
-    pub(crate) from: Timestamp,
+    pub from: Timestamp,
     /// The end of the time range, which is excluded.
-    pub(crate) until: Timestamp,
+    pub until: Timestamp,
     /// The positions of the requested columns, in the order of the answer.
-    pub(crate) columns: Vec<usize>,
+    pub columns: Vec<usize>,
     /// The last key of the previous page; `None` for the first page.
-    pub(crate) after: Option<Key>,
+    pub after: Option<Key>,
 }
 
 /// An example.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct SpineRow {
+pub struct SpineRow {
     /// The time as of which its features are read.
-    pub(crate) at: Timestamp,
+    pub at: Timestamp,
     /// The entity of the row.
-    pub(crate) entity: EntityKey,
+    pub entity: EntityKey,
     /// The event time of the row.
-    pub(crate) event_time: Timestamp,
+    pub event_time: Timestamp,
     /// The values of the requested columns.
-    pub(crate) values: Vec<Value>,
+    pub values: Vec<Value>,
 }
 
 impl SpineRow {
     /// The approximate size in memory.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let key = |part: &KeyPart| match part {
             KeyPart::String(text) => size_of::<KeyPart>() + text.len(),
             KeyPart::Int64(_) => size_of::<KeyPart>(),
@@ -63,11 +62,11 @@ impl SpineRow {
 
 /// The examples of a page, in the order of their keys.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-pub(crate) struct SpineRows {
+pub struct SpineRows {
     /// The examples.
-    pub(crate) rows: Vec<SpineRow>,
+    pub rows: Vec<SpineRow>,
     /// The key after which the next page begins; `None` on the last page.
-    pub(crate) next: Option<Key>,
+    pub next: Option<Key>,
 }
 
 /// Reads a page. Rows after the log index `through` are not visible.
@@ -178,10 +177,10 @@ mod tests {
 
     use covey_state::Change;
     use covey_state::row::RowVersion;
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::features::group::replay::Replay;
-    use crate::service_plan::sample;
+    use crate::group::replay::Replay;
 
     fn page(from: i64, until: i64) -> SpinePage {
         let (from, until) = (Timestamp::from_micros(from), Timestamp::from_micros(until));

@@ -15,11 +15,11 @@ use serde::{Deserialize, Serialize};
 const PREDICTIONS_PER_PAGE: usize = 200_000;
 
 /// Join keys of entities, as texts, each in the same order.
-pub(crate) type KeyTexts = BTreeSet<Vec<String>>;
+pub type KeyTexts = BTreeSet<Vec<String>>;
 
 /// What to look for.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Search {
+pub enum Search {
     /// The number of rows of an entity in a view, those included that were replaced.
     Rows {
         /// The view.
@@ -54,7 +54,7 @@ pub(crate) enum Search {
 
 /// What was found, of the same kind as the search.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Found {
+pub enum Found {
     /// See [`Search::Rows`].
     Rows(u64),
     /// See [`Search::DeadLetters`]: at most [`TRACES_MAX`], each by its log index and its position there.
@@ -71,7 +71,7 @@ pub(crate) enum Found {
 }
 
 /// A value of a join key as it is compared.
-pub(crate) fn text_of(value: &Value) -> String {
+pub fn text_of(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         other => other.to_string(),
@@ -208,10 +208,10 @@ mod tests {
     use covey_state::registry::VersionId;
     use covey_state::served::ServedColumn;
     use covey_state::{DataType, MemoryState};
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::features::group::replay::Replay;
-    use crate::service_plan::sample;
+    use crate::group::replay::Replay;
 
     fn keys(texts: &[&str]) -> KeyTexts {
         texts.iter().map(|text| vec![(*text).to_owned()]).collect()

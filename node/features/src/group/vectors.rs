@@ -13,16 +13,16 @@ use covey_state::row::Columns;
 use covey_state::window::Hop;
 use covey_state::{Fault, StateReader, Timestamp, Value};
 use serde::{Deserialize, Serialize};
+use covey_runtime::service_plan::FeatureSource;
 
-use crate::features::group::Pay;
-use crate::features::group::nearby::Nearby;
-use crate::service_plan::FeatureSource;
+use crate::group::Pay;
+use crate::group::nearby::Nearby;
 use answer::Answer;
 pub(crate) use request::ViewRead;
 
 /// The status of a feature value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum FeatureStatus {
+pub enum FeatureStatus {
     /// The feature has a value.
     Present,
     /// The row has a null, or the window contains no value.
@@ -35,16 +35,16 @@ pub(crate) enum FeatureStatus {
 
 /// The answer to a [`ViewRead`]: one list for each feature, with one entry for each row.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ViewValues {
+pub struct ViewValues {
     /// The values.
-    pub(crate) columns: Vec<Vec<Value>>,
+    pub columns: Vec<Vec<Value>>,
     /// The statuses of the values.
-    pub(crate) statuses: Vec<Vec<FeatureStatus>>,
+    pub statuses: Vec<Vec<FeatureStatus>>,
 }
 
 impl ViewValues {
     /// The answer if no entity has a row.
-    pub(crate) fn not_found(features: usize, rows: usize) -> Self {
+    pub fn not_found(features: usize, rows: usize) -> Self {
         let nulls = || repeat_with(|| Value::Null).take(rows).collect();
         Self {
             columns: repeat_with(nulls).take(features).collect(),
@@ -258,10 +258,10 @@ mod tests {
     use std::sync::Arc;
 
     use covey_state::window::{HOUR, MINUTE};
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::features::group::replay::Replay;
-    use crate::service_plan::sample;
+    use crate::group::replay::Replay;
 
     const NOON: i64 = 12 * HOUR;
 

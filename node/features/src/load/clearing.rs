@@ -13,11 +13,11 @@ use covey_state::load::{CLEARED_MAX, LoadCommand};
 use covey_state::window::{DAY, SECOND};
 use covey_state::{Command, GroupId, Key, ViewId};
 use tokio_util::sync::CancellationToken;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
 
 use super::{abandon, decide, driver, tell_groups};
-use crate::context::Context;
-use crate::error::Failure;
-use crate::group_client::same_kind;
 
 /// How often to look for something to do.
 const TICK: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ const GRACE_MICROS: i64 = 10 * SECOND;
 const OPEN_MICROS_MAX: i64 = DAY;
 
 /// Runs until `stop` is cancelled.
-pub(crate) async fn run(ctx: Context, stop: CancellationToken) {
+pub async fn run(ctx: Context, stop: CancellationToken) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let work = async {

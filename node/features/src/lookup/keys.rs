@@ -4,11 +4,11 @@ use std::hash::{Hash, Hasher};
 
 use covey_state::Value;
 use covey_state::entity::EntityKey;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::ViewPlan;
 
-use crate::error::Failure;
-use crate::features::push::entity_key;
-use crate::rows::TableRows;
-use crate::service_plan::ViewPlan;
+use crate::push::entity_key;
 
 /// The columns of a table with the join keys of a view.
 pub(super) struct KeyColumns<'a> {

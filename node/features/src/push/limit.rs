@@ -6,12 +6,12 @@ use covey_cluster::Consistency;
 use covey_state::due::ANSWERS_SPAN_MICROS;
 use covey_state::request::RETENTION_MICROS;
 use covey_state::{Key, RequestId, Timestamp};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::PushId;
 use super::routing::Part;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// Refuses rows for which their sender's limit has no room. Of a repeated push, those need none that their groups have answered for.
 pub(super) async fn admit(

@@ -11,26 +11,25 @@ use covey_state::event::DELETED;
 use covey_state::plan::VALUE_BYTES_MAX;
 use covey_state::row::IncomingRow;
 use covey_state::{DataType, Timestamp, Value};
-
-use crate::error::Failure;
-use crate::rows::{TableRows, quoted};
+use covey_runtime::error::Failure;
+use covey_runtime::rows::{TableRows, quoted};
 
 /// The column with the time at which a fact was true.
-pub(crate) const EVENT_TIME: &str = "event_time";
+pub const EVENT_TIME: &str = "event_time";
 /// The column with the time at which the producer created the row.
-pub(crate) const CREATED_TIME: &str = "created_time";
+pub const CREATED_TIME: &str = "created_time";
 /// The number of characters of a refused value that are kept.
 const SHOWN_MAX: usize = 100;
 
 /// The converted rows, and the errors that do not depend on the schema.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Mapped {
+pub struct Mapped {
     /// The rows, with their values in the positions of the view's schema.
-    pub(crate) rows: Vec<IncomingRow>,
+    pub rows: Vec<IncomingRow>,
     /// The error of each invalid row, by row number.
-    pub(crate) faults: BTreeMap<usize, String>,
+    pub faults: BTreeMap<usize, String>,
     /// The numbers of the rows that delete their event.
-    pub(crate) deleted: BTreeSet<usize>,
+    pub deleted: BTreeSet<usize>,
 }
 
 /// Converts the rows of `table`.
@@ -199,8 +198,9 @@ fn schema_columns<'a>(view: &'a InstalledView, table: &'a TableRows) -> Result<S
 
 #[cfg(test)]
 mod tests {
+    use covey_testkit::sample;
+
     use super::*;
-    use crate::service_plan::sample;
 
     fn table(columns: &[(&str, Value)]) -> TableRows {
         let names = columns.iter().map(|(name, _)| (*name).to_owned()).collect();

@@ -8,8 +8,7 @@ use covey_state::row::IncomingRow;
 use covey_state::slot::Span;
 use covey_state::value::Content;
 use covey_state::{DataType, GroupId, Value};
-
-use crate::rows::TableRows;
+use covey_runtime::rows::TableRows;
 
 /// The largest number of rows in a command.
 pub(crate) const COMMAND_ROWS_MAX: usize = 1_000;
@@ -18,19 +17,19 @@ pub(crate) const COMMAND_BYTES_MAX: usize = 1 << 20;
 
 /// Rows for one group in one command.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Part {
+pub struct Part {
     /// The group.
-    pub(crate) group: GroupId,
+    pub group: GroupId,
     /// The number of the part within the request.
-    pub(crate) number: u32,
+    pub number: u32,
     /// For each row its number in the request.
     pub(crate) origins: Vec<usize>,
     /// The rows.
-    pub(crate) rows: Vec<IncomingRow>,
+    pub rows: Vec<IncomingRow>,
 }
 
 /// The entity key with these values; `None` if they do not have the declared types.
-pub(crate) fn entity_key<'a>(
+pub fn entity_key<'a>(
     values: impl ExactSizeIterator<Item = &'a Value>,
     data_types: impl Iterator<Item = DataType>,
 ) -> Option<EntityKey> {
@@ -58,7 +57,7 @@ pub(crate) fn row_sizes(table: &TableRows) -> Vec<usize> {
 /// Splits rows into parts: group by group in ascending order, with the rows of each group in the order of the request.
 ///
 /// A row whose key is invalid belongs to no group; the group `keyless` stores it as a dead letter.
-pub(crate) fn cut(
+pub fn cut(
     rows: Vec<IncomingRow>,
     sizes: &[usize],
     group_of: impl Fn(&IncomingRow) -> Option<GroupId>,
@@ -105,9 +104,10 @@ pub(crate) fn group_of_row(row: &IncomingRow, data_types: &[DataType], span: Spa
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use covey_state::Timestamp;
     use covey_state::entity::KeyPart;
+
+    use super::*;
 
     fn row(key: i64) -> IncomingRow {
         let at = Timestamp::from_micros(key);

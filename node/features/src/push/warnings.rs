@@ -4,20 +4,19 @@ use std::collections::BTreeMap;
 
 use covey_state::Value;
 use covey_state::catalog::JoinKey;
-
-use crate::rows::TableRows;
+use covey_runtime::rows::TableRows;
 
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct AffectedRows {
+pub struct AffectedRows {
     /// Their number.
-    pub(crate) count: u64,
+    pub count: u64,
     /// The position of the first one.
-    pub(crate) first: u64,
+    pub first: u64,
 }
 
 /// Warnings by message. Messages contain no row values, so they can be merged and logged.
-pub(crate) type Warnings = BTreeMap<String, AffectedRows>;
+pub type Warnings = BTreeMap<String, AffectedRows>;
 
 /// One warning for each join key with padded values. `rejected` lists the rows to ignore, sorted by position.
 pub(super) fn padded_keys(keys: &[JoinKey], rows: &TableRows, rejected: &[(u64, String)]) -> Warnings {

@@ -11,13 +11,13 @@ use covey_sources::{DataFile, Folder, Table};
 use covey_state::source::{MARKS_MAX, Mark, Reached};
 use tokio::sync::mpsc;
 use uuid::Uuid;
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::Purpose;
 
 use super::ledger::Ledger;
 use super::{READER, Trouble};
-use crate::caller::Caller;
-use crate::error::Failure;
-use crate::features::push::PushId;
-use crate::memory::Purpose;
+use crate::push::PushId;
 
 /// The most files of a source, each of which has a mark.
 const FILES_MAX: usize = 50_000;

@@ -8,14 +8,14 @@ use covey_state::answer::Answer;
 use covey_state::catalog::InstalledView;
 use covey_state::source::{Mark, Reached, SourceBook, SourceCommand, SourceReport};
 use covey_state::{Command, Key};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 
 use super::READER;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::push::{self, Push, PushId};
-use crate::features::schema;
-use crate::rows::TableRows;
+use crate::push::{self, Push, PushId};
+use crate::schema;
 
 /// The longest text of a report, in bytes.
 const TEXT_BYTES_MAX: usize = 2_000;

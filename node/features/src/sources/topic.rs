@@ -15,11 +15,11 @@ use futures::future::try_join_all;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
+use covey_runtime::error::Failure;
 
 use super::ledger::Ledger;
 use super::{Trouble, cause};
-use crate::error::Failure;
-use crate::features::push::PushId;
+use crate::push::PushId;
 
 /// The pause when no partition had anything new.
 const IDLE: Duration = Duration::from_millis(100);

@@ -15,7 +15,7 @@ use arrow_schema::SchemaRef;
 use flatbuffers::VerifierOptions;
 
 /// What every message begins with, before the length of its description.
-pub(in crate::api) const MARK: [u8; 4] = [0xff; 4];
+pub const MARK: [u8; 4] = [0xff; 4];
 /// Parts of a description may be named many times. Counted that often, they have at most so many times its bytes.
 const REPEATS_MAX: usize = 8;
 const DEPTH_MAX: usize = 12;
@@ -106,7 +106,7 @@ impl<'a> Stream<'a> {
 }
 
 /// Takes the next message off the bytes: its description and its body.
-pub(in crate::api) fn next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'a>, &'a [u8])>, String> {
+pub fn next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'a>, &'a [u8])>, String> {
     if bytes.is_empty() {
         return Ok(None);
     }

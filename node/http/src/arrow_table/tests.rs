@@ -5,9 +5,9 @@ use arrow_array::{
     DictionaryArray, LargeStringArray, ListArray, TimestampNanosecondArray, UInt8Array, UInt64Array,
 };
 use covey_proto::v1::value::Kind;
+use covey_runtime::error::chain;
 
 use super::*;
-use crate::error::chain;
 
 fn of_arrays(columns: Vec<(&str, ArrayRef)>) -> v1::Table {
     let arrow = written(&RecordBatch::try_from_iter(columns).unwrap()).unwrap();

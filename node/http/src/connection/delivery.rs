@@ -16,11 +16,11 @@ use tokio::time::{Instant, Sleep, sleep};
 use super::attendance::Received;
 
 /// An answer of which a client takes nothing for so long is ended.
-pub(in crate::api) const UNREAD_MAX: Duration = Duration::from_secs(300);
+pub(crate) const UNREAD_MAX: Duration = Duration::from_secs(300);
 
 /// How far the answer to one request is. Clones share it, and the last one goes when the request is over.
 #[derive(Debug, Clone, Default)]
-pub(in crate::api) struct Delivery(Arc<Progress>);
+pub struct Delivery(Arc<Progress>);
 
 #[derive(Debug, Default)]
 struct Progress {
@@ -32,21 +32,21 @@ struct Progress {
 
 impl Delivery {
     /// The library asks for a part, so it has sent those before, or has room for them.
-    pub(in crate::api) fn asked(&self) {
+    pub fn asked(&self) {
         if self.is_waiting() {
             self.0.parts.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// A part is handed over.
-    pub(in crate::api) fn handed_over(&self) {
+    pub(crate) fn handed_over(&self) {
         if !self.is_waiting() {
             self.0.parts.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Whether a part is with the library, which waits for room.
-    pub(in crate::api) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.0.parts.load(Ordering::Relaxed) % 2 == 1
     }
 

@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
-
-use crate::memory::open_files_of_this_process;
+use covey_runtime::memory::open_files_of_this_process;
 
 /// The most connections, if the process may open enough files.
 const CONNECTIONS_MAX: usize = 10_000;
@@ -22,7 +21,7 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// The places for connections to a port. Clones share them.
 #[derive(Debug, Clone)]
-pub(in crate::api) struct Room(Arc<Places>);
+pub struct Room(Arc<Places>);
 
 #[derive(Debug)]
 struct Places {
@@ -42,26 +41,26 @@ struct Taken {
 
 /// The place of one connection.
 #[derive(Debug)]
-pub(in crate::api) struct Place {
+pub struct Place {
     room: Room,
     from: String,
 }
 
 impl Room {
     /// The places that this process has.
-    pub(in crate::api) fn of_this_process() -> Self {
+    pub(crate) fn of_this_process() -> Self {
         let files = usize::try_from(open_files_of_this_process()).unwrap_or(usize::MAX);
         Self::new((files / FILES_PART).min(CONNECTIONS_MAX))
     }
 
     /// So many places.
-    pub(in crate::api) fn new(most: usize) -> Self {
+    pub fn new(most: usize) -> Self {
         let taken = Mutex::default();
         Self(Arc::new(Places { most, taken }))
     }
 
     /// A place for a connection from this address, unless it or all together have enough.
-    pub(in crate::api) fn take(&self, from: String) -> Option<Place> {
+    pub fn take(&self, from: String) -> Option<Place> {
         let mut taken = self.taken();
         let free = self.0.most.saturating_sub(taken.all);
         let own = taken.from.get(&from).copied().unwrap_or(0);

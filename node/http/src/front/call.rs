@@ -10,9 +10,9 @@ use covey_proto::access::{self, Needs};
 use covey_state::access::Action;
 use prost::Message as _;
 use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
+use covey_runtime::metrics::PROBES;
 
 use super::connect::{Form, Misfit};
-use crate::metrics::PROBES;
 
 /// The services for clients to which the limits do not apply: operators have to reach a node that is busy.
 const OPERATED: [&str; 3] = [

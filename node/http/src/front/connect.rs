@@ -17,12 +17,12 @@ use covey_proto::json;
 use futures::stream;
 use http_body_util::BodyExt as _;
 use tonic::{Code, Status};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::ComputePool;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Budget, Purpose};
 
-use crate::api::body::{compressed, receive_within, refused, text, with_length};
-use crate::caller::Caller;
-use crate::context::ComputePool;
-use crate::error::Failure;
-use crate::memory::{Budget, Purpose};
+use crate::body::{compressed, receive_within, refused, text, with_length};
 
 /// The beginning of the content types of gRPC.
 const GRPC: &str = "application/grpc";

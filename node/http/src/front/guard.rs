@@ -11,11 +11,11 @@ use covey_proto::access::{self, Needs};
 use covey_state::access::{Action, Object};
 use covey_tls::Arrived;
 use tonic::transport::server::TcpConnectInfo;
+use covey_auth::{Arrival, Door, FileAccess, Sight, Visitor};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
 
 use super::Call;
-use crate::access::{Arrival, Door, FileAccess, Sight, Visitor};
-use crate::caller::Caller;
-use crate::error::Failure;
 
 /// What nodes ask each other at the port for peers while they do not belong to a group yet.
 const ASKED_BY_NODES: [&str; 2] = ["covey.v1.Cluster/Meet", "covey.v1.Cluster/GetStatus"];
@@ -24,7 +24,7 @@ const OF_NODES: &str = "covey.node.v1.NodePeer/";
 
 /// The judgement of one request.
 #[derive(Clone)]
-pub(in crate::api) struct Guard {
+pub struct Guard {
     door: Door,
     visitor: Visitor,
     caller: Caller,
@@ -35,7 +35,7 @@ pub(in crate::api) struct Guard {
 
 /// Who uses a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::api) enum Entrance {
+pub enum Entrance {
     Clients,
     Peers,
 }
@@ -104,7 +104,7 @@ impl Guard {
     }
 
     /// Judges a message of the request, given its encoded bytes.
-    pub(in crate::api) fn check(&self, message: &[u8]) -> Result<(), Failure> {
+    pub fn check(&self, message: &[u8]) -> Result<(), Failure> {
         if !self.reads {
             return Ok(());
         }
@@ -130,7 +130,7 @@ impl Guard {
     }
 
     /// What the sender of a request sees of personal data.
-    pub(in crate::api) fn sight(extensions: &Extensions) -> Sight {
+    pub fn sight(extensions: &Extensions) -> Sight {
         // Only calls of nodes, which have no other port, come without a guard.
         let guard = extensions.get::<Arc<Self>>();
         guard.map_or_else(Sight::full, |guard| {
@@ -139,7 +139,7 @@ impl Guard {
     }
 
     /// The request's access to stored files. A request that did not pass a guard has none.
-    pub(in crate::api) fn files(extensions: &Extensions) -> Result<FileAccess, Failure> {
+    pub fn files(extensions: &Extensions) -> Result<FileAccess, Failure> {
         let guard = extensions.get::<Arc<Self>>().ok_or_else(|| Failure::Denied {
             reason: "this route has no access to stored files".to_owned(),
         })?;
@@ -147,7 +147,7 @@ impl Guard {
     }
 
     /// Who sends the request.
-    pub(in crate::api) fn visitor(&self) -> &Visitor {
+    pub fn visitor(&self) -> &Visitor {
         &self.visitor
     }
 }
@@ -162,7 +162,7 @@ fn check_unlisted(door: &Door, call: &Call) -> Result<(), Failure> {
 }
 
 /// Checks that the sender of a request for a page of the node may see it. `page` is its row in the table.
-pub(in crate::api) fn check_page(
+pub(crate) fn check_page(
     door: &Door,
     page: &str,
     (headers, extensions): (&HeaderMap, &Extensions),
@@ -176,7 +176,7 @@ pub(in crate::api) fn check_page(
 }
 
 /// Where a request came from, and whose connection it was.
-pub(in crate::api) fn arrival(extensions: &Extensions) -> Arrival {
+pub fn arrival(extensions: &Extensions) -> Arrival {
     if let Some(secured) = extensions.get::<Arrived>() {
         return Arrival {
             source: secured.from.ip().to_string(),

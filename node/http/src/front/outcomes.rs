@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 use axum::response::Response;
 use prometheus::{Histogram, IntCounter};
 use tonic::Code;
+use covey_runtime::metrics::Metrics;
 
 use super::call::{Call, METHODS};
-use crate::metrics::Metrics;
 
 /// The code of a successful request.
 const SUCCESS: &str = "Ok";

@@ -12,10 +12,10 @@ use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
 use hyper::body::{Frame, SizeHint};
+use covey_runtime::caller::Caller;
 
 use super::place::Place;
-use crate::api::connection::Delivery;
-use crate::caller::Caller;
+use crate::connection::Delivery;
 
 /// The largest part: as much as a frame of HTTP/2 has. The library keeps the one that it was given last until the connection ends.
 const PART_BYTES: usize = 16 << 10;
@@ -44,7 +44,7 @@ impl Outgoing {
 }
 
 /// Sends the answers of routes without a first stage in the same way.
-pub(in crate::api) async fn deliver(request: Request, next: Next) -> Response {
+pub(crate) async fn deliver(request: Request, next: Next) -> Response {
     let delivery = request.extensions().get::<Delivery>().cloned();
     let answer = next.run(request).await;
     answer.map(|body| Body::new(Outgoing::new(body, delivery, None)))

@@ -11,14 +11,14 @@ use futures::StreamExt as _;
 use http_body_util::{BodyStream, StreamBody};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
+use covey_auth::{Meter, Share};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
 
 use super::call::{Call, Streams};
 use super::outgoing::Outgoing;
 use super::{Gate, Guard};
-use crate::access::{Meter, Share};
-use crate::api::connection::Delivery;
-use crate::caller::Caller;
-use crate::error::Failure;
+use crate::connection::Delivery;
 
 /// Limit of client requests on one node whose answer has not left. More would only wait for each other, and most of them would time out.
 const UNANSWERED_MAX: usize = 2_048;

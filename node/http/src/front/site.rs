@@ -12,8 +12,7 @@ use axum::extract::Request;
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, Uri};
-
-use crate::error::Failure;
+use covey_runtime::error::Failure;
 
 /// How the page that wants something is related to the node.
 const SITE: &str = "sec-fetch-site";

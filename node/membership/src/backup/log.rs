@@ -8,17 +8,16 @@ use covey_proto::v1;
 use covey_state::{Command, GroupId, Timestamp};
 use futures::future::try_join_all;
 use uuid::Uuid;
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::error::Failure;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
 
 /// The bytes of entries from which on a page is full.
 const PAGE_BYTES: usize = 2 << 20;
 
 /// A page of a group's log from this node, or else from the nearest one that has the group.
-pub(crate) async fn read(
+pub async fn read(
     context: &Context,
     caller: &Caller,
     request: v1::ReadLogRequest,
@@ -49,7 +48,7 @@ pub(crate) async fn read(
 }
 
 /// A page of the log of the replica on this node.
-pub(crate) async fn read_here(
+pub async fn read_here(
     context: &Context,
     caller: &Caller,
     request: v1::ReadLogRequest,
@@ -104,7 +103,7 @@ pub(crate) async fn read_here(
 }
 
 /// Fences every group, or lifts the fences. The control group comes first, so that no group is made meanwhile.
-pub(crate) async fn fence(
+pub async fn fence(
     context: &Context,
     caller: &Caller,
     request: v1::SetFenceRequest,

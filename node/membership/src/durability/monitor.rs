@@ -7,11 +7,11 @@ use covey_state::{GroupId, NodeId};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
+use covey_runtime::artifacts::Check;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 
 use super::{Survey, placed_members};
-use crate::artifacts::Check;
-use crate::context::Context;
-use crate::error::{Failure, chain};
 
 /// How often leaderships are polled. A new leader surveys its group at the next poll.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ const PAUSE_FACTOR: u32 = 20;
 const SURVEYS_MAX: usize = 4;
 
 /// Surveys the groups that this node leads until `stop` is cancelled.
-pub(crate) async fn keep_replicated(context: Context, stop: CancellationToken) {
+pub async fn keep_replicated(context: Context, stop: CancellationToken) {
     let mut polls = interval(POLL_INTERVAL);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // When each led group is next due; `None` while its survey runs.

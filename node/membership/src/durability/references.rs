@@ -3,9 +3,8 @@
 use covey_state::erasure::files;
 use covey_state::registry::Artifact;
 use covey_state::{ClusterVersion, Key, Record};
-
-use crate::artifacts::Finished;
-use crate::error::Failure;
+use covey_runtime::artifacts::Finished;
+use covey_runtime::error::Failure;
 
 /// The first key of each kind of record that references files.
 pub(super) fn scan_starts(version: ClusterVersion) -> Vec<Key> {
@@ -27,7 +26,7 @@ pub(super) fn files_of(record: &Record) -> Result<Vec<Artifact>, Failure> {
 }
 
 /// Names the object stored under `key`, such as `model fraud@1`.
-pub(crate) fn owner(key: &Key) -> String {
+pub fn owner(key: &Key) -> String {
     match key {
         Key::ModelVersion(model, version) => format!("model {model}@{version}"),
         Key::Dataset(dataset, version) => format!("dataset {dataset}@{version}"),

@@ -8,13 +8,13 @@ use covey_state::registry::Artifact;
 use covey_state::{Digest, GroupId, Key, NodeId, Record};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt as _};
+use covey_runtime::artifacts::{CHUNKS_AT_ONCE, Check};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::group_client::same_kind;
 
 use super::references::{files_of, owner, scan_starts};
-use crate::artifacts::{CHUNKS_AT_ONCE, Check};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::group_client::same_kind;
 
 /// The number of files that one survey names; the counts include the rest.
 const NAMED_FILES_MAX: usize = 100;
@@ -25,14 +25,14 @@ type Gaps = BTreeMap<NodeId, BTreeSet<Digest>>;
 
 /// The result of a survey.
 #[derive(Debug, Default)]
-pub(crate) struct Findings {
-    pub(crate) health: v1::ArtifactHealth,
+pub struct Findings {
+    pub health: v1::ArtifactHealth,
     /// Files that are lost or still lack a copy.
     pub(crate) problems: Vec<v1::ArtifactProblem>,
     /// File copies that the survey restored.
     pub(crate) repaired: u64,
     /// Nodes that did not respond. Their copies count neither as present nor as missing.
-    pub(crate) unreachable: BTreeSet<NodeId>,
+    pub unreachable: BTreeSet<NodeId>,
     /// The last error of a repair.
     repair_error: Option<String>,
 }
@@ -54,7 +54,7 @@ impl Findings {
 }
 
 /// One pass over the artifacts of a group.
-pub(crate) struct Survey<'a> {
+pub struct Survey<'a> {
     context: &'a Context,
     group: GroupId,
     /// The nodes that should store the artifacts.
@@ -67,7 +67,7 @@ pub(crate) struct Survey<'a> {
 
 impl<'a> Survey<'a> {
     /// A survey of every file whose record was committed before it starts.
-    pub(crate) fn new(context: &'a Context, group: GroupId, targets: BTreeSet<NodeId>, check: Check) -> Self {
+    pub fn new(context: &'a Context, group: GroupId, targets: BTreeSet<NodeId>, check: Check) -> Self {
         Self {
             context,
             group,
@@ -80,25 +80,25 @@ impl<'a> Survey<'a> {
     }
 
     /// Reads records without contacting a quorum, which may miss the newest files.
-    pub(crate) fn allow_stale(mut self) -> Self {
+    pub fn allow_stale(mut self) -> Self {
         self.consistency = Consistency::Local;
         self
     }
 
     /// Treats these nodes as unreachable without contacting them.
-    pub(crate) fn skip(mut self, nodes: &BTreeSet<NodeId>) -> Self {
+    pub fn skip(mut self, nodes: &BTreeSet<NodeId>) -> Self {
         self.findings.unreachable.extend(nodes);
         self
     }
 
     /// Restores missing copies, and counts the ones that remain missing.
-    pub(crate) async fn repair(mut self) -> Result<Findings, Failure> {
+    pub async fn repair(mut self) -> Result<Findings, Failure> {
         self.repairs = true;
         self.count().await
     }
 
     /// Counts the copies.
-    pub(crate) async fn count(mut self) -> Result<Findings, Failure> {
+    pub async fn count(mut self) -> Result<Findings, Failure> {
         let groups = &self.context.groups;
         if !groups.data_groups().any(|group| group == self.group) {
             return Ok(self.findings);

@@ -9,12 +9,11 @@ use covey_state::ClusterVersion;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::read::Cutoff;
 use tokio::time::Instant;
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::features::dataset;
-use crate::rows::quoted;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_features::dataset;
+use covey_runtime::rows::quoted;
 
 /// How the values of a view change.
 const VIEW_CHANGE: &str =

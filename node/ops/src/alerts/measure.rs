@@ -9,15 +9,15 @@ use covey_proto::v1::Severity;
 use covey_state::Timestamp;
 use covey_state::alerting::{AlertBook, AlertRule, Watch};
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_features::profile;
+use covey_membership::activity;
 
 use super::judge::Trouble;
 use super::load::Load;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::features::profile;
-use crate::membership::activity;
-use crate::{doctor, drift};
+use crate::doctor;
 
 /// How often rows and labels are looked at, which takes longer than the rest.
 const SLOW_EVERY: Duration = Duration::from_secs(6);
@@ -150,7 +150,7 @@ impl Measures {
         let mut found = Vec::new();
         for name in deployments(context, rule) {
             let since = self.labelled.get(&name).copied().unwrap_or(Timestamp::MIN);
-            let windows = drift::newest_performance(context, caller, &name, since).await?;
+            let windows = covey_drift::newest_performance(context, caller, &name, since).await?;
             if let Some(first) = windows.first() {
                 let start = Timestamp::from_micros(first.window_start_micros);
                 self.labelled.insert(name.clone(), start);
@@ -213,7 +213,7 @@ fn bad_quality(deployment: &str, windows: &[v1::Performance], least: f64) -> Opt
 async fn drifted(context: &Context, caller: &Caller, rule: &AlertRule) -> Result<Vec<Trouble>, Failure> {
     let mut found = Vec::new();
     for name in deployments(context, rule) {
-        let verdict = drift::newest_verdict(context, caller, &name).await?;
+        let verdict = covey_drift::newest_verdict(context, caller, &name).await?;
         let Some(report) = verdict.filter(|report| report.drifted) else {
             continue;
         };

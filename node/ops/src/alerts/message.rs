@@ -8,8 +8,7 @@ use covey_state::alerting::{AlertBook, Raised, Urgency};
 use covey_state::window::MINUTE;
 use ring::hmac;
 use serde_json::{Value as Json, json};
-
-use crate::config::{AlertFormat, Receiver};
+use covey_runtime::config::{AlertFormat, Receiver};
 
 /// Alertmanager is told again and again, as Prometheus does it, and repeats by its own rules; after this time without news it takes an
 /// alert for ended.
@@ -172,7 +171,7 @@ mod tests {
 
     fn sent(message: &Message, format: AlertFormat) -> (Vec<(&'static str, String)>, Json) {
         let to = Receiver {
-            way: crate::config::Way::Webhook(Webhook::new("http://127.0.0.1:1", None).unwrap()),
+            way: covey_runtime::config::Way::Webhook(Webhook::new("http://127.0.0.1:1", None).unwrap()),
             format,
             secret: Some("0123456789abcdef".to_owned()),
         };

@@ -9,8 +9,7 @@ use covey_state::Timestamp;
 use covey_state::alerting::AlertBook;
 use covey_state::window::DAY;
 use tokio::time::Instant;
-
-use crate::config::AlertFormat;
+use covey_runtime::config::AlertFormat;
 
 /// The pause after a failed attempt; it doubles up to the longest one.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -9,8 +9,7 @@ use covey_proto::v1;
 use covey_proto::v1::get_costs_reply::{Idle, Node};
 use covey_state::NodeId;
 use covey_state::catalog::InstalledView;
-
-use crate::control::ControlState;
+use covey_runtime::control::ControlState;
 
 /// The kinds of what has files.
 pub(super) const MODEL: &str = "model";

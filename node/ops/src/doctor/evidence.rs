@@ -4,14 +4,13 @@ use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_state::NodeId;
 use covey_state::id::ParseIdError;
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::recent_log;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::recent_log;
 
 /// The evidence of this node.
-pub(crate) fn evidence_here(context: &Context) -> Result<v1::Evidence, Failure> {
+pub fn evidence_here(context: &Context) -> Result<v1::Evidence, Failure> {
     Ok(v1::Evidence {
         node: context.groups.node().to_string(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -22,7 +21,7 @@ pub(crate) fn evidence_here(context: &Context) -> Result<v1::Evidence, Failure> 
 }
 
 /// The evidence of the node with this id.
-pub(crate) async fn evidence_of(
+pub async fn evidence_of(
     context: &Context,
     caller: &Caller,
     node: &str,

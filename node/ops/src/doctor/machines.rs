@@ -5,9 +5,9 @@ use covey_proto::node::v1::Machine;
 use covey_proto::v1::{Finding, Node, Severity};
 use covey_state::Timestamp;
 use covey_state::window::DAY;
+use covey_runtime::byte_count::ByteCount;
 
 use super::finding;
-use crate::byte_count::ByteCount;
 
 /// The used share of a disk that is worth a warning, in percent.
 const DISK_TIGHT: f64 = 85.0;

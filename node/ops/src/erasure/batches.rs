@@ -4,12 +4,12 @@ use covey_state::access::ObjectKind;
 use covey_state::erasure::Erasure;
 use covey_state::job::{BatchPrediction, Job};
 use covey_state::{Key, Record};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 
 use super::datasets::Verdicts;
 use super::{Held, Report, Target, columns};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
 
 /// Erases them, and names those that cannot be erased. `sets` says which training sets hold one of the entities.
 pub(super) async fn erase(

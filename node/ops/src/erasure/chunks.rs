@@ -12,12 +12,11 @@ use covey_cluster::Consistency;
 use covey_state::erasure::files;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, Key, Record, Timestamp};
-
-use crate::artifacts::Finished;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::group_client::same_kind;
+use covey_runtime::artifacts::Finished;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
 
 /// A chunk that no record has named for so long is not about to be.
 const NAMED_WITHIN: Duration = Duration::from_secs(24 * 3_600);
@@ -111,9 +110,9 @@ fn time(moment: Timestamp) -> SystemTime {
 #[cfg(test)]
 mod tests {
     use covey_state::job::{BatchPrediction, Job, JobSpec, JobState};
+    use covey_runtime::artifacts::Piece;
 
     use super::*;
-    use crate::artifacts::Piece;
 
     /// Seconds since 1970.
     fn at(seconds: u64) -> SystemTime {

@@ -15,11 +15,11 @@ use covey_storage::StateDb;
 use futures::future::join_all;
 use tokio::time::{Instant, interval_at, timeout_at};
 use tokio_util::sync::CancellationToken;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 
 use super::chunks;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
 
 /// How often a node looks whether its files have to follow.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(600);
 const PASS_LIMIT: Duration = Duration::from_secs(3_600);
 
 /// Cleans the files of this node again and again, until `stop` is cancelled.
-pub(crate) async fn keep_clean(ctx: Context, stop: CancellationToken) {
+pub async fn keep_clean(ctx: Context, stop: CancellationToken) {
     let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
     while stop.run_until_cancelled(looks.tick()).await.is_some() {
         let caller = Caller::internal("erasure").anew(Instant::now() + PASS_LIMIT);
@@ -89,7 +89,7 @@ async fn clean_on(
 }
 
 /// Cleans the files of this node, once its replicas have come to these positions.
-pub(crate) async fn clean(
+pub async fn clean(
     ctx: &Context,
     caller: &Caller,
     positions: BTreeMap<GroupId, u64>,

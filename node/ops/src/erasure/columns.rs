@@ -6,12 +6,12 @@ use arrow_array::RecordBatch;
 use covey_state::registry::Artifact;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use covey_runtime::artifacts::Stored;
+use covey_runtime::context::Context;
+use covey_runtime::error::{BoxError, Failure};
+use covey_features::group::text_of;
 
 use super::{Held, Target};
-use crate::artifacts::Stored;
-use crate::context::Context;
-use crate::error::{BoxError, Failure};
-use crate::features::group::text_of;
 
 /// Whether a file in parts has a row about one of the entities, whose join keys have these names there. `None` if it lacks one of these
 /// columns.

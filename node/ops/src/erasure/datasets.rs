@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use covey_state::access::ObjectKind;
 use covey_state::dataset::DatasetManifest;
 use covey_state::erasure::Erasure;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_features::dataset;
 
 use super::{Held, Report, Target, columns, examples};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::features::dataset;
 
 /// The kind under which the report lists training sets.
 pub(super) const KIND: &str = "training set";

@@ -4,12 +4,12 @@
 use covey_state::catalog::InstalledView;
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::{GroupId, Value};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::group::{self, Bounds, Query, Reply, SpinePage, SpineRow, text_of};
 
 use super::{Held, Target};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::group::{self, Bounds, Query, Reply, SpinePage, SpineRow, text_of};
 
 /// Where the examples of a training set have one of the join keys.
 enum Source {

@@ -4,12 +4,12 @@
 //! and may be serving.
 
 use covey_state::{Key, Record};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::datasets::{KIND, Verdicts};
 use super::{Held, Report};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
 
 /// Adds those versions to the report. `sets` says which training sets hold one of the entities.
 pub(super) async fn name_affected(

@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use covey_state::catalog::{Entity, InstalledView, JoinKey, ViewSelection};
 use covey_state::entity::EntityKey;
 use covey_state::{Rejection, Value};
-
-use crate::control::ControlState;
-use crate::error::Failure;
-use crate::features::group::text_of;
-use crate::rows::{TableRows, quoted};
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_features::group::text_of;
+use covey_runtime::rows::{TableRows, quoted};
 
 /// The most entities of one request.
 const ENTITIES_MAX: usize = 1_000;
@@ -150,9 +149,9 @@ fn entity_key(join_keys: &[JoinKey], table: &TableRows, row: usize) -> Result<En
 mod tests {
     use covey_state::DataType;
     use covey_state::catalog::FeatureService;
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::service_plan::sample;
 
     fn entity(name: &str, keys: &[(&str, DataType)]) -> Entity {
         let key = |(name, data_type): &(&str, DataType)| JoinKey {

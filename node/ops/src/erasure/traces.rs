@@ -8,12 +8,12 @@ use covey_state::entity::EntityKey;
 use covey_state::erasure::{Erasure, ServedPlace, TRACES_MAX};
 use covey_state::{GroupId, Rejection, ViewId};
 use futures::future::try_join_all;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::group::{self, Bounds, Found, Query, Reply, Search};
 
 use super::{Report, Target};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::group::{self, Bounds, Found, Query, Reply, Search};
 
 /// Erases all rows of the entities, and their refused rows.
 pub(super) async fn erase_rows(

@@ -9,11 +9,11 @@ use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
 
 use uuid::Uuid;
+use covey_runtime::error::Failure;
 
 use super::description::{PORT, SOCKET};
 use super::folder::Folder;
 use super::process::Plan;
-use crate::error::Failure;
 
 /// The programs that run containers; the first one that is there is taken.
 const PROGRAMS: [&str; 2] = ["docker", "podman"];

@@ -9,9 +9,8 @@ use covey_formats::Meaning;
 use covey_state::Length;
 use covey_state::registry::FeatureKind;
 use serde::Deserialize;
-
-use crate::byte_count::ByteCount;
-use crate::error::Failure;
+use covey_runtime::byte_count::ByteCount;
+use covey_runtime::error::Failure;
 
 /// The largest description.
 const BYTES_MAX: usize = 64 << 10;
@@ -30,7 +29,7 @@ pub(super) const SOCKET: &str = "{socket}";
 /// What is known of an external model without running it.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Description {
+pub struct Description {
     /// The program with its arguments; for an image the arguments of the container.
     #[serde(default)]
     pub(super) command: Vec<String>,
@@ -97,7 +96,7 @@ impl Description {
     }
 
     /// Reads a description.
-    pub(crate) fn read(bytes: &[u8]) -> Result<Self, Failure> {
+    pub fn read(bytes: &[u8]) -> Result<Self, Failure> {
         let refused = |reason: String| Failure::invalid("file", reason);
         if bytes.len() > BYTES_MAX {
             let reason = format!("the description has {} bytes, more than {BYTES_MAX}", bytes.len());
@@ -192,7 +191,7 @@ impl Description {
     }
 
     /// The name and the kind of every input, in order.
-    pub(crate) fn inputs(&self) -> impl Iterator<Item = (&str, FeatureKind)> {
+    pub fn inputs(&self) -> impl Iterator<Item = (&str, FeatureKind)> {
         let kind = |kind| match kind {
             Kind::Number => FeatureKind::Numeric,
             Kind::Text => FeatureKind::Categorical,
@@ -202,7 +201,7 @@ impl Description {
     }
 
     /// What the answers mean, and the name of each.
-    pub(crate) fn answers(&self) -> (Meaning, &[String]) {
+    pub fn answers(&self) -> (Meaning, &[String]) {
         let meaning = match self.answer {
             Answer::Number => Meaning::Numbers,
             Answer::Probability => Meaning::Probability,

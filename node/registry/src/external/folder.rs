@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use tempfile::TempDir;
+use covey_runtime::error::Failure;
 
 use super::container;
-use crate::error::Failure;
 
 /// The file name of the socket.
 const SOCKET: &str = "model.sock";
@@ -23,7 +23,7 @@ const MODE: u32 = 0o755;
 
 /// The folders, which are removed when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Folder {
+pub struct Folder {
     home: TempDir,
     files: PathBuf,
     /// Not in the data folder, because the path of a socket may have only about 100 bytes.
@@ -32,7 +32,7 @@ pub(crate) struct Folder {
 
 impl Folder {
     /// New folders, that of the files below `parent`.
-    pub(crate) async fn new(parent: &Path) -> Result<Self, Failure> {
+    pub async fn new(parent: &Path) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::internal("making a folder for an external model", error);
         tokio::fs::create_dir_all(parent).await.map_err(failed)?;
         let home = TempDir::with_prefix_in("model-", parent).map_err(failed)?;
@@ -45,7 +45,7 @@ impl Folder {
     }
 
     /// Puts a file into the folder. Its name must not lead out of it.
-    pub(crate) async fn add(&self, name: &str, content: &Bytes) -> Result<(), Failure> {
+    pub async fn add(&self, name: &str, content: &Bytes) -> Result<(), Failure> {
         if Path::new(name).file_name() != Some(name.as_ref()) {
             return Err(Failure::invalid(
                 "files",
@@ -81,7 +81,7 @@ impl Folder {
 }
 
 /// Removes what an earlier process of this node could not remove.
-pub(crate) fn clean(parent: &Path) -> io::Result<()> {
+pub fn clean(parent: &Path) -> io::Result<()> {
     let folders = match std::fs::read_dir(parent) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         folders => folders?,

@@ -27,7 +27,7 @@ const END_WITHIN: Duration = Duration::from_secs(3);
 
 /// Runs a program until it ends, or the input is closed. Returns how it has ended by itself. `processors` are those of a job,
 /// whose program writes everything to standard output, so that standard error has only what the guard says.
-pub(crate) async fn guard(
+pub async fn guard(
     memory: u64,
     processors: Option<usize>,
     container: Option<&str>,
@@ -152,7 +152,7 @@ fn step_back(_processors: usize) -> io::Result<()> {
 }
 
 /// The path of this binary, which works even if the file was replaced after the start.
-pub(crate) fn own_binary() -> io::Result<PathBuf> {
+pub fn own_binary() -> io::Result<PathBuf> {
     if cfg!(target_os = "linux") {
         Ok("/proc/self/exe".into())
     } else {

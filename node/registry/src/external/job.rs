@@ -16,10 +16,10 @@ use covey_state::program::{Network, Program};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
+use covey_runtime::error::Failure;
 
 use super::folder::Folder;
 use super::{container, guard};
-use crate::error::Failure;
 
 /// The folder in which a container runs. It is in memory, so that a container cannot fill the node's disk.
 const IN_CONTAINER: &str = "/tmp";
@@ -33,17 +33,17 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 const STARTING: &str = "starting the program";
 
 /// How a program reaches the cluster.
-pub(crate) struct Way {
+pub struct Way {
     /// The address of this node for clients.
-    pub(crate) url: String,
+    pub url: String,
     /// The secret of the job's token.
-    pub(crate) secret: Secret,
+    pub secret: Secret,
     /// The certificate of the cluster's authority; `None` without TLS.
-    pub(crate) authority: Option<Bytes>,
+    pub authority: Option<Bytes>,
 }
 
 /// A program that runs.
-pub(crate) struct JobProcess {
+pub struct JobProcess {
     guard: Child,
     /// Open as long as the process may live.
     life: Option<ChildStdin>,
@@ -55,7 +55,7 @@ type Variables = BTreeMap<String, String>;
 
 impl JobProcess {
     /// Starts a program in a new folder below `parent`. Returns it with everything that it writes.
-    pub(crate) async fn start(
+    pub async fn start(
         parent: &Path,
         program: &Program,
         way: Option<&Way>,
@@ -84,7 +84,7 @@ impl JobProcess {
     }
 
     /// Waits until the program ends by itself. The error says how, unless it has succeeded.
-    pub(crate) async fn ended(&mut self) -> Result<(), String> {
+    pub async fn ended(&mut self) -> Result<(), String> {
         let mut said = Vec::new();
         if let Some(verdict) = self.guard.stderr.as_mut() {
             // What cannot be read is no success.
@@ -98,14 +98,14 @@ impl JobProcess {
     }
 
     /// Ends the program, if it still runs, and removes its folder.
-    pub(crate) async fn stop(mut self) {
+    pub async fn stop(mut self) {
         drop(self.life.take());
         let _ = timeout(STOP_LIMIT, self.guard.wait()).await;
     }
 }
 
 /// Whether this node has a program that runs containers.
-pub(crate) fn has_container_engine() -> bool {
+pub fn has_container_engine() -> bool {
     container::program().is_some()
 }
 

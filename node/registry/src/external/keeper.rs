@@ -10,9 +10,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
+use covey_runtime::error::{Failure, chain};
 
 use super::process::{Plan, Running};
-use crate::error::{Failure, chain};
 
 /// The pause before the first attempt to start a process again, and the longest one.
 const PAUSE: Duration = Duration::from_millis(500);

@@ -15,13 +15,13 @@ use covey_state::registry::FeatureKind;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Status};
+use covey_runtime::error::Failure;
 
 use super::container;
 use super::description::Description;
 use super::folder::Folder;
 use super::keeper::{Keeper, PAUSE_MAX, State};
 use super::process::{Plan, said};
-use crate::error::Failure;
 
 /// Rows of a request to a process, so that usual limits of messages hold.
 const ROWS_AT_ONCE: usize = 1_024;
@@ -36,7 +36,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(20);
 
 /// An external model.
 #[derive(Debug)]
-pub(crate) struct ExternalModel {
+pub struct ExternalModel {
     description: Description,
     process: Option<Process>,
 }
@@ -51,7 +51,7 @@ struct Process {
 
 impl ExternalModel {
     /// Reads the description of a model. Nothing is run.
-    pub(crate) fn read(bytes: &[u8]) -> Result<Self, Failure> {
+    pub fn read(bytes: &[u8]) -> Result<Self, Failure> {
         Ok(Self {
             description: Description::read(bytes)?,
             process: None,
@@ -59,12 +59,12 @@ impl ExternalModel {
     }
 
     /// What is known of the model.
-    pub(crate) fn description(&self) -> &Description {
+    pub fn description(&self) -> &Description {
         &self.description
     }
 
     /// Starts the process. `name` is how the version is called in messages, `model` its model in the registry.
-    pub(crate) async fn start(self, (name, model): (String, &str), folder: Folder) -> Result<Self, Failure> {
+    pub async fn start(self, (name, model): (String, &str), folder: Folder) -> Result<Self, Failure> {
         let description = self.description;
         let named = description.model.clone();
         let plan = Arc::new(Plan {
@@ -86,7 +86,7 @@ impl ExternalModel {
     }
 
     /// Has the process score every row of a frame that has the inputs in their order, until this time.
-    pub(crate) async fn predict(&self, inputs: &Frame, until: Instant) -> Result<Answers, Failure> {
+    pub async fn predict(&self, inputs: &Frame, until: Instant) -> Result<Answers, Failure> {
         self.predict_in_parts(inputs, || until).await
     }
 
@@ -141,7 +141,7 @@ impl ExternalModel {
     }
 
     /// Waits until a process that has ended can be asked again, at most until this time, and no longer than a start may take.
-    pub(crate) async fn recovered(&self, until: Instant) {
+    pub async fn recovered(&self, until: Instant) {
         if let Some(process) = &self.process {
             let started = Instant::now() + PAUSE_MAX + self.description.start_within();
             process.keeper.ready(until.min(started)).await;
@@ -149,7 +149,7 @@ impl ExternalModel {
     }
 
     /// Why the process cannot be asked now, if it was started and has failed.
-    pub(crate) fn fault(&self) -> Option<String> {
+    pub fn fault(&self) -> Option<String> {
         match self.process.as_ref()?.keeper.state() {
             State::Ready(_) => None,
             State::Down(reason) => Some(reason),
@@ -157,7 +157,7 @@ impl ExternalModel {
     }
 
     /// How often the process has failed since the last call of this.
-    pub(crate) fn take_failures(&self) -> u64 {
+    pub fn take_failures(&self) -> u64 {
         let process = self.process.as_ref();
         process.map_or(0, |process| process.keeper.take_failures())
     }

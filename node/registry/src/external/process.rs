@@ -15,13 +15,13 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
+use covey_runtime::error::Failure;
 
 use super::container::Container;
 use super::description::{Description, PORT, SOCKET};
 use super::folder::Folder;
 use super::guard;
 use super::output::Output;
-use crate::error::Failure;
 
 /// How often a process is asked whether it is ready.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

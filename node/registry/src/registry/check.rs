@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use covey_state::registry::{FeatureKind, SignatureField, VersionSpec};
 use covey_state::{ClusterVersion, Rejection};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::ServicePlan;
 
 use super::external;
-use crate::context::Context;
-use crate::error::Failure;
 use crate::scorer::{READ_LIMIT, Scorer};
-use crate::service_plan::ServicePlan;
 
 /// Refuses a version if its files are missing, if its model cannot be loaded, or if its signature differs from that of the model
 /// or does not match its feature service.
@@ -47,7 +47,7 @@ pub(super) async fn version(context: &Context, spec: &VersionSpec) -> Result<(),
 }
 
 /// Nodes of release 0.1 cannot read the models of other libraries.
-pub(crate) fn check_cluster(context: &Context) -> Result<(), Failure> {
+pub fn check_cluster(context: &Context) -> Result<(), Failure> {
     let version = context.control.current().version();
     if version >= ClusterVersion::V2 {
         return Ok(());

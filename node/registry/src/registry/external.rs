@@ -2,20 +2,20 @@
 
 use covey_state::Rejection;
 use covey_state::registry::{Artifact, VersionSpec};
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
-use crate::context::Context;
-use crate::error::Failure;
 use crate::external::Folder;
 use crate::scorer::Scorer;
 
 /// The folder of the processes in the node's data folder.
-pub(crate) const FOLDER: &str = "external";
+pub const FOLDER: &str = "external";
 
 /// What a refusal is about that concerns this node alone.
 const NODE: &str = "node";
 
 /// Refuses an external model if this node cannot run it, because the operator has not allowed that, or it has nothing that runs containers.
-pub(crate) fn check_node(context: &Context, scorer: &Scorer) -> Result<(), Failure> {
+pub fn check_node(context: &Context, scorer: &Scorer) -> Result<(), Failure> {
     let Scorer::External(model) = scorer else {
         return Ok(());
     };
@@ -41,7 +41,7 @@ pub(crate) fn check_node(context: &Context, scorer: &Scorer) -> Result<(), Failu
 }
 
 /// A failure to load a version, for callers that can ask other nodes: that this one cannot run it says nothing of them.
-pub(crate) fn if_only_here(failure: Failure) -> Failure {
+pub fn if_only_here(failure: Failure) -> Failure {
     match failure {
         Failure::Rejected(Rejection::WrongState {
             kind,
@@ -57,14 +57,14 @@ pub(crate) fn if_only_here(failure: Failure) -> Failure {
 }
 
 /// The files of a version that its process finds in its folder: all but the description and the profile.
-pub(crate) fn files_of(spec: &VersionSpec) -> Vec<&Artifact> {
+pub fn files_of(spec: &VersionSpec) -> Vec<&Artifact> {
     let others = spec.artifacts.iter().skip(1);
     others.filter(|file| Some(file.digest) != spec.profile).collect()
 }
 
 /// Starts the process of an external model and waits until it is ready. Other models are ready as they are. `name` is how the version is
 /// called in messages.
-pub(crate) async fn started(
+pub async fn started(
     context: &Context,
     (name, model): (String, &str),
     scorer: Scorer,

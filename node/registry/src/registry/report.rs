@@ -8,41 +8,40 @@ use covey_proto::v1::model_report as wire;
 use covey_state::Rejection;
 use covey_state::registry::ModelVersion;
 use serde::{Deserialize, Serialize};
-
-use crate::context::Context;
-use crate::error::Failure;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 /// The name of the file among a version's artifacts.
-pub(crate) const FILE: &str = "report.json";
+pub const FILE: &str = "report.json";
 
 /// What the file holds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ModelReport {
-    pub(crate) trained_on: TrainedOn,
+pub struct ModelReport {
+    pub trained_on: TrainedOn,
     #[serde(flatten)]
-    pub(crate) report: Report,
+    pub report: Report,
 }
 
 /// The data and the settings of a training.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct TrainedOn {
+pub struct TrainedOn {
     /// The name and the version of the training set.
-    pub(crate) dataset: (String, u64),
-    pub(crate) rows: u64,
-    pub(crate) label: Option<String>,
-    pub(crate) features: Vec<String>,
-    pub(crate) algorithm: String,
+    pub dataset: (String, u64),
+    pub rows: u64,
+    pub label: Option<String>,
+    pub features: Vec<String>,
+    pub algorithm: String,
     /// As the job was given them, or as its search has chosen them.
-    pub(crate) parameters: BTreeMap<String, f64>,
-    pub(crate) text_parameters: BTreeMap<String, String>,
-    pub(crate) seed: u64,
-    pub(crate) job: String,
+    pub parameters: BTreeMap<String, f64>,
+    pub text_parameters: BTreeMap<String, String>,
+    pub seed: u64,
+    pub job: String,
     /// The mean metrics of the chosen settings on the parts of the rows that judged them, if there was a search.
-    pub(crate) search_metrics: BTreeMap<String, f64>,
+    pub search_metrics: BTreeMap<String, f64>,
 }
 
 /// The report of a version.
-pub(crate) async fn of(context: &Context, version: &ModelVersion) -> Result<v1::ModelReport, Failure> {
+pub async fn of(context: &Context, version: &ModelVersion) -> Result<v1::ModelReport, Failure> {
     let file = version
         .spec
         .artifacts

@@ -16,7 +16,7 @@ use crate::error::Failure;
 
 /// How thoroughly a copy is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Check {
+pub enum Check {
     /// The chunk's file exists.
     Presence,
     /// The chunk's content matches its digest.
@@ -35,7 +35,7 @@ impl Check {
 
 /// Why a chunk is written. An upload protects the chunk from a pending erasure of the same content; a repair does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WriteKind {
+pub enum WriteKind {
     Upload,
     Repair,
 }
@@ -77,7 +77,7 @@ impl Artifacts {
     }
 
     /// Copies a chunk to `target` from the first of `sources` that returns it intact.
-    pub(crate) async fn repair(
+    pub async fn repair(
         &self,
         digest: Digest,
         sources: &[NodeId],
@@ -94,7 +94,7 @@ impl Artifacts {
     }
 
     /// The chunks of which `node` has no copy that passes `check`.
-    pub(crate) async fn missing_on(
+    pub async fn missing_on(
         &self,
         node: NodeId,
         chunks: &[Digest],
@@ -113,7 +113,7 @@ impl Artifacts {
     }
 
     /// For each chunk, whether this node has a copy that passes `check`.
-    pub(crate) async fn check_local(&self, chunks: Vec<Digest>, check: Check) -> Result<Vec<bool>, Failure> {
+    pub async fn check_local(&self, chunks: Vec<Digest>, check: Check) -> Result<Vec<bool>, Failure> {
         let this = self.clone();
         let passes = move |digest| match check {
             Check::Presence if !this.corrupt.contains(digest) => Ok(this.store.contains(digest)),

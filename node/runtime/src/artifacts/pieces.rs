@@ -10,28 +10,28 @@ use crate::error::Failure;
 
 /// A finished piece.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Piece {
+pub struct Piece {
     /// Its rows with their answers, as a Parquet file.
     #[n(0)]
-    pub(crate) file: Artifact,
+    pub file: Artifact,
     /// How many of them have no prediction.
     #[n(1)]
-    pub(crate) refused: u64,
+    pub refused: u64,
 }
 
 /// The finished pieces by their numbers. Releases may add fields with new numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Finished {
+pub struct Finished {
     #[n(0)]
-    pub(crate) pieces: BTreeMap<u64, Piece>,
+    pub pieces: BTreeMap<u64, Piece>,
     /// How many attempts to go on have ended since the last piece was finished.
     #[n(1)]
-    pub(crate) fruitless: Option<u32>,
+    pub fruitless: Option<u32>,
 }
 
 impl Finished {
     /// Decodes a checkpoint; an empty one is that of a new job.
-    pub(crate) fn read(checkpoint: &[u8]) -> Result<Self, Failure> {
+    pub fn read(checkpoint: &[u8]) -> Result<Self, Failure> {
         if checkpoint.is_empty() {
             return Ok(Self::default());
         }
@@ -39,7 +39,7 @@ impl Finished {
     }
 
     /// The pieces that only the checkpoint of a job names; none if the job predicts nothing.
-    pub(crate) fn of(job: &Job) -> Result<Vec<Artifact>, Failure> {
+    pub fn of(job: &Job) -> Result<Vec<Artifact>, Failure> {
         if job.spec.batch.is_none() {
             return Ok(Vec::new());
         }
@@ -48,14 +48,14 @@ impl Finished {
     }
 
     /// Encodes the checkpoint.
-    pub(crate) fn write(&self) -> Vec<u8> {
+    pub fn write(&self) -> Vec<u8> {
         let mut checkpoint = Vec::new();
         minicbor::encode(self, &mut checkpoint).expect("a vector takes all bytes");
         checkpoint
     }
 
     /// How many rows have no prediction.
-    pub(crate) fn refused(&self) -> u64 {
+    pub fn refused(&self) -> u64 {
         self.pieces.values().map(|piece| piece.refused).sum()
     }
 }

@@ -38,7 +38,7 @@ impl CorruptChunks {
 }
 
 /// Reads all chunks again and again until `stop` is cancelled.
-pub(crate) async fn keep_sound(artifacts: Artifacts, stop: CancellationToken) {
+pub async fn keep_sound(artifacts: Artifacts, stop: CancellationToken) {
     let mut passes = interval(PASS_EVERY);
     while stop.run_until_cancelled(passes.tick()).await.is_some() {
         if stop.run_until_cancelled(artifacts.check_all()).await.is_none() {
@@ -60,7 +60,7 @@ impl Artifacts {
 
     /// Writes every chunk anew that is encrypted with an older data key than new files are. One that cannot be read is left to the next
     /// check.
-    pub(crate) async fn renew_keys(&self) {
+    pub async fn renew_keys(&self) {
         let mut pace = interval(CHUNK_EVERY);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for first in 0..=u8::MAX {

@@ -22,11 +22,11 @@ use crate::error::Failure;
 const KEPT_CHUNKS_MAX: usize = 16;
 
 /// The largest part of a file that is cached in memory, in bytes.
-pub(crate) const KEPT_BYTES: u64 = (KEPT_CHUNKS_MAX * CHUNK_BYTES) as u64;
+pub const KEPT_BYTES: u64 = (KEPT_CHUNKS_MAX * CHUNK_BYTES) as u64;
 
 /// The file. Clones share the cache.
 #[derive(Clone)]
-pub(crate) struct Stored(Arc<File>);
+pub struct Stored(Arc<File>);
 
 struct File {
     store: ArtifactStore,
@@ -38,7 +38,7 @@ struct File {
 
 impl Artifacts {
     /// Fetches all chunks of a file to this node and verifies them against the manifest, without holding the file in memory.
-    pub(crate) async fn stored(&self, artifact: &Artifact) -> Result<Stored, Failure> {
+    pub async fn stored(&self, artifact: &Artifact) -> Result<Stored, Failure> {
         check_size(artifact)?;
         let mut hash = Sha256::new();
         let mut left = artifact.bytes;
@@ -67,7 +67,7 @@ impl Artifacts {
 
 impl Artifacts {
     /// Fetches all chunks of a file in parts to this node. A chunk is verified when it is read.
-    pub(crate) async fn in_parts(&self, parts: &[Artifact]) -> Result<Stored, Failure> {
+    pub async fn in_parts(&self, parts: &[Artifact]) -> Result<Stored, Failure> {
         let (mut bytes, mut chunks) = (0, Vec::new());
         for (position, part) in parts.iter().enumerate() {
             check_size(part)?;
@@ -174,7 +174,7 @@ impl ChunkReader for Stored {
 }
 
 /// The file from a given position on.
-pub(crate) struct Piece {
+pub struct Piece {
     file: Stored,
     at: u64,
 }

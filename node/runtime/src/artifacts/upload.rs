@@ -14,7 +14,7 @@ use super::{ARTIFACT_BYTES_MAX, Artifacts, CHUNKS_AT_ONCE, RUN_FILE_BYTES_MAX};
 use crate::error::Failure;
 
 /// A file that is being received.
-pub(crate) struct Upload {
+pub struct Upload {
     artifacts: Artifacts,
     name: String,
     hash: Sha256,
@@ -30,7 +30,7 @@ pub(crate) struct Upload {
 
 impl Upload {
     /// Begins an upload.
-    pub(crate) fn new(artifacts: Artifacts, name: &str) -> Self {
+    pub fn new(artifacts: Artifacts, name: &str) -> Self {
         let name = name.to_owned();
         Self {
             artifacts,
@@ -46,7 +46,7 @@ impl Upload {
     }
 
     /// Begins the upload of a file of a run, which may be larger than any other.
-    pub(crate) fn of_run(artifacts: Artifacts, name: &str) -> Self {
+    pub fn of_run(artifacts: Artifacts, name: &str) -> Self {
         Self {
             bytes_max: RUN_FILE_BYTES_MAX,
             ..Self::new(artifacts, name)
@@ -54,7 +54,7 @@ impl Upload {
     }
 
     /// Adds bytes to the end of the file.
-    pub(crate) async fn push(&mut self, bytes: Bytes) -> Result<(), Failure> {
+    pub async fn push(&mut self, bytes: Bytes) -> Result<(), Failure> {
         self.bytes += bytes.len() as u64;
         if self.bytes > self.bytes_max {
             let reason = format!("`{}` is larger than {} bytes", self.name, self.bytes_max);
@@ -70,7 +70,7 @@ impl Upload {
     }
 
     /// Stores the remaining bytes and returns the manifest.
-    pub(crate) async fn finish(mut self) -> Result<Artifact, Failure> {
+    pub async fn finish(mut self) -> Result<Artifact, Failure> {
         if !self.tail.is_empty() {
             let last = self.tail.split().freeze();
             self.send(last).await?;

@@ -27,7 +27,7 @@ pub enum KeySource {
 impl KeySource {
     /// The environment variable that may hold the keys. There is no option for that, because everybody on a machine sees the options of
     /// its programs.
-    pub(crate) const VARIABLE: &'static str = "COVEY_DISK_KEY";
+    pub const VARIABLE: &'static str = "COVEY_DISK_KEY";
 
     /// The one source that the operator has named, if any. A key must not lie with the data that it protects.
     pub(super) fn choose(

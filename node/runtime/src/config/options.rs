@@ -5,12 +5,12 @@ use std::path::PathBuf;
 
 use clap::builder::BoolishValueParser;
 use serde::Deserialize;
+use covey_state::Length;
 
 use super::{LogFormat, received_files};
 use crate::byte_count::ByteCount;
 use crate::error::Failure;
 use crate::issuer::{Issuer, Settings, Source};
-use covey_state::Length;
 
 /// What the operator may choose for a node; every other option may also stand in the file that `--config` names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, clap::Args)]

@@ -4,14 +4,13 @@
 //! converted to RFC 3339 when the text leaves the cluster.
 
 use covey_state::window::window_text;
-
 use covey_files::moment_text;
 
 /// The text before a duration, which is also in microseconds but must not be converted.
 const LENGTH: &str = "tolerance of ";
 
 /// The same text with its timestamps in RFC 3339.
-pub(crate) fn readable(text: &str) -> String {
+pub fn readable(text: &str) -> String {
     let mut read = String::with_capacity(text.len());
     for word in text.split_inclusive(' ') {
         let is_mark = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';

@@ -184,7 +184,7 @@ pub fn collect(
 
 impl GroupClient {
     /// Handles an error of this node's store: the read goes to another member, and a damaged replica is rebuilt.
-    pub(crate) fn not_here(&self, group: GroupId, error: &covey_storage::Error) {
+    pub fn not_here(&self, group: GroupId, error: &covey_storage::Error) {
         let reason = chain(error);
         tracing::error!(%group, error = reason, "group cannot be read on this node; another member is asked");
         if error.is_corruption() {

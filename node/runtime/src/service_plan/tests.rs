@@ -3,7 +3,7 @@
 use covey_state::Value;
 
 use super::*;
-use crate::service_plan::sample;
+use covey_testkit::sample;
 
 fn service(features: &[&str]) -> FeatureService {
     FeatureService {

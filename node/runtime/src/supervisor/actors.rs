@@ -15,10 +15,10 @@ use crate::error::Failure;
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts an actor under a supervisor; it can be called any number of times.
-pub(crate) type Start = Box<dyn Fn(ActorCell) -> BoxFuture<'static, Result<ActorId, SpawnErr>> + Send + Sync>;
+pub type Start = Box<dyn Fn(ActorCell) -> BoxFuture<'static, Result<ActorId, SpawnErr>> + Send + Sync>;
 
 /// A function that starts `actor` with the same name and arguments each time.
-pub(crate) fn start<A, C>(name: String, make: fn() -> A, arguments: C) -> Start
+pub fn start<A, C>(name: String, make: fn() -> A, arguments: C) -> Start
 where
     A: Actor<Arguments = C>,
     C: Clone + Send + Sync + 'static,
@@ -33,7 +33,7 @@ where
 }
 
 /// Starts the actors and restarts them until the node stops.
-pub(crate) async fn keep(node: NodeId, part: &str, starts: Vec<Start>) -> Result<(), Failure> {
+pub async fn keep(node: NodeId, part: &str, starts: Vec<Start>) -> Result<(), Failure> {
     let name = Some(format!("{node}-{part}-supervisor"));
     // The root actor of the node is found by its name. When it stops, it also stops the actors that are linked to it.
     let started = match ractor::registry::where_is(format!("{node}/root")) {

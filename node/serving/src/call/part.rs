@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use covey_ml::Frame;
 use tokio::time::Instant;
+use covey_runtime::error::Failure;
+use covey_registry::scorer::Answers;
 
-use crate::error::Failure;
-use crate::scorer::Answers;
-use crate::serving::cache::{self, Vector};
-use crate::serving::loaded::Loaded;
-use crate::serving::unanswered;
+use crate::cache::{self, Vector};
+use crate::loaded::Loaded;
+use crate::unanswered;
 
 /// Requests with at most this many rows are looked up in the cache.
 const ROWS_CACHED_MAX: usize = 16;
@@ -32,19 +32,19 @@ struct Cached {
 
 /// The answer to a request.
 #[derive(Debug, Default)]
-pub(in crate::serving) struct Scored {
+pub struct Scored {
     /// The answers for each row.
-    pub(in crate::serving) answers: Answers,
+    pub answers: Answers,
     /// If any row has no answer, the reason for each row, which is empty for the others.
-    pub(in crate::serving) reasons: Vec<String>,
+    pub reasons: Vec<String>,
     /// The number of predictions from the cache.
-    pub(in crate::serving) cached: u32,
+    pub(crate) cached: u32,
     /// The time in which the cache was asked; `None` if the model does not use it.
-    pub(in crate::serving) looked: Option<Duration>,
+    pub(crate) looked: Option<Duration>,
     /// The time that the call took.
-    pub(in crate::serving) computed: Duration,
+    pub(crate) computed: Duration,
     /// The calls that are counted with this request: none if another request of the same call has it.
-    pub(in crate::serving) executions: u64,
+    pub(crate) executions: u64,
 }
 
 impl Scored {

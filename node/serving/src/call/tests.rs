@@ -8,20 +8,20 @@ use covey_state::registry::{FeatureKind, Lineage, ModelVersion, SignatureField, 
 use fail::FailScenario;
 use futures::poll;
 use tokio::sync::Notify;
+use covey_runtime::context::ComputePool;
+use covey_runtime::metrics::Metrics;
+use covey_registry::scorer::Scorer;
 
 use super::*;
-use crate::context::ComputePool;
-use crate::metrics::Metrics;
-use crate::scorer::Scorer;
-use crate::serving::pace::Pace;
+use crate::pace::Pace;
 
-pub(in crate::serving) const REGRESSION: &[u8] =
-    include_bytes!("../../../../formats/tests/data/lightgbm/regression.txt");
-const CLASSES: &[u8] = include_bytes!("../../../../formats/tests/data/lightgbm/multiclass.txt");
-const LINEAR: &[u8] = include_bytes!("../../../../formats/tests/data/onnx/linear_regression.onnx");
+pub(crate) const REGRESSION: &[u8] =
+    include_bytes!("../../../../data/formats/tests/data/lightgbm/regression.txt");
+const CLASSES: &[u8] = include_bytes!("../../../../data/formats/tests/data/lightgbm/multiclass.txt");
+const LINEAR: &[u8] = include_bytes!("../../../../data/formats/tests/data/onnx/linear_regression.onnx");
 
 /// A model as a deployment serves it.
-pub(in crate::serving) fn loaded(file: &[u8]) -> Loaded {
+pub fn loaded(file: &[u8]) -> Loaded {
     let loaded = untried(file);
     trial::run(&loaded).unwrap();
     loaded

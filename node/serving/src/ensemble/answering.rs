@@ -14,23 +14,23 @@ use covey_state::ensemble::{Choice, Ensemble};
 use covey_state::registry::VersionId;
 use futures::future::try_join_all;
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory;
+use covey_runtime::metrics::Answering;
+use covey_runtime::rows::TableRows;
+use covey_registry::scorer::Answers;
 
 use super::combining::{deal, gather, mean};
 use super::team::{Part, Team};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::memory;
-use crate::metrics::Answering;
-use crate::rows::TableRows;
-use crate::scorer::Answers;
-use crate::serving::fitting::{check_version, fit_by_name};
-use crate::serving::prepared::{self, INPUT_BYTES, PREDICTING};
-use crate::serving::query::{PredictQuery, Prediction};
-use crate::serving::question::Question;
-use crate::serving::replica_table::{ReplicaTable, ServedDeployment};
-use crate::serving::seat::{Seat, replica_of};
-use crate::serving::{inputs, judge, unanswered};
+use crate::fitting::{check_version, fit_by_name};
+use crate::prepared::{self, INPUT_BYTES, PREDICTING};
+use crate::query::{PredictQuery, Prediction};
+use crate::question::Question;
+use crate::replica_table::{ReplicaTable, ServedDeployment};
+use crate::seat::{Seat, replica_of};
+use crate::{inputs, judge, unanswered};
 
 /// A request to a team.
 struct Asked<'a> {
@@ -57,7 +57,7 @@ struct Answered {
 }
 
 /// Answers on this node, or fails as a single replica would.
-pub(in crate::serving) async fn answer(
+pub async fn answer(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,

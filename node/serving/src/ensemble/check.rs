@@ -5,18 +5,18 @@ use covey_state::deployment::Deployment;
 use covey_state::ensemble::{Ensemble, Fallback, Member};
 use covey_state::plan::check_deployment;
 use covey_state::registry::ModelVersion;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_registry::registry;
+use covey_runtime::rows::{TableRows, quoted};
+use covey_runtime::service_plan::ServicePlan;
 
 use super::team::{Meaning, check_meanings, fitted};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::registry;
-use crate::rows::{TableRows, quoted};
-use crate::service_plan::ServicePlan;
-use crate::serving::pinned::{Pinned, resolve};
+use crate::pinned::{Pinned, resolve};
 
 /// Refuses an ensemble whose models do not fit together. The error names the field.
-pub(in crate::serving) async fn check(
+pub async fn check(
     context: &Context,
     caller: &Caller,
     spec: &Deployment,
@@ -126,7 +126,7 @@ fn needs(context: &Context, version: &ModelVersion) -> Result<Vec<String>, Failu
 }
 
 /// The version that a deployment shows to clients: what all of its models read together. `own` is the version of its own model.
-pub(in crate::serving) async fn described(
+pub async fn described(
     context: &Context,
     caller: &Caller,
     spec: &Deployment,

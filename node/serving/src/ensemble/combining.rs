@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use covey_state::Value;
 use covey_state::ensemble::{Case, Member};
-
-use crate::scorer::{Answers, greatest};
+use covey_registry::scorer::{Answers, greatest};
 
 /// For each model the rows that it answers, by their values of a feature. A model has the position of its first case, from 1; the
 /// deployment's `own` is 0.
@@ -31,7 +30,7 @@ pub(super) fn deal(values: &[Value], cases: &[Case], own: &Member) -> BTreeMap<u
 }
 
 /// The answers for all `rows` rows, of which each model has answered some. A row has `width` answers if there are several.
-pub(in crate::serving) fn gather<'a>(
+pub(crate) fn gather<'a>(
     (rows, width): (usize, usize),
     parts: impl Iterator<Item = (&'a [usize], &'a Answers)>,
 ) -> Answers {

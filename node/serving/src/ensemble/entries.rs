@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use covey_state::deployment::{Deployment, DeploymentRecord};
 use covey_state::ensemble::Member;
+use covey_runtime::control::ControlState;
 
 use super::team::Lineup;
-use crate::control::ControlState;
-use crate::serving::replica_table::ReplicaTable;
+use crate::replica_table::ReplicaTable;
 
 /// The entry of a model of this deployment. That of its own model is the deployment itself.
 pub(super) fn entry(spec: &Deployment, member: &Member) -> String {
@@ -21,17 +21,17 @@ pub(super) fn entry(spec: &Deployment, member: &Member) -> String {
 }
 
 /// The entry of a model beside this deployment.
-pub(in crate::serving) fn beside(deployment: &str, member: &Member) -> String {
+pub fn beside(deployment: &str, member: &Member) -> String {
     format!("{deployment}/{member}")
 }
 
 /// The deployment to which an entry belongs.
-pub(in crate::serving) fn deployment_of(entry: &str) -> &str {
+pub(crate) fn deployment_of(entry: &str) -> &str {
     entry.split('/').next().unwrap_or(entry)
 }
 
 /// The declared deployment to which an entry belongs; `None` if there is no such entry.
-pub(in crate::serving) fn declared<'a>(
+pub fn declared<'a>(
     catalog: &'a ControlState,
     name: &str,
 ) -> Option<&'a DeploymentRecord> {
@@ -42,7 +42,7 @@ pub(in crate::serving) fn declared<'a>(
 
 /// The entries that this node should have besides the deployments, each as a deployment of its model. Those of a team or a new version
 /// that still answers are among them.
-pub(in crate::serving) fn records(
+pub fn records(
     catalog: &ControlState,
     replica_table: &ReplicaTable,
 ) -> BTreeMap<String, DeploymentRecord> {

@@ -10,15 +10,15 @@ use covey_proto::v1;
 use covey_state::ensemble::Fallback;
 use tokio::time::{Instant, timeout_at};
 use tonic::Code;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
 use super::deployment_of;
 use super::entries::entry;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::serving::query::PredictQuery;
-use crate::serving::replica_table::ReplicaTable;
-use crate::serving::route::{self, PATIENCE, ROUND_PAUSE};
+use crate::query::PredictQuery;
+use crate::replica_table::ReplicaTable;
+use crate::route::{self, PATIENCE, ROUND_PAUSE};
 
 /// The part of the remaining time that is kept for the fallback.
 const KEPT_PART: u32 = 4;
@@ -26,7 +26,7 @@ const KEPT_PART: u32 = 4;
 const KEPT_MAX: Duration = Duration::from_millis(100);
 
 /// Predicts with a replica on any node, or with the fallback of the deployment.
-pub(in crate::serving) async fn predict(
+pub async fn predict(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,
@@ -72,7 +72,7 @@ pub(in crate::serving) async fn predict(
 }
 
 /// Whether a fallback stands in for the model of this replica table entry.
-pub(in crate::serving) fn has_fallback(context: &Context, name: &str) -> bool {
+pub(crate) fn has_fallback(context: &Context, name: &str) -> bool {
     let catalog = context.control.current();
     catalog
         .deployments

@@ -6,21 +6,21 @@ use covey_ml::Output;
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::ensemble::{Choice, Ensemble, Member};
 use covey_state::registry::ModelVersion;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_runtime::metrics::Meter;
+use covey_registry::scorer::Scorer;
+use covey_runtime::service_plan::ServicePlan;
 
 use super::entries::entry;
 use super::reading;
-use crate::control::ControlState;
-use crate::error::Failure;
-use crate::metrics::Meter;
-use crate::scorer::Scorer;
-use crate::service_plan::ServicePlan;
-use crate::serving::loaded::Loaded;
-use crate::serving::replica_table::{ReplicaTable, Served, ServedDeployment};
-use crate::serving::rollout::Split;
+use crate::loaded::Loaded;
+use crate::replica_table::{ReplicaTable, Served, ServedDeployment};
+use crate::rollout::Split;
 
 /// Models that are loaded and fit together.
 #[derive(Debug)]
-pub(in crate::serving) struct Team {
+pub struct Team {
     /// The declaration that they fulfil.
     pub(super) spec: Deployment,
     /// The deployment's own model first, then the members in the order of the ensemble.
@@ -42,7 +42,7 @@ pub(super) struct Part {
 
 /// Who answers the requests of a deployment on this node.
 #[derive(Debug, Clone)]
-pub(in crate::serving) enum Who {
+pub enum Who {
     /// Its own model.
     Own,
     /// This version of its own model, until the models of a new declaration can answer.
@@ -57,7 +57,7 @@ pub(in crate::serving) enum Who {
 
 /// Who answers, and since which declaration.
 #[derive(Debug)]
-pub(in crate::serving) struct Lineup(Mutex<State>);
+pub struct Lineup(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
@@ -70,7 +70,7 @@ struct State {
 
 impl Lineup {
     /// The lineup of a deployment that is new on this node.
-    pub(in crate::serving) fn new(spec: &Deployment) -> Self {
+    pub fn new(spec: &Deployment) -> Self {
         let who = match wanted(spec) {
             Some(_) => Who::Nobody(String::new()),
             None => Who::Own,
@@ -83,7 +83,7 @@ impl Lineup {
     }
 
     /// Who answers.
-    pub(in crate::serving) fn who(&self) -> Who {
+    pub(crate) fn who(&self) -> Who {
         self.state().who.clone()
     }
 
@@ -96,7 +96,7 @@ impl Lineup {
     }
 
     /// How a rollout divides the requests, if there is one.
-    pub(in crate::serving) fn split(&self) -> Option<Arc<Split>> {
+    pub fn split(&self) -> Option<Arc<Split>> {
         match &self.state().who {
             Who::Rollout(split) => Some(Arc::clone(split)),
             Who::Own | Who::Before(_) | Who::Nobody(_) | Who::Team(_) => None,
@@ -104,7 +104,7 @@ impl Lineup {
     }
 
     /// Has the requests that its own model answers divided like this, or no longer.
-    pub(in crate::serving) fn divide(&self, split: Option<Arc<Split>>) {
+    pub(crate) fn divide(&self, split: Option<Arc<Split>>) {
         let who = &mut self.state().who;
         if let Who::Own | Who::Rollout(_) = who {
             *who = split.map_or(Who::Own, Who::Rollout);
@@ -112,7 +112,7 @@ impl Lineup {
     }
 
     /// The version of the deployment's own model that answers, if that need not be the one that was loaded last.
-    pub(in crate::serving) fn answering(&self) -> Option<Served> {
+    pub(crate) fn answering(&self) -> Option<Served> {
         match &self.state().who {
             Who::Own | Who::Nobody(_) | Who::Rollout(_) => None,
             Who::Before(served) => Some(served.clone()),
@@ -124,7 +124,7 @@ impl Lineup {
     }
 
     /// The revision that is fulfilled, whether anybody answers, and what the present declaration lacks.
-    pub(in crate::serving) fn report(&self) -> (u64, bool, String) {
+    pub fn report(&self) -> (u64, bool, String) {
         let state = self.state();
         let is_answering = !matches!(state.who, Who::Nobody(_));
         (state.revision, is_answering, state.lacking.clone())
@@ -164,7 +164,7 @@ fn wanted(spec: &Deployment) -> Option<&Ensemble> {
 }
 
 /// Lets the models of the present declaration answer, if all are loaded and fit together.
-pub(in crate::serving) fn renew(
+pub fn renew(
     catalog: &ControlState,
     replica_table: &ReplicaTable,
     (local, record): (&ServedDeployment, &DeploymentRecord),
@@ -254,14 +254,14 @@ pub(super) fn fitted(
 
 /// What the answers of a model mean.
 #[derive(Debug, Clone, PartialEq)]
-pub(in crate::serving) struct Meaning {
+pub struct Meaning {
     pub(super) output: Output,
     pub(super) outputs: Vec<String>,
     pub(super) classes: bool,
 }
 
 impl Meaning {
-    pub(in crate::serving) fn of(model: &Scorer) -> Self {
+    pub fn of(model: &Scorer) -> Self {
         Self {
             output: model.output(),
             outputs: model.outputs().to_vec(),
@@ -270,7 +270,7 @@ impl Meaning {
     }
 
     /// The meaning for people.
-    pub(in crate::serving) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let output = match (self.classes, self.output) {
             (true, _) => "the probabilities of classes",
             (false, Output::Probability) => "a probability",

@@ -1,13 +1,13 @@
 //! Tests that nothing keeps a version that is no longer served.
 
 use covey_state::deployment::Target;
+use covey_runtime::metrics::Metrics;
 
 use super::*;
-use crate::metrics::Metrics;
-use crate::serving::call::tests::{REGRESSION, loaded};
+use crate::call::tests::{REGRESSION, loaded};
 
 /// A deployment of version 3 of the model `m`.
-pub(in crate::serving) fn live() -> Deployment {
+pub fn live() -> Deployment {
     Deployment {
         name: "live".to_owned(),
         model: "m".to_owned(),

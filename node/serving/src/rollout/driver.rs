@@ -9,13 +9,13 @@ use covey_state::rollout::{Progress, RolloutChange, Verdict, judge};
 use covey_state::{Command, GroupId, Rejection};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_registry::registry;
 
 use super::evidence::gather;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::registry;
-use crate::serving::ask_reports;
+use crate::ask_reports;
 
 /// How often the rollouts are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -23,10 +23,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const LOOK_WITHIN: Duration = Duration::from_secs(5);
 
 /// The actor type.
-pub(in crate::serving) struct Driver;
+pub struct Driver;
 
 /// The message that triggers a look at all rollouts.
-pub(in crate::serving) struct Look;
+pub struct Look;
 
 impl Actor for Driver {
     type Msg = Look;

@@ -5,18 +5,17 @@ use covey_proto::node::v1::deployment_replicas::Tried;
 use covey_proto::v1;
 use covey_state::deployment::DeploymentRecord;
 use covey_state::rollout::{Current, Evidence, Quality, Verdict, WHOLE, judge};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::drift;
-use crate::error::{Failure, chain};
-use crate::serving::Reports;
+use crate::Reports;
 
 /// The longest reason of a node that is told on, in bytes.
 const FAULT_BYTES_MAX: usize = 1_000;
 
 /// How the rollouts of a deployment stand; `None` if it has none.
-pub(in crate::serving) async fn status(
+pub async fn status(
     context: &Context,
     caller: &Caller,
     record: &DeploymentRecord,
@@ -63,7 +62,7 @@ pub(super) async fn gather(
     if !is_labelled(current) {
         return Ok(counted);
     }
-    let windows = drift::performance(context, caller, &record.spec.name).await?;
+    let windows = covey_drift::performance(context, caller, &record.spec.name).await?;
     let versions = (current.version, progress.stable);
     Ok(Evidence {
         quality: quality(&windows, &record.spec.model, versions),
@@ -150,7 +149,7 @@ mod tests {
     use covey_state::NodeId;
 
     use super::*;
-    use crate::serving::replica_table::tests::live;
+    use crate::replica_table::tests::live;
 
     fn record(placement: &[u64]) -> DeploymentRecord {
         DeploymentRecord {

@@ -11,21 +11,21 @@ use covey_ml::Output;
 use covey_proto::node::v1::deployment_replicas::Tried;
 use covey_state::rollout::WHOLE;
 use tokio::time::Instant;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::consistency::Freshness;
+use covey_runtime::rows::TableRows;
+use covey_registry::scorer::Scorer;
 
 use super::split::Split;
 use super::{Asked, Side};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features::consistency::Freshness;
-use crate::rows::TableRows;
-use crate::scorer::Scorer;
-use crate::serving::fitting::fit;
-use crate::serving::prepared::prepare;
-use crate::serving::query::{PredictQuery, Prediction};
-use crate::serving::question::{Answered, Question};
-use crate::serving::replica_table::ServedDeployment;
-use crate::serving::seat::Seat;
+use crate::fitting::fit;
+use crate::prepared::prepare;
+use crate::query::{PredictQuery, Prediction};
+use crate::question::{Answered, Question};
+use crate::replica_table::ServedDeployment;
+use crate::seat::Seat;
 
 /// The most time that the other version gets, if the request had more.
 const AGAIN_WITHIN: Duration = Duration::from_secs(5);

@@ -12,16 +12,16 @@ use covey_state::deployment::DeploymentRecord;
 use covey_state::ensemble::Member;
 use covey_state::rollout::{Current, is_chosen};
 use tokio::time::Instant;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::service_plan::ServicePlan;
 
 use super::Side;
 use super::pair::{Counts, Pair};
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::service_plan::ServicePlan;
-use crate::serving::ensemble::{Meaning, beside, deployment_of};
-use crate::serving::loaded::Loaded;
-use crate::serving::query::PredictQuery;
-use crate::serving::replica_table::{ReplicaTable, ServedDeployment};
+use crate::ensemble::{Meaning, beside, deployment_of};
+use crate::loaded::Loaded;
+use crate::query::PredictQuery;
+use crate::replica_table::{ReplicaTable, ServedDeployment};
 
 /// The pause between two requests that both versions are asked: a few hundred a second tell as much as all of them.
 const PAIR_PAUSE: Duration = Duration::from_millis(2);
@@ -29,9 +29,9 @@ const PAIR_PAUSE: Duration = Duration::from_millis(2);
 const PAIRS_MAX: u32 = 16;
 
 /// Two versions, and the rows that each of them answers.
-pub(in crate::serving) struct Split {
+pub struct Split {
     /// The new version.
-    pub(in crate::serving) member: Member,
+    pub member: Member,
     /// Its entry in the replica table.
     entry: String,
     candidate: Arc<ServedDeployment>,
@@ -55,7 +55,7 @@ impl fmt::Debug for Split {
 }
 
 /// Brings the division of a deployment's requests to what the log says.
-pub(in crate::serving) fn renew(
+pub fn renew(
     context: &Context,
     replica_table: &ReplicaTable,
     (local, record): (&ServedDeployment, &DeploymentRecord),
@@ -152,7 +152,7 @@ impl Split {
     }
 
     /// The new version.
-    pub(in crate::serving) fn candidate(&self) -> &ServedDeployment {
+    pub(crate) fn candidate(&self) -> &ServedDeployment {
         &self.candidate
     }
 
@@ -195,7 +195,7 @@ impl Split {
     }
 
     /// What this node knows of the new version. `own` is the deployment itself.
-    pub(in crate::serving) fn report(&self, own: &ServedDeployment) -> Tried {
+    pub fn report(&self, own: &ServedDeployment) -> Tried {
         let (rollout, step) = self.at;
         Tried {
             rollout,

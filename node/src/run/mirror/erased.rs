@@ -8,8 +8,8 @@ use std::ops::ControlFlow;
 use covey_state::clock::GroupClock;
 use covey_state::erasure::files;
 use covey_state::{Digest, Key, StateReader as _};
+use covey_runtime::group_client::same_kind;
 
-use crate::group_client::same_kind;
 use crate::run::node::Opened;
 
 /// Cleans the stores if a group has erased something since they were last cleaned.

@@ -5,8 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
-
-use crate::identity::{MIRROR, replace};
+use covey_runtime::identity::{MIRROR, replace};
 
 /// Whom a mirror follows, and how far it has come.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -10,11 +10,11 @@ use covey_state::tracking::{
     RunStatus, RunUpdate, TrackingCommand,
 };
 use covey_state::{Digest, Key, Record, Rejection, Timestamp};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::tracking::{ask, short_id};
+use crate::{ask, short_id};
 
 /// The tag that names the run that another one is a part of, as clients of MLflow set it.
 const PARENT: &str = "mlflow.parentRunId";

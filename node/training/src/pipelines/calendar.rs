@@ -6,8 +6,7 @@ use covey_state::Timestamp;
 use covey_state::schedule::{Cron, Schedule};
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
-
-use crate::error::Failure;
+use covey_runtime::error::Failure;
 
 /// Refuses a schedule that means nothing. The error names the field.
 pub(super) fn check(schedule: &Schedule) -> Result<(), Failure> {

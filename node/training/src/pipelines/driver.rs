@@ -7,13 +7,13 @@ use covey_cluster::Consistency;
 use covey_state::pipeline::Pipeline;
 use covey_state::{GroupId, Key, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::chain;
+use covey_runtime::group_client::{LedGroups, same_kind};
 
 use super::calendar;
 use super::run::{GoOn, Runner, Running};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::chain;
-use crate::group_client::{LedGroups, same_kind};
 
 /// How often the groups are checked for open runs.
 const LOOK_EVERY: Duration = Duration::from_millis(200);

@@ -6,8 +6,7 @@
 use covey_state::Timestamp;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::pipeline::Pipeline;
-
-use crate::error::Failure;
+use covey_runtime::error::Failure;
 
 /// The data sets of a run.
 #[derive(Debug, Clone, PartialEq)]

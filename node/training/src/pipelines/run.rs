@@ -10,13 +10,13 @@ use covey_state::registry::ModelVersion;
 use covey_state::{Command, Rejection};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Duration;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_registry::registry::{self, AliasChange};
 
 use super::{deterministic_caller, gate, ranges, seen};
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::{Failure, chain};
-use crate::registry::{self, AliasChange};
-use crate::{features, programs, training};
+use crate::programs;
 
 /// How often the state of a running training job is checked.
 const JOB_LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -131,13 +131,13 @@ impl Running {
         let caller = self.caller(run, "training set");
         let sets = self.sets(run, &caller).await?;
         let dataset =
-            features::dataset::build(&self.context, &caller, sets.training, &|_| false, |_, _| {}).await?;
+            covey_features::dataset::build(&self.context, &caller, sets.training, &|_| false, |_, _| {}).await?;
         // No client waits for a pipeline run, so its warnings go only to the log.
-        features::dataset::null_features::warnings(&self.context, &dataset, &pipeline.exclude).await;
+        covey_features::dataset::null_features::warnings(&self.context, &dataset, &pipeline.exclude).await;
         let job = format!("{}-{}", pipeline.name, run.number);
         let (caller, spec) = (self.caller(run, "job"), job_of(pipeline, dataset.version));
         match spec.is_training() {
-            true => training::submit(&self.context, &caller, &job, spec).await?,
+            true => crate::submit(&self.context, &caller, &job, spec).await?,
             false => programs::enter(&self.context, &caller, (&job, spec), true).await?,
         };
         Ok(Step::Enter(Stage::Training {
@@ -149,7 +149,7 @@ impl Running {
     /// Waits for the training job, and builds the hold-out set.
     async fn train(&self, run: &PipelineRun, job: &str) -> Result<Step, Failure> {
         let Job { state, epoch, .. } =
-            training::job(&self.context, &Caller::internal("pipeline"), job).await?;
+            crate::job(&self.context, &Caller::internal("pipeline"), job).await?;
         let candidate = match state {
             JobState::Pending | JobState::Running => return Ok(Step::Wait),
             JobState::Succeeded { version: 0 } => {
@@ -171,7 +171,7 @@ impl Running {
         let caller = self.caller(run, "hold-out set");
         let sets = self.sets(run, &caller).await?;
         let holdout =
-            features::dataset::build(&self.context, &caller, sets.holdout, &|_| false, |_, _| {}).await?;
+            covey_features::dataset::build(&self.context, &caller, sets.holdout, &|_| false, |_, _| {}).await?;
         Ok(Step::Enter(Stage::Gate {
             dataset_version: holdout.version,
             candidate,
@@ -183,7 +183,7 @@ impl Running {
         let pipeline = &run.pipeline;
         let caller = self.caller(run, "promotion");
         let name = format!("{}-holdout", pipeline.dataset);
-        let holdout = features::dataset::manifest(&self.context, &caller, &name, Some(holdout)).await?;
+        let holdout = covey_features::dataset::manifest(&self.context, &caller, &name, Some(holdout)).await?;
         let champion = self.champion(&caller, run, candidate).await?;
         let version =
             async |number: u64| registry::version(&self.context, &caller, &pipeline.model, number).await;
@@ -199,7 +199,7 @@ impl Running {
             return Ok(failed(&nothing_unseen(pipeline, (candidate, champion), &holdout)));
         }
         let measure = async |version: &ModelVersion| {
-            training::evaluate(&self.context, version, &holdout, rows.clone()).await
+            crate::evaluate(&self.context, version, &holdout, rows.clone()).await
         };
         let of_candidate = measure(&version(candidate).await?).await?;
         let of_champion = match &champion_version {
@@ -256,7 +256,7 @@ impl Running {
 
     /// The data sets of the run, with the same specification as the newest version of the pipeline's dataset.
     async fn sets(&self, run: &PipelineRun, caller: &Caller) -> Result<ranges::Sets, Failure> {
-        let newest = features::dataset::manifest(&self.context, caller, &run.pipeline.dataset, None).await?;
+        let newest = covey_features::dataset::manifest(&self.context, caller, &run.pipeline.dataset, None).await?;
         ranges::sets(&run.pipeline, &newest.spec, run.as_of)
     }
 

@@ -5,13 +5,10 @@ use std::ops::Range;
 
 use covey_state::dataset::DatasetManifest;
 use covey_state::registry::ModelVersion;
-
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::error::Failure;
-use crate::features;
-use crate::features::frames::DatasetFile;
-use crate::training;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_features::frames::DatasetFile;
 
 /// The rows of `holdout` outside the time range of the champion's training set. These are all rows if that range is unknown,
 /// because the version was trained elsewhere or its training set was deleted.
@@ -25,7 +22,7 @@ pub(super) async fn unseen(
     let Some((name, version)) = &champion.spec.lineage.dataset else {
         return Ok(all);
     };
-    let trained_on = match features::dataset::manifest(context, caller, name, Some(*version)).await {
+    let trained_on = match covey_features::dataset::manifest(context, caller, name, Some(*version)).await {
         Err(Failure::NotFound { .. }) => return Ok(all),
         trained_on => trained_on?,
     };
@@ -35,7 +32,7 @@ pub(super) async fn unseen(
     if seen.1 < held.0 || held.1 < seen.0 {
         return Ok(all);
     }
-    let times = training::column(context, holdout, training::time_column(&holdout.spec)).await?;
+    let times = crate::column(context, holdout, crate::time_column(&holdout.spec)).await?;
     Ok(outside(&times, seen))
 }
 
@@ -58,7 +55,7 @@ fn outside(times: &[f64], (first, last): (i64, i64)) -> Range<u64> {
 /// The first and the last time of a training set, according to the statistics in its file.
 async fn span(context: &Context, dataset: &DatasetManifest) -> Result<Option<(i64, i64)>, Failure> {
     let file = context.artifacts.stored(&dataset.artifact).await?;
-    let column = training::time_column(&dataset.spec).to_owned();
+    let column = crate::time_column(&dataset.spec).to_owned();
     let look = move || DatasetFile::open(file).map(|file| file.span(&column));
     context.compute.run(look).await
 }

@@ -12,13 +12,13 @@ use covey_state::program::{LEASE_MICROS, Network, Program};
 use covey_state::window::window_text;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
+use covey_runtime::error::{Failure, chain};
+use covey_registry::external::{JobProcess, Way};
+use covey_registry::registry::external::FOLDER;
 
 use super::log::Log;
 use super::token;
-use crate::error::{Failure, chain};
-use crate::external::{JobProcess, Way};
-use crate::registry::external::FOLDER;
-use crate::training::Claim;
+use crate::Claim;
 
 /// How often a job is begun before it is given up. A program that fails is not begun again; one whose node is lost is.
 const ATTEMPTS_MAX: u64 = 10;

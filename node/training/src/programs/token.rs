@@ -8,13 +8,13 @@ use covey_state::job::Job;
 use covey_state::program::Program;
 use covey_state::window::MINUTE;
 use covey_state::{Command, Digest, GroupId, Key, Record};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::declared::wait_until_known;
+use covey_runtime::error::Failure;
 
 use super::RUNNER;
-use crate::caller::Caller;
-use crate::context::Context;
-use crate::control::ControlState;
-use crate::declared::wait_until_known;
-use crate::error::Failure;
 
 /// How much longer than the time of its program a token lives, in microseconds.
 const SPARE_MICROS: i64 = MINUTE;
@@ -22,7 +22,7 @@ const SPARE_MICROS: i64 = MINUTE;
 const DIGITS: usize = 32;
 
 /// The name of the token of a job's attempt, and so of whoever makes the program's requests.
-pub(crate) fn name(job: &str, epoch: u64) -> String {
+pub fn name(job: &str, epoch: u64) -> String {
     let digits = Digest::of(job.as_bytes()).to_string();
     format!("job-{}-{epoch}", &digits[..DIGITS])
 }

@@ -13,7 +13,7 @@ use crate::tracking::{Experiment, Run, RunPart};
 /// The most parts of a run that one entry deletes.
 const PARTS_PER_REQUEST: usize = 500;
 
-/// Deletes an experiment that has been deleted since `since`. Its runs follow: see `node/src/tracking/sweep.rs`.
+/// Deletes an experiment that has been deleted since `since`. Its runs follow: see `node/tracking/src/sweep.rs`.
 pub(in crate::plan) fn forget_experiment(
     draft: &mut Draft<'_>,
     id: u64,

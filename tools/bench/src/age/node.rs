@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use tokio::process::{Child, Command};
+use covey_demo::{Fleet, settled};
 
-use crate::bench::failover::load::declare;
-use crate::demo::{Fleet, settled};
+use crate::failover::load::declare;
 
 /// The path at which Debian installs the library that moves a process's clock, below `/usr/lib/<architecture>`.
 const FAKETIME: &str = "faketime/libfaketimeMT.so.1";

@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use covey_client::Client;
 use tokio::task::JoinSet;
 
-use crate::bench::failover::load::rows;
-use crate::bench::percentile;
-use crate::bench::process::connect;
+use crate::failover::load::rows;
+use crate::percentile;
+use crate::process::connect;
 
 /// Clients, and the connections that they share.
 const CLIENTS: usize = 64;

@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::bench::percentile;
+use crate::percentile;
 
 /// Keys that are written and read.
 const KEYS: u64 = 10_000;

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use uuid::Uuid;
 
-use crate::bench::process::use_of;
+use crate::process::use_of;
 
 /// Nodes of a cluster.
 pub(super) const NODES: usize = 3;

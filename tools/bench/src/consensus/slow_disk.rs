@@ -12,7 +12,7 @@ use tonic::transport::Endpoint;
 
 use super::load::Clients;
 use super::servers::{Servers, System};
-use crate::bench::outcomes::Outcomes;
+use crate::outcomes::Outcomes;
 
 /// The duration of each sync. A vote needs the syncs of two nodes, so a much larger value would leave no time for elections.
 const SYNC: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs the benchmark and returns the results by name.
-pub(in crate::bench) async fn measure() -> Result<Vec<(&'static str, f64)>> {
+pub async fn measure() -> Result<Vec<(&'static str, f64)>> {
     let folder = tempfile::tempdir()?;
     let slow = ["--sync-takes-ms".to_owned(), SYNC.as_millis().to_string()];
     let mut servers = Servers::start_with(System::Covey { groups: 8 }, folder.path(), &slow)?;

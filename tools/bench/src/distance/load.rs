@@ -9,11 +9,11 @@ use covey_proto::v1;
 use futures::future::try_join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use covey_demo::{DemoCluster, Fleet};
 
-use crate::bench::failover::load::{entity_of_group, rows};
-use crate::bench::percentile;
-use crate::bench::process::connect;
-use crate::demo::{DemoCluster, Fleet};
+use crate::failover::load::{entity_of_group, rows};
+use crate::percentile;
+use crate::process::connect;
 
 /// Clients that push large rows concurrently.
 const WRITERS: usize = 16;

@@ -12,19 +12,18 @@ use covey_state::slot::Span;
 use futures::future::try_join_all;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
-
-use crate::demo::Fleet;
+use covey_demo::Fleet;
 use covey_client::{Client, TableBuilder};
 
 /// The name of the view that is written.
-pub(in crate::bench) const VIEW: &str = "items";
+pub(crate) const VIEW: &str = "items";
 /// Clients that write concurrently.
 const WRITERS: usize = 8;
 /// Limit of keys that are tried to find one that belongs to a given group.
 const KEYS_TRIED: u32 = 100_000;
 
 /// Declares the entity, the view, and a service of the view's name.
-pub(in crate::bench) async fn declare(fleet: &Fleet) -> Result<()> {
+pub(crate) async fn declare(fleet: &Fleet) -> Result<()> {
     let request = v1::ApplyCatalogRequest {
         entities: vec![v1::Entity {
             name: "item".to_owned(),
@@ -62,25 +61,25 @@ pub(in crate::bench) async fn declare(fleet: &Fleet) -> Result<()> {
 }
 
 /// A key that belongs to the group, if one is found.
-pub(in crate::bench) fn entity_of_group(group: u64, groups: u64) -> Option<String> {
+pub(crate) fn entity_of_group(group: u64, groups: u64) -> Option<String> {
     (0..KEYS_TRIED)
         .map(item)
         .find(|key| falls_into(key, group, groups))
 }
 
 /// The key with this number.
-pub(in crate::bench) fn item(number: u32) -> String {
+pub(crate) fn item(number: u32) -> String {
     format!("item-{number}")
 }
 
 /// Whether a key belongs to the group.
-pub(in crate::bench) fn falls_into(key: &str, group: u64, groups: u64) -> bool {
+pub(crate) fn falls_into(key: &str, group: u64, groups: u64) -> bool {
     let entity = EntityKey(vec![KeyPart::String(key.to_owned())]);
     Span::initial(groups).group_of_entity(&entity) == GroupId::new(group)
 }
 
 /// A request that writes one row per key, all with the same value.
-pub(in crate::bench) fn rows(keys: &[String], value: &str) -> v1::PushRequest {
+pub fn rows(keys: &[String], value: &str) -> v1::PushRequest {
     let now = micros_now();
     let table = TableBuilder::default()
         .texts("item", keys.iter().map(String::as_str))
@@ -102,7 +101,7 @@ fn micros_now() -> i64 {
 }
 
 /// Writes one row, through any node that accepts it.
-pub(in crate::bench) async fn push_one(fleet: &Fleet, key: &str, value: &str) -> Result<()> {
+pub(crate) async fn push_one(fleet: &Fleet, key: &str, value: &str) -> Result<()> {
     let request = rows(&[key.to_owned()], value);
     let reply = fleet.ask(|connection| {
         let request = request.clone();

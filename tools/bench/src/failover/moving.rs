@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use covey_demo::{DemoCluster, settled};
 
 use super::load::{Load, rows};
 use super::{NODES, groups_of};
-use crate::bench::process::{forget_peak, use_of};
-use crate::demo::{DemoCluster, settled};
+use crate::process::{forget_peak, use_of};
 
 /// How long the writers run before the change; the throughput of this time is the baseline.
 const BEFORE: Duration = Duration::from_secs(5);

@@ -6,9 +6,9 @@ use anyhow::Result;
 use serde::Deserialize;
 
 use super::numbers::{COLUMNS, ENTITIES, name, of};
-use crate::bench::serving::feast::FeastServer;
-use crate::bench::serving::http::Http;
-use crate::bench::serving::target::ONLINE_FEATURES;
+use crate::serving::feast::FeastServer;
+use crate::serving::http::Http;
+use crate::serving::target::ONLINE_FEATURES;
 
 /// Starts Feast with all entities. Returns `None` if it is not installed.
 pub(super) async fn start(root: &Path) -> Result<Option<FeastServer>> {

@@ -11,12 +11,12 @@ use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::value::Kind;
 use covey_state::window::{DAY, HOUR, window_text};
+use covey_demo::command;
 
 use super::load::{Cell, Session};
 use super::store::Store;
 use super::{MANY, TURNS};
-use crate::bench::process;
-use crate::demo::command;
+use crate::process;
 
 /// The moment of reads, in microseconds: 10:07 on the first of February 2024, when no tile begins.
 const READ_AT: i64 = 1_706_782_020_000_000;

@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
+use covey_demo::{DemoCluster, command, example};
 
-use crate::bench::serving::peers::programs;
-use crate::demo::{DemoCluster, command, example};
+use crate::serving::peers::programs;
 
 /// Joins, and compares.
 const PROGRAM: &str = include_str!("join.py");

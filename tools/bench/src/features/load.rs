@@ -12,7 +12,7 @@ use super::growth::WindowReader;
 use super::redis::RedisClient;
 use super::store::{Predictor, Reader};
 use super::{check, numbers};
-use crate::bench::{percentile, process};
+use crate::{percentile, process};
 
 /// How long the clients ask before the measurement.
 const WARM_UP: Duration = Duration::from_millis(300);

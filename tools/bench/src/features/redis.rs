@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::numbers::{COLUMNS, ENTITIES, name, of};
-use crate::bench::serving::peers::Peer;
+use crate::serving::peers::Peer;
 
 /// Time limit for an answer.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);

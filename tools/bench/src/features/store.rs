@@ -9,9 +9,9 @@ use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::serving_client::ServingClient;
 use covey_proto::v1::value::Kind;
+use covey_demo::{Prepared, Vectors, command};
 
 use super::numbers::{COLUMNS, ENTITIES, name, of};
-use crate::demo::{Prepared, Vectors, command};
 
 /// The name of the view and of its service.
 const NUMBERS: &str = "numbers";

@@ -10,11 +10,11 @@ use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, TimestampMicr
 use covey_files::{Others, TableFile, Types, Wanted};
 use covey_state::Value;
 use tokio::sync::{Mutex, mpsc};
+use covey_demo::command;
 
 use super::numbers::{COLUMNS, name, of};
 use super::redis::{Layout, Redis, RedisClient, Sync, Writes};
 use super::store::{Store, WRITTEN};
-use crate::demo::command;
 
 /// Rows of the file, each of another entity.
 const ROWS: u32 = 100_000;

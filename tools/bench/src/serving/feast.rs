@@ -6,11 +6,11 @@ use std::process::Stdio;
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use tokio::process::Command;
+use covey_demo::free_port;
 
 use super::http::Http;
 use super::peers::{Peer, programs};
 use super::target::ONLINE_FEATURES;
-use crate::demo::free_port;
 
 /// Creates the repository and fills the online store.
 const FEAST_STORE: &str = include_str!("feast_store.py");
@@ -22,14 +22,14 @@ const WARM_UP_CONNECTIONS: usize = 64;
 const WARM_UP_ROUNDS: usize = 5;
 
 /// A running feature server and its online store.
-pub(in crate::bench) struct FeastServer {
+pub struct FeastServer {
     server: Peer,
     redis: Peer,
 }
 
 impl FeastServer {
     /// Stores `rows` (CSV, key first) and warms the server up with `request`. Returns `None` if Feast or Redis is not installed.
-    pub(in crate::bench) async fn start(root: &Path, rows: &str, request: &str) -> Result<Option<Self>> {
+    pub async fn start(root: &Path, rows: &str, request: &str) -> Result<Option<Self>> {
         let Some(programs) = programs("feast") else {
             return Ok(None);
         };
@@ -63,17 +63,17 @@ impl FeastServer {
     }
 
     /// The HTTP address of the feature server.
-    pub(in crate::bench) fn address(&self) -> &str {
+    pub fn address(&self) -> &str {
         &self.server.address
     }
 
     /// The processes whose CPU time counts, together with that of their children.
-    pub(in crate::bench) fn process_ids(&self) -> Result<Vec<u32>> {
+    pub(crate) fn process_ids(&self) -> Result<Vec<u32>> {
         Ok(vec![self.server.id()?, self.redis.id()?])
     }
 
     /// Stops the server and Redis.
-    pub(in crate::bench) async fn stop(self) -> Result<()> {
+    pub async fn stop(self) -> Result<()> {
         self.server.stop().await?;
         self.redis.stop().await
     }

@@ -8,14 +8,14 @@ use tokio::time::timeout;
 use super::target::ANSWERS_WITHIN;
 
 /// A connection.
-pub(in crate::bench) struct Http {
+pub struct Http {
     address: String,
     stream: BufReader<TcpStream>,
 }
 
 impl Http {
     /// Connects to an address such as `127.0.0.1:6566`.
-    pub(in crate::bench) async fn connect(address: &str) -> Result<Self> {
+    pub async fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Self {
@@ -25,7 +25,7 @@ impl Http {
     }
 
     /// Sends a JSON object and returns the body of the answer, which must be a success.
-    pub(in crate::bench) async fn post(&mut self, path: &str, body: &str) -> Result<Vec<u8>> {
+    pub(crate) async fn post(&mut self, path: &str, body: &str) -> Result<Vec<u8>> {
         let answered = timeout(ANSWERS_WITHIN, self.exchange(path, body)).await;
         answered.with_context(|| format!("{path} was not answered in time"))?
     }

@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 
 use super::target::{Session, Target};
-use crate::bench::{percentile, process};
+use crate::{percentile, process};
 
 /// How long the clients ask before the measurement.
 const WARM_UP: Duration = Duration::from_millis(300);

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use covey_proto::v1;
+use covey_demo::{DemoCluster, command};
 
 use super::rows;
 use super::target::{BY_INPUTS, BY_KEY, Call, Target};
-use crate::demo::{DemoCluster, command};
 
 /// The node.
 pub(super) struct Node {

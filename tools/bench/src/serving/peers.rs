@@ -12,9 +12,9 @@ use anyhow::{Context, Result, bail};
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
+use covey_demo::free_port;
 
 use super::target::{BY_INPUTS, Call, Target};
-use crate::demo::free_port;
 
 /// Time limit for a server's first answer; Python reads many files at its first start.
 const COMES_UP_WITHIN: Duration = Duration::from_secs(120);
@@ -24,7 +24,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The programs of a peer, or `None`, after saying so, if it is not installed.
-pub(in crate::bench) fn programs(name: &str) -> Option<PathBuf> {
+pub fn programs(name: &str) -> Option<PathBuf> {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let cache = cache.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")))?;
     let programs = cache.join("covey/peers").join(name).join("bin");
@@ -38,9 +38,9 @@ pub(in crate::bench) fn programs(name: &str) -> Option<PathBuf> {
 }
 
 /// A running server.
-pub(in crate::bench) struct Peer {
+pub struct Peer {
     /// Where it listens.
-    pub(in crate::bench) address: String,
+    pub address: String,
     child: Child,
 }
 
@@ -77,7 +77,7 @@ impl Peer {
     }
 
     /// Starts an empty Redis, without persistence unless `options` enable it. Prints a notice and returns `None` if it is not installed.
-    pub(in crate::bench) async fn redis(directory: &Path, options: &[&str]) -> Result<Option<Self>> {
+    pub(crate) async fn redis(directory: &Path, options: &[&str]) -> Result<Option<Self>> {
         let version = Command::new("redis-server").arg("--version").output().await;
         if version.is_err() {
             println!(
@@ -97,7 +97,7 @@ impl Peer {
         Ok(Some(peer))
     }
 
-    pub(in crate::bench) fn spawn(mut command: Command, folder: &Path, port: u16) -> Result<Self> {
+    pub fn spawn(mut command: Command, folder: &Path, port: u16) -> Result<Self> {
         let log = File::create(folder.join("log"))?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.kill_on_drop(true).spawn();
@@ -108,7 +108,7 @@ impl Peer {
     }
 
     /// Waits until this succeeds.
-    pub(in crate::bench) async fn comes_up(&mut self, answers: impl AsyncFn() -> Result<()>) -> Result<()> {
+    pub(crate) async fn comes_up(&mut self, answers: impl AsyncFn() -> Result<()>) -> Result<()> {
         let started = Instant::now();
         while let Err(error) = answers().await {
             if let Some(status) = self.child.try_wait()? {
@@ -124,7 +124,7 @@ impl Peer {
     }
 
     /// Ends the process, which has nothing to keep.
-    pub(in crate::bench) async fn stop(mut self) -> Result<()> {
+    pub async fn stop(mut self) -> Result<()> {
         let id = self.id()?.to_string();
         Command::new("kill").args(["-TERM", &id]).status().await?;
         if tokio::time::timeout(STOP_WITHIN, self.child.wait())
@@ -137,7 +137,7 @@ impl Peer {
     }
 
     /// The process id.
-    pub(in crate::bench) fn id(&self) -> Result<u32> {
+    pub fn id(&self) -> Result<u32> {
         self.child.id().context("a server has ended by itself")
     }
 

@@ -19,7 +19,7 @@ pub(super) const BY_INPUTS: &str = "by_inputs";
 pub(super) const BY_KEY: &str = "by_key";
 
 /// Where Feast's server answers with features.
-pub(in crate::bench) const ONLINE_FEATURES: &str = "/get-online-features";
+pub(crate) const ONLINE_FEATURES: &str = "/get-online-features";
 
 /// Time limit for an answer of any server.
 pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(30);

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::bench::serving::http::Http;
+use crate::serving::http::Http;
 
 /// The metrics of a run, and the points of a batch.
 pub(super) const METRICS: u64 = 10;

@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 
 use super::calls::{Call, Session};
 use super::system::System;
-use crate::bench::percentile;
+use crate::percentile;
 
 /// How long the clients call before the measurement.
 const WARM_UP: Duration = Duration::from_millis(500);

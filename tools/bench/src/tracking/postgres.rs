@@ -9,9 +9,9 @@ use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::process::Command;
+use covey_demo::free_port;
 
-use crate::bench::serving::peers::Peer;
-use crate::demo::free_port;
+use crate::serving::peers::Peer;
 
 /// Where Debian puts the programs of each release.
 const RELEASES: &str = "/usr/lib/postgresql";

@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use anyhow::{Context, Result, ensure};
 use futures::future::try_join_all;
 use tokio::process::Command;
+use covey_demo::{DemoCluster, free_port};
 
 use super::calls::{Call, Session, experiment};
 use super::postgres::Postgres;
-use crate::bench::serving::http::Http;
-use crate::bench::serving::peers::Peer;
-use crate::demo::{DemoCluster, free_port};
+use crate::serving::http::Http;
+use crate::serving::peers::Peer;
 
 /// Makes runs in the database of an MLflow server.
 const FILL: &str = include_str!("fill_mlflow.py");

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Result, ensure};
+use covey_demo::example;
+use covey_demo::flights::{DAY, Sheet};
 
 use super::rows::{INPUTS, Rows};
-use crate::demo::example;
-use crate::demo::flights::{DAY, Sheet};
 
 /// Columns of the flights that are numbers.
 const NUMBERS: [&str; 7] = [

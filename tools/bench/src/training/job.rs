@@ -11,13 +11,13 @@ use anyhow::{Context, Result, ensure};
 use arrow_array::{ArrayRef, Float64Array, RecordBatch, TimestampMicrosecondArray};
 use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame, metrics};
+use covey_demo::{DemoCluster, command};
 
 use super::ours::name;
 use super::rows::{INPUTS, Rows};
 use super::trainer::{Cost, Request, Trainers};
 use super::{BOOSTING, LIGHTGBM, OURS, made};
-use crate::bench::process::{forget_peak, use_of};
-use crate::demo::{DemoCluster, command};
+use crate::process::{forget_peak, use_of};
 
 /// With fewer rows, the test set may have no positive label.
 const ROWS_MIN: usize = 1_000;
@@ -37,7 +37,7 @@ struct Job {
 }
 
 /// Runs the benchmark with this many training rows. Ratios are Covey's time divided by LightGBM's.
-pub(in crate::bench) async fn measure(rows: usize) -> Result<Vec<(String, f64)>> {
+pub async fn measure(rows: usize) -> Result<Vec<(String, f64)>> {
     ensure!(
         rows >= ROWS_MIN,
         "--training-rows must be at least {ROWS_MIN}, but is {rows}"

@@ -17,7 +17,7 @@ use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Model, Partial, Trained, T
 use super::rows::{self, INPUTS, Rows};
 use super::trainer::{ANSWERS, Cost, LEARNT, MEASURED, Request};
 use super::{BOOSTING, CLUSTERING, FOREST};
-use crate::bench::process::{forget_peak, use_of};
+use crate::process::{forget_peak, use_of};
 
 /// The rows of a partition, as nodes divide a training set.
 const PARTITION_ROWS: usize = 8_192;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use covey_files::{Fault, TableFile, Wanted};
 use covey_sources::{Address, DataFile, Folder, Table};
-
-use crate::error::CliError;
+use covey_cli_core::error::CliError;
 
 /// Files with rows, known by their positions.
 #[derive(Debug, Clone)]

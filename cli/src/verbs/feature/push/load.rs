@@ -2,10 +2,10 @@
 
 use covey_client::Client;
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Output, remark};
 
 use super::tally::Tally;
-use crate::error::CliError;
-use crate::output::{Output, remark};
 
 /// An open load.
 pub(super) struct Load<'a> {

@@ -12,9 +12,9 @@ use covey_state::producer::UPLOAD_DIGITS;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use covey_cli_core::error::CliError;
 
 use super::files::Files;
-use crate::error::CliError;
 
 /// Files that are read at the same time.
 const READERS_MAX: usize = 4;

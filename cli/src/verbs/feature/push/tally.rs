@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_proto::v1;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, remark, say, warn};
+use covey_files::{Batch, Place};
 
 use super::Answered;
 use super::reading::Source;
 use crate::consistency::places;
-use crate::error::CliError;
-use crate::output::{Card, Listing, Output, remark, say, warn};
-use covey_files::{Batch, Place};
 
 /// Limit of listed reasons; rows refused for further reasons are only counted.
 const REASONS_LISTED: usize = 20;

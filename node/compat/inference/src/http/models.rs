@@ -11,13 +11,13 @@ use covey_proto::inference::{
     RepositoryModelUnloadRequest,
 };
 use serde_json::{Value as Json, json};
+use covey_http::body::{of_json, reply};
+use covey_http::front::Guard;
+use covey_runtime::caller::Caller;
 
 use super::settings::object;
 use super::{Model, Refused};
-use crate::api::body::{of_json, reply};
-use crate::api::front::Guard;
-use crate::api::inference::InferenceApi;
-use crate::caller::Caller;
+use crate::InferenceApi;
 
 /// The names of all models.
 pub(super) async fn names(State(api): State<InferenceApi>) -> Response {

@@ -9,15 +9,15 @@ use axum::response::Response;
 use covey_proto::convert::inference::json;
 use covey_proto::convert::inference::request::InferRequest;
 use tonic::Status;
+use covey_auth::Sight;
+use covey_http::body::{compressed, receive, reply, text, with_length};
+use covey_http::front::Guard;
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
 
 use super::{Model, Refused};
-use crate::access::Sight;
-use crate::api::body::{compressed, receive, reply, text, with_length};
-use crate::api::front::Guard;
-use crate::api::inference::InferenceApi;
-use crate::api::inference::infer::ELEMENT_BYTES;
-use crate::caller::Caller;
-use crate::error::Failure;
+use crate::InferenceApi;
+use crate::infer::ELEMENT_BYTES;
 
 /// The length of the JSON object in a body that has bytes after it.
 const JSON_LENGTH: HeaderName = HeaderName::from_static("inference-header-content-length");
@@ -145,9 +145,9 @@ fn predictions(request_headers: &HeaderMap, body: Vec<u8>, json_length: Option<u
 #[cfg(test)]
 mod tests {
     use covey_state::Value;
+    use covey_runtime::memory::VALUE_BYTES;
 
     use super::*;
-    use crate::memory::VALUE_BYTES;
 
     #[test]
     fn nearly_empty_rows_and_small_elements_are_paid_for_as_well() {

@@ -8,12 +8,12 @@ use axum::routing::{get, post};
 use axum::{Extension, Router};
 use covey_proto::inference::log_settings_response::setting_value::ParameterChoice;
 use serde_json::{Map, Value as Json, json};
+use covey_http::body::{of_json, receive, reply};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
 
 use super::{Model, Refused};
-use crate::api::body::{of_json, receive, reply};
-use crate::api::inference::{InferenceApi, settings};
-use crate::caller::Caller;
-use crate::error::Failure;
+use crate::{InferenceApi, settings};
 
 /// The largest body with settings. As an object in memory it takes up to a hundred times as much.
 const OBJECT_BYTES_MAX: usize = 64 << 10;

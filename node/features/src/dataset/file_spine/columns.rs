@@ -8,14 +8,14 @@ use covey_state::{DataType, Value};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use parquet::file::reader::ChunkReader;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{self, Lease};
+use covey_runtime::rows::{TableRows, quoted};
+use covey_files::{self, Others, Types, Wanted, cells, own_type};
 
 use super::super::examples::ExampleColumn;
 use super::READING;
-use crate::error::Failure;
-use crate::features::batches::Batches;
-use crate::memory::{self, Lease};
-use crate::rows::{TableRows, quoted};
-use covey_files::{self, Others, Types, Wanted, cells, own_type};
+use crate::batches::Batches;
 
 /// Limit of rows in a file.
 const FILE_ROWS_MAX: usize = 20_000_000;
@@ -201,10 +201,10 @@ mod tests {
     };
     use bytes::Bytes;
     use covey_state::Timestamp;
+    use covey_runtime::memory::{Budget, Holder};
+    use covey_files::encode;
 
     use super::*;
-    use crate::memory::{Budget, Holder};
-    use covey_files::encode;
 
     fn file() -> Bytes {
         let batch = RecordBatch::try_from_iter([

@@ -2,11 +2,11 @@
 
 use covey_state::read::{self, RowStatus};
 use covey_state::{Fault, Row, Value};
+use covey_runtime::memory;
+use covey_runtime::service_plan::FeatureSource;
 
 use super::{FeatureStatus, ViewRead, ViewValues};
-use crate::features::group::Pay;
-use crate::memory;
-use crate::service_plan::FeatureSource;
+use crate::group::Pay;
 
 /// Memory for texts is reserved in steps of this many bytes.
 const PAID_BYTES: u64 = 1 << 20;

@@ -8,25 +8,24 @@ use covey_state::entity::EntityKey;
 use covey_state::read::Moment;
 use covey_state::{Fault, Key, Record, StateReader};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-use crate::service_plan::FeatureSource;
+use covey_runtime::service_plan::FeatureSource;
 
 /// A request for features of one view, for some entities of the group.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct ViewRead {
+pub struct ViewRead {
     /// The view with the schema version to read.
-    pub(crate) view: Arc<InstalledView>,
+    pub view: Arc<InstalledView>,
     /// The features.
-    pub(crate) sources: Arc<[FeatureSource]>,
+    pub sources: Arc<[FeatureSource]>,
     /// The entities, each one once.
-    pub(crate) entities: Vec<EntityKey>,
+    pub entities: Vec<EntityKey>,
     /// For each row the place of its entity, and the time as of which it is read.
-    pub(crate) rows: Vec<(usize, Moment)>,
+    pub rows: Vec<(usize, Moment)>,
 }
 
 impl ViewRead {
     /// A request for rows that name their entities themselves.
-    pub(crate) fn of_rows(
+    pub fn of_rows(
         view: Arc<InstalledView>,
         sources: Arc<[FeatureSource]>,
         rows: Vec<(EntityKey, Moment)>,
@@ -49,7 +48,7 @@ impl ViewRead {
     }
 
     /// The entity of the row at this place.
-    pub(crate) fn entity(&self, row: usize) -> &EntityKey {
+    pub fn entity(&self, row: usize) -> &EntityKey {
         &self.entities[self.rows[row].0]
     }
 
@@ -88,7 +87,7 @@ impl ViewRead {
     }
 
     /// Replaces the schema by the group's own one: the schema from another node lacks fields that later releases have added.
-    pub(in crate::features::group) fn use_schema_of(&mut self, group: &dyn StateReader) -> Result<(), Fault> {
+    pub(in crate::group) fn use_schema_of(&mut self, group: &dyn StateReader) -> Result<(), Fault> {
         let schema = Key::Schema(self.view.id, self.view.schema_version);
         if let Some(Record::View(schema)) = group.get(&schema)? {
             self.view = schema.into();
@@ -118,10 +117,10 @@ impl<'de> Deserialize<'de> for ViewRead {
 #[cfg(test)]
 mod tests {
     use covey_state::Timestamp;
+    use covey_runtime::group_client::{decode, encode};
+    use covey_testkit::sample;
 
     use super::*;
-    use crate::group_client::{decode, encode};
-    use crate::service_plan::sample;
 
     #[test]
     fn its_times_are_as_far_apart_as_the_first_and_the_last_of_all_entities() {

@@ -5,14 +5,14 @@ use covey_ml::Frame;
 use covey_state::ensemble::Choice;
 use covey_state::served::ServedColumn;
 use covey_state::{DataType, Timestamp};
+use covey_drift::{Ingredients, Served};
+use covey_runtime::rows::TableRows;
+use covey_registry::scorer::Answers;
+use covey_runtime::service_plan::ServicePlan;
 
 use super::{Answered, Asked};
-use crate::drift::{self, Ingredients, Served};
-use crate::rows::TableRows;
-use crate::scorer::Answers;
-use crate::service_plan::ServicePlan;
-use crate::serving::ingredients;
-use crate::serving::loaded::Loaded;
+use crate::ingredients;
+use crate::loaded::Loaded;
 
 impl Asked<'_> {
     /// Counts the rows of all models whose answers are part of the answer. If any row has none, there is a reason for each.
@@ -116,13 +116,13 @@ impl Asked<'_> {
             at: &[],
             ids: &[],
             ingredients,
-            window_micros: drift::window_micros_of(&self.context.control.current(), &self.team.spec.name),
+            window_micros: covey_drift::window_micros_of(&self.context.control.current(), &self.team.spec.name),
         }
     }
 
     fn tally(&self, served: &Served<'_>) {
         if self.local.tally.count(served) {
-            drift::flush_soon(self.context, &self.team.spec.name);
+            covey_drift::flush_soon(self.context, &self.team.spec.name);
         }
     }
 

@@ -2,12 +2,12 @@
 
 use covey_state::Timestamp;
 use covey_state::ensemble::{Choice, Weighted};
+use covey_drift::Tallies;
+use covey_runtime::metrics::Metrics;
 
 use super::*;
-use crate::drift::Tallies;
-use crate::metrics::Metrics;
-use crate::serving::call::tests::{REGRESSION, loaded};
-use crate::serving::replica_table::tests::live;
+use crate::call::tests::{REGRESSION, loaded};
+use crate::replica_table::tests::live;
 
 /// A deployment with these other models.
 fn record(ensemble: Option<Ensemble>, revision: u64) -> DeploymentRecord {

@@ -6,7 +6,7 @@ use covey_state::window::{Aggregate, Function, HOUR};
 use covey_state::{DataType, Timestamp, ViewId};
 
 /// The weather at an airport: `wind`, `gust` (nullable), and the mean of `wind` over three hours.
-pub(crate) fn weather() -> InstalledView {
+pub fn weather() -> InstalledView {
     let column = |name: &str, nullable| Column {
         name: name.to_owned(),
         data_type: DataType::Float64,

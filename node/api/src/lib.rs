@@ -1,0 +1,16 @@
+//! Covey's gRPC services and Arrow Flight. Handlers convert messages and call the service crates.
+
+pub mod access;
+pub mod alerting;
+pub mod cluster;
+pub mod definitions;
+pub mod features;
+pub mod flight;
+pub mod monitoring;
+pub mod registry;
+pub mod serving;
+pub mod sources;
+pub mod tracking;
+pub mod training;
+pub mod node_peer;
+pub mod rehearsal;
