@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use covey_cli_core::error::{CliError, chain};
+use covey_cli_core::output::Output;
 use covey_client::{Builder, Client, ConnectError, Files, Identity};
 use covey_state::Length;
 use tokio::time::{Instant, sleep};
 use tonic::Request;
-use covey_cli_core::error::{CliError, chain};
-use covey_cli_core::output::Output;
 
 use crate::contexts::{Context, Contexts, unknown};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use covey_cli_core::error::CliError;
 use covey_ml::algorithm::ALGORITHMS;
 use covey_state::{Timestamp, Value};
-use covey_cli_core::error::CliError;
 
 /// Parses a timestamp option, in any notation that is accepted in data files.
 pub(crate) fn moment_option(text: &str) -> Result<Timestamp, String> {

@@ -10,8 +10,8 @@ use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
 use covey_cli_core::error::CliError;
+use serde::{Deserialize, Serialize};
 
 /// The rights that nobody but the owner may have.
 const OF_OTHERS: u32 = 0o077;

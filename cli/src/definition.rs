@@ -20,8 +20,8 @@ mod source;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
+use covey_proto::v1;
 
 use crate::verbs::model::Import;
 use crate::verbs::predict::BatchPrediction;

@@ -1,6 +1,7 @@
 //! Whole clusters in one process: real stores, real connections on the loopback.
 
 mod churn;
+mod distance;
 mod elections;
 mod faults;
 mod harness;

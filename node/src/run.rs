@@ -18,15 +18,15 @@ mod telemetry;
 use std::path::Path;
 
 use anyhow::bail;
-use covey_state::{ClusterVersion, NodeId};
-use tokio::signal::unix::{SignalKind, signal};
-use uuid::Uuid;
 use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Founding, Identity};
+use covey_state::{ClusterVersion, NodeId};
 pub use invitation::claim_certificate;
 pub use recover::{Survey, recover, survey};
 pub use restore::restore;
 pub use server::Server;
+use tokio::signal::unix::{SignalKind, signal};
+use uuid::Uuid;
 
 /// The id of the first node in a cluster.
 const FIRST_NODE: NodeId = NodeId::new(1);
@@ -98,7 +98,9 @@ impl Beginning {
     /// The addresses at which other nodes may be found.
     fn places(&self) -> Vec<String> {
         match self {
-            Self::Join { addresses, .. } => covey_membership::each_address(addresses).map(str::to_owned).collect(),
+            Self::Join { addresses, .. } => covey_membership::each_address(addresses)
+                .map(str::to_owned)
+                .collect(),
             Self::Found(_) | Self::Refuse => Vec::new(),
         }
     }

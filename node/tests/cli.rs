@@ -34,10 +34,11 @@ fn code(output: &Output) -> i32 {
 
 /// The lines of a help text that list subcommands.
 fn verbs_of(help: &str) -> Vec<String> {
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let lines = lines
-        .take_while(|line| !line.is_empty())
-        .filter(|line| line.starts_with("  "));
+    let lines = help
+        .split("\n\n")
+        .filter_map(|section| section.split_once('\n'))
+        .filter(|(heading, _)| heading.to_lowercase().ends_with("commands:"))
+        .flat_map(|(_, body)| body.lines());
     let first_words = lines
         .filter(|line| !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next());

@@ -1,7 +1,8 @@
 //! The client library with real nodes: it continues when a node is gone, and a write that it sends twice is applied once.
 
+use covey::{Beginning, Config, NewCluster, Options, Server};
 use covey_client::{Client, TableBuilder, code_of, v1};
-use covey_testkit::nodes::Nodes;
+use covey_testkit::nodes::{Nodes, free_address};
 use tonic::Code;
 
 const NODES: usize = 3;
@@ -75,4 +76,26 @@ async fn a_client_of_three_nodes_notices_the_death_of_one_only_by_the_time() {
         .await
         .unwrap_err();
     assert_eq!((unknown.code(), code_of(&unknown)), (Code::NotFound, "not_found"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_in_process_server_accepts_writes_and_releases_its_port() {
+    let directory = tempfile::tempdir().unwrap();
+    let address = free_address();
+    let options = Options {
+        data_dir: Some(directory.path().to_owned()),
+        api_listen: Some(address.parse().unwrap()),
+        peer_listen: Some(free_address().parse().unwrap()),
+        ..Options::default()
+    };
+    let mode = Beginning::Found(NewCluster::named("embedded".to_owned()));
+    let server = Server::start(Config::resolve(options).unwrap(), mode).await.unwrap();
+
+    let client = Client::builder(&format!("http://{address}")).connect().await.unwrap();
+    client.features().apply_catalog(catalog()).await.unwrap();
+    let response = client.features().push(payment("c1")).await.unwrap();
+    assert_eq!(response.into_inner().accepted, 1);
+
+    server.stop().await.unwrap();
+    assert!(tokio::net::TcpStream::connect(&address).await.is_err());
 }

@@ -4,13 +4,13 @@ use std::error::Error;
 use std::fmt;
 use std::process::ExitCode;
 
-use covey_client::{code_of, hangs_up};
-use covey_proto::metadata;
-use tonic::{Code, Status};
 use covey_backup::BackupError;
 pub use covey_backup::chain;
+use covey_client::{code_of, hangs_up};
 use covey_files::Fault;
 use covey_files::encode::EncodeError;
+use covey_proto::metadata;
+use tonic::{Code, Status};
 
 /// What went wrong, and what the user can do about it.
 #[derive(Debug, Clone, PartialEq, Eq)]

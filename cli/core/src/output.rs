@@ -3,8 +3,8 @@
 use std::io::{IsTerminal, Write};
 
 use comfy_table::{ContentArrangement, Table, presets};
-use serde_json::{Map, Value as Json};
 use covey_files::moment_text;
+use serde_json::{Map, Value as Json};
 
 /// How results are printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
-use covey_proto::v1;
 use covey_client::Client;
+use covey_proto::v1;
 
 use super::fleet::Fleet;
 use super::processes::NodeProcess;

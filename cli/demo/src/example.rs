@@ -36,7 +36,9 @@ mod tests {
             copy.starts_with(root.path()),
             "tests of this crate run outside of examples"
         );
-        let original = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(IN_CHECKOUT);
+        let original = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../..")
+            .join(IN_CHECKOUT);
         for file in ["views.yaml", "data/flights.parquet", "models/xgboost.ubj"] {
             let same = std::fs::read(copy.join(file)).unwrap() == std::fs::read(original.join(file)).unwrap();
             assert!(same, "{file}");

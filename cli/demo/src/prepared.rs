@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::Result;
-use covey_proto::v1;
 use covey_client::Client;
+use covey_proto::v1;
 
 use super::cluster::DemoCluster;
 use super::flights::{DAY, Flight, Year};

@@ -1,7 +1,7 @@
 //! Builds the tables for the demo's views and for its prediction requests.
 
-use covey_proto::v1;
 use covey_client::TableBuilder;
+use covey_proto::v1;
 
 use super::flights::{Flight, Plane, WEATHER_COLUMNS, Weather};
 use super::told::Told;

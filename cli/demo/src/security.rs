@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use covey_cli_core::clock::now;
 use covey_client::{Client, Files, Identity};
 use covey_proto::v1;
 use covey_state::access::{ADMIN, Secret};
 use covey_state::window::HOUR;
 use covey_tls::{Authority, Holder, Signed};
-use covey_cli_core::clock::now;
 
 use super::processes::NodeProcess;
 

@@ -1,13 +1,13 @@
 //! Entities and feature views as they are written in YAML.
 
 use covey_proto::v1;
+use covey_state::Length;
 use covey_state::catalog::Column;
 use covey_state::namespace::DEFAULT_NAMESPACE;
 use covey_state::value::{DataType, Value};
 use covey_state::window::{Aggregate, Function, HOUR};
 use serde::de::{Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer};
-use covey_state::Length;
 
 use super::source::empty_is_default;
 

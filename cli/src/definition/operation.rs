@@ -6,12 +6,12 @@ use std::path::Path;
 use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
 use covey_proto::v1::spine;
-use covey_state::Timestamp;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use covey_state::Length;
+use covey_state::Timestamp;
 use covey_state::pipeline::GATE_METRICS;
 use covey_state::schedule::Cron;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::ensemble;
 use super::program::RunDefinition;

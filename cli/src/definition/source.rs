@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use covey_cli_core::error::CliError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
-use covey_cli_core::error::CliError;
 
 use super::Kind;
 

@@ -1,12 +1,12 @@
 //! `covey alert`: the alerts that are raised, and their rules. Rules are declared with `covey apply`.
 
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, moment, remark};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::list_alert_rules_reply::Listed;
 use covey_state::Length;
-use covey_cli_core::clock::now;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, moment, remark};
 
 use super::doctor::word;
 use crate::access::Access;

@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::progress;
+use covey_client::Client;
 use covey_proto::v1;
 use covey_state::Digest;
 use covey_state::plan::FILE_PARTS_MAX;
 use sha2::{Digest as _, Sha256};
 use tokio_stream::wrappers::ReceiverStream;
-use covey_cli_core::error::CliError;
-use covey_cli_core::progress;
-use covey_client::Client;
 
 /// Bytes of a file in one message.
 const PART_BYTES: usize = 256 << 10;

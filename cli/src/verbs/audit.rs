@@ -4,14 +4,14 @@ use std::fs::File;
 use std::io::{BufWriter, Write, stdout};
 use std::path::PathBuf;
 
-use covey_client::with_long_timeout;
-use covey_proto::v1;
-use covey_state::{Length, Timestamp};
-use serde_json::{Value as Json, json};
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, moment};
 use covey_client::Client;
+use covey_client::with_long_timeout;
+use covey_proto::v1;
+use covey_state::{Length, Timestamp};
+use serde_json::{Value as Json, json};
 
 use crate::access::Access;
 use crate::cell::moment_option;

@@ -1,9 +1,9 @@
 //! `covey auth`: shows who may do what, and turns authentication on and off.
 
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, remark, say};
 use covey_client::Client;
+use covey_proto::v1;
 use covey_state::access::Limits;
 
 use super::context::identity_card;

@@ -8,10 +8,6 @@ mod replacement;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use covey_client::Client;
-use covey_files::moment_text;
-use covey_proto::v1;
-use covey_proto::v1::backup_part::Part;
 use covey_backup::sealed::{KeyFile, Keys};
 use covey_backup::shelf::{self, Shelf};
 use covey_backup::store::Store;
@@ -19,6 +15,10 @@ use covey_backup::{Backup, FORMAT, Group, Manifest, describe_missing};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, moment, remark};
 use covey_cli_core::progress;
+use covey_client::Client;
+use covey_files::moment_text;
+use covey_proto::v1;
+use covey_proto::v1::backup_part::Part;
 
 use crate::access::Access;
 use artifacts::References;

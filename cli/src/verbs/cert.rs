@@ -4,11 +4,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use covey_cli_core::error::{CliError, chain};
+use covey_cli_core::output::{Card, Output, remark};
 use covey_files::moment_text;
 use covey_state::Length;
 use covey_tls::{Authority, Error, Files, Holder, Identity, Invitation, Signed};
-use covey_cli_core::error::{CliError, chain};
-use covey_cli_core::output::{Card, Output, remark};
 
 /// The longest life of a certificate.
 const LIFE_MAX: i64 = 36_500 * 86_400 * 1_000_000;

@@ -2,10 +2,10 @@
 
 use std::io::{IsTerminal as _, stdin};
 
-use covey_proto::v1;
-use covey_state::access::Secret;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, remark};
+use covey_proto::v1;
+use covey_state::access::Secret;
 
 use crate::access::Access;
 use crate::contexts::{Contexts, unknown};

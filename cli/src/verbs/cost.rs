@@ -4,12 +4,12 @@ mod prices;
 
 use std::path::PathBuf;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, measure, number, remark, say, say_json};
 use covey_proto::v1;
 use covey_proto::v1::get_costs_reply::Node;
 use indicatif::HumanBytes;
 use serde_json::{Value as Json, json};
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, measure, number, remark, say, say_json};
 
 use self::prices::Prices;
 use crate::access::Access;

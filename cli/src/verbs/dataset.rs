@@ -4,15 +4,15 @@ mod examples;
 
 use std::path::PathBuf;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, moment, remark, warn};
+use covey_cli_core::progress;
+use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_proto::v1;
 use covey_proto::v1::spine::{FileSpine, Kind, ServedSpine, ViewSpine};
 use covey_state::Timestamp;
 use serde_json::{Map, Value as Json};
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, moment, remark, warn};
-use covey_cli_core::progress;
-use covey_client::Client;
 
 use super::artifact;
 use crate::access::Access;

@@ -5,11 +5,11 @@ mod archive;
 use std::fs::File;
 use std::path::PathBuf;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{remark, say};
 use covey_client::Client;
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{remark, say};
 
 use self::archive::Archive;
 use super::doctor;

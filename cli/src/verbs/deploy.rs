@@ -6,17 +6,17 @@ mod scaling;
 
 use std::path::PathBuf;
 
-use covey_proto::v1;
-use covey_proto::v1::deployment_spec::Target;
-use covey_proto::v1::get_version_request::Which;
-use covey_state::served::RECORD_KEPT_MICROS;
-use covey_state::window::window_text;
-use serde_json::Value as Json;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, remark, say};
 use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
+use covey_proto::v1;
+use covey_proto::v1::deployment_spec::Target;
+use covey_proto::v1::get_version_request::Which;
 use covey_state::Length;
+use covey_state::served::RECORD_KEPT_MICROS;
+use covey_state::window::window_text;
+use serde_json::Value as Json;
 
 use super::apply::Apply;
 use super::model::version_of;
@@ -239,7 +239,7 @@ pub(crate) async fn find(client: &Client, name: &str) -> Result<v1::Deployment, 
 }
 
 /// How many replicas a deployment is to have now.
-fn replicas_wanted(deployment: &v1::Deployment) -> u32 {
+pub(super) fn replicas_wanted(deployment: &v1::Deployment) -> u32 {
     let fixed = deployment.spec.as_ref().map_or(0, |spec| spec.replicas);
     deployment.scaled.as_ref().map_or(fixed, |scaled| scaled.replicas)
 }

@@ -1,9 +1,9 @@
 //! `covey doctor`: what is wrong in the cluster or soon will be, and what to do about it.
 
-use covey_proto::v1;
-use covey_proto::v1::Severity;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output, remark, say};
+use covey_proto::v1;
+use covey_proto::v1::Severity;
 
 use crate::access::Access;
 

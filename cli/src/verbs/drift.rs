@@ -1,12 +1,12 @@
 //! `covey drift`: shows how far served data has moved from the training data, and how good the model still is.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, measure, moment};
+use covey_client::Client;
 use covey_proto::v1;
 use covey_state::monitor::{FeatureScore, Monitor, STATISTICS, Statistic};
 use covey_state::window::window_text;
 use serde_json::Value as Json;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, measure, moment};
-use covey_client::Client;
 
 use crate::access::Access;
 

@@ -1,8 +1,8 @@
 //! `covey experiment`: named sets of runs.
 
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, moment};
+use covey_proto::v1;
 
 use crate::access::Access;
 

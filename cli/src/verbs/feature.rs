@@ -12,14 +12,14 @@ mod usage;
 pub(crate) use push::Push;
 pub(crate) use rows::{AsOf, Rows};
 
-use covey_proto::convert::data_type;
-use covey_proto::v1;
-use covey_state::Value;
-use serde_json::Value as Json;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, moment};
 use covey_client::Client;
 use covey_files::Types;
+use covey_proto::convert::data_type;
+use covey_proto::v1;
+use covey_state::Value;
+use serde_json::Value as Json;
 
 use crate::access::Access;
 use crate::cell;

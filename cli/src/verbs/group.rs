@@ -1,12 +1,12 @@
 //! `covey group`: shows the placement and the log positions of the groups, and moves replicas and leaders by hand.
 
-use covey_client::with_long_timeout;
-use covey_proto::v1;
-use covey_proto::v1::list_groups_reply::Replica;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, remark, say};
 use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
+use covey_client::with_long_timeout;
+use covey_proto::v1;
+use covey_proto::v1::list_groups_reply::Replica;
 use covey_state::Length;
 
 use crate::access::Access;

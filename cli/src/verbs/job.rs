@@ -4,14 +4,14 @@ mod program;
 
 use std::collections::BTreeMap;
 
-use covey_proto::v1;
-use serde_json::{Map, Value as Json};
-use tokio::time::{Duration, Instant, sleep};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, measure, moment, version};
 use covey_cli_core::progress;
 use covey_client::Client;
 use covey_proto::metadata::{CHOSEN, VALUES_KEPT};
+use covey_proto::v1;
+use serde_json::{Map, Value as Json};
+use tokio::time::{Duration, Instant, sleep};
 
 use crate::access::Access;
 use crate::curve;

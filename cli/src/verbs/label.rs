@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use covey_client::Client;
-use covey_proto::v1;
-use covey_proto::v1::get_version_request::Which;
-use covey_state::{DataType, Value};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, remark};
 use covey_cli_core::progress;
+use covey_client::Client;
 use covey_files::{Batch, Others, Place, TableFile, Types, Wanted};
+use covey_proto::v1;
+use covey_proto::v1::get_version_request::Which;
+use covey_state::{DataType, Value};
 
 use super::model::version_of;
 use super::predict::id_text;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, remark};
 use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
+use covey_proto::v1;
 use covey_state::Length;
 
 use crate::access::Access;

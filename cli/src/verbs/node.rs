@@ -3,17 +3,17 @@
 mod giving_up;
 mod joining;
 
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, moment, remark, say};
 use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
+use covey_proto::v1;
 use covey_state::Length;
 
-use giving_up::{GivesUp, wait_given_up};
 use super::cert::Folder;
 use super::status::state_text;
 use crate::access::Access;
+use giving_up::{GivesUp, wait_given_up};
 
 /// How a verb that moves replicas waits for the end of it.
 #[derive(Debug, clap::Args)]
@@ -43,7 +43,7 @@ pub enum Node {
         #[arg(long, default_value = "127.0.0.1", value_name = "HOST")]
         host: String,
         /// API port of the new node. The peer port is one higher [default: the first port unused by other nodes on the host]
-        #[arg(long, value_name = "PORT")]
+        #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(..65535))]
         port: Option<u16>,
         /// How long to wait for the new node to join and receive its replicas
         #[arg(long, value_name = "LENGTH")]

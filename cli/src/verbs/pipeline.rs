@@ -1,13 +1,13 @@
 //! `covey pipeline`: retraining, gated against the champion.
 
-use covey_proto::v1;
-use covey_state::Timestamp;
-use covey_state::window::window_text;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, measure, moment, remark, version};
 use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
+use covey_proto::v1;
 use covey_state::Length;
+use covey_state::Timestamp;
+use covey_state::window::window_text;
 
 use crate::access::Access;
 use crate::cell;

@@ -10,12 +10,12 @@ mod into_view;
 
 use std::path::PathBuf;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Output, remark};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_proto::v1::predict_reply::AnsweredBy;
 use covey_state::{Timestamp, Value};
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Output, remark};
 
 use super::dataset::Named;
 use super::feature::{AsOf, Rows};

@@ -5,11 +5,11 @@ use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use covey_proto::v1;
-use covey_state::Timestamp;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::Card;
 use covey_cli_core::progress;
+use covey_proto::v1;
+use covey_state::Timestamp;
 
 use crate::access::Access;
 use crate::cell;

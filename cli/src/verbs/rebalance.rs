@@ -1,8 +1,8 @@
 //! `covey rebalance`: computes a new placement of the groups, and prints which replicas move and why.
 
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, remark};
+use covey_proto::v1;
 use covey_state::Length;
 
 use super::node::wait_not_moving;

@@ -1,10 +1,10 @@
 //! `covey replication-factor`: changes how many voters each group has, and waits until they have them.
 
-use covey_proto::v1;
-use covey_state::Length;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, remark};
 use covey_cli_core::waiting::{Look, wait_for};
+use covey_proto::v1;
+use covey_state::Length;
 
 use crate::access::Access;
 

@@ -1,10 +1,10 @@
 //! `covey rollout`: how a new version of a deployment takes over.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, measure, moment, say, version};
 use covey_proto::v1;
 use covey_proto::v1::rollout_status::Evidence;
 use covey_proto::v1::steer_rollout_request::Order;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, measure, moment, say, version};
 
 use super::deploy::find;
 use crate::access::Access;

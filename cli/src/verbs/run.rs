@@ -4,11 +4,11 @@ mod files;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, measure, moment, remark};
 use covey_client::Client;
 use covey_proto::v1;
 use serde_json::Value as Json;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, measure, moment, remark};
 
 use crate::access::Access;
 

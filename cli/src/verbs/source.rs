@@ -1,10 +1,10 @@
 //! `covey source`: the places from which the cluster fetches rows. They are declared with `covey apply`.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, moment, remark};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::list_sources_reply::Listed;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, moment, remark};
 
 use crate::access::Access;
 

@@ -6,9 +6,9 @@ mod tables;
 
 use std::time::Instant;
 
-use covey_state::Timestamp;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::remark;
+use covey_state::Timestamp;
 
 use crate::access::Access;
 use crate::cell;

@@ -1,13 +1,13 @@
 //! `covey status`: a summary of the cluster's state.
 
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, remark, say};
 use covey_files::moment_text;
 use covey_proto::v1;
 use covey_state::ClusterVersion;
 use covey_state::window::DAY;
 use serde_json::Value as Json;
-use covey_cli_core::clock::now;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, remark, say};
 
 use super::node::node_listing;
 use crate::access::Access;

@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::{Field, Schema};
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 use covey_client::Client;
 use covey_files::encode::DatasetWriter;
 use covey_files::{Batch, TableFile, Types, Wanted, arrow_array, arrow_type};
 use covey_proto::v1;
 use covey_state::{DataType, Value};
 use tempfile::TempDir;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::remark;
 
 use super::artifact;
 

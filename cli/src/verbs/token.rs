@@ -1,11 +1,11 @@
 //! `covey token`: makes, lists and revokes API tokens.
 
-use covey_proto::v1;
-use covey_state::access::Secret;
-use covey_state::{Length, Timestamp};
 use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, moment, remark};
+use covey_proto::v1;
+use covey_state::access::Secret;
+use covey_state::{Length, Timestamp};
 
 use crate::access::Access;
 

@@ -7,12 +7,12 @@ mod traffic;
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Output;
 use covey_client::Client;
 use covey_proto::v1;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tonic::Status;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::Output;
 
 use self::figures::Figures;
 use self::screen::Screen;

@@ -1,9 +1,9 @@
 //! `covey train`: submits a training job.
 
-use covey_ml::algorithm::ALGORITHMS;
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{remark, warn};
+use covey_ml::algorithm::ALGORITHMS;
+use covey_proto::v1;
 
 use super::dataset::Named;
 use super::job;

@@ -1,9 +1,9 @@
 //! `covey upgrade`: shows the progress of an upgrade, and finishes it.
 
-use covey_proto::v1;
-use covey_state::ClusterVersion;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, remark, say, warn};
+use covey_proto::v1;
+use covey_state::ClusterVersion;
 
 use crate::access::Access;
 

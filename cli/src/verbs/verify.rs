@@ -1,14 +1,14 @@
 //! `covey verify`: compares the replicas of each group, and reports which replica differs and at which key first.
 
-use covey_proto::v1;
-use covey_proto::v1::verify_group_reply::Reply;
-use serde_json::{Value as Json, json};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, remark};
 use covey_cli_core::progress;
 use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
+use covey_proto::v1;
+use covey_proto::v1::verify_group_reply::Reply;
 use covey_state::Length;
+use serde_json::{Value as Json, json};
 
 use super::group::group_number;
 use crate::access::Access;

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
+use covey_auth::{Door, Wanted};
+use covey_http::front::{Guard, arrival};
 use covey_proto::v1;
 use covey_proto::v1::access_server::Access;
 use covey_proto::v1::audit_server::Audit;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::access::{Principal, Role, RoleBinding, TokenSpec};
 use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use tracing::Instrument as _;
-use covey_http::front::{Guard, arrival};
-use covey_auth::{Door, Wanted};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 
 /// Limit of pages of audit records that the caller has not read yet.
 const PAGES_MAX: usize = 4;

@@ -1,14 +1,14 @@
 //! The `Alerting` service: alert rules, their alerts and silences. It only converts requests and replies.
 
+use covey_ops::alerts;
 use covey_proto::v1;
 use covey_proto::v1::alerting_server::Alerting;
-use covey_state::Timestamp;
-use covey_state::alerting::AlertRule;
-use tonic::{Request, Response, Status};
-use covey_ops::alerts;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::Timestamp;
+use covey_state::alerting::AlertRule;
+use tonic::{Request, Response, Status};
 
 /// The implementation of the service.
 pub struct AlertingApi {

@@ -1,19 +1,19 @@
 //! The `Cluster` and `Admin` services. They only convert requests and replies; other modules do the work.
 
+use covey_membership::{Meeting, activity, groups, namespaces, operate, replication, report};
+use covey_membership::{backup, upgrade, verify};
+use covey_ops::{cost, doctor};
 use covey_proto::v1;
 use covey_proto::v1::admin_server::{Admin, AdminServer};
 use covey_proto::v1::cluster_server::{Cluster, ClusterServer};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
 use covey_state::topology::NodeSpec;
 use covey_tls::Arrived;
 use futures::stream::BoxStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use tracing::Instrument as _;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_membership::{Meeting, activity, groups, namespaces, operate, replication, report};
-use covey_membership::{backup, upgrade, verify};
-use covey_ops::{cost, doctor};
 
 /// Limit of progress messages that the caller has not read yet.
 const PROGRESS_MAX: usize = 16;

@@ -4,14 +4,14 @@ use covey_proto::convert::InvalidField;
 use covey_proto::convert::cluster::policy;
 use covey_proto::v1;
 use covey_proto::v1::definitions_server::Definitions;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::Command;
 use covey_state::access::{ADMIN, AccessCommand};
 use covey_state::alerting::AlertCommand;
 use covey_state::pipeline::Pipeline;
 use tonic::{Request, Response, Status};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 
 use crate::rehearsal;
 

@@ -5,9 +5,24 @@ mod vectors;
 
 use std::pin::Pin;
 
+use covey_auth::{Sight, spine_view};
+use covey_features::catalog::{self, Declarations};
+use covey_features::consistency::Freshness;
+use covey_features::online::{self, OnlineRead};
+use covey_features::push;
+use covey_features::scan::{Extent, Scan};
+use covey_features::{dataset, dead_letters, load, nearest, profile};
+use covey_http::arrow_table::{self, Form};
+use covey_http::front::Guard;
+use covey_http::masked;
+use covey_ops::erasure;
 use covey_proto::convert::{each, required, table};
 use covey_proto::v1;
 use covey_proto::v1::features_server::{Features, FeaturesServer};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, readable};
+use covey_runtime::rows::TableRows;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::{Digest, Timestamp, ViewId};
 use futures::{Stream, StreamExt};
@@ -15,21 +30,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 use uuid::Uuid;
-use covey_http::arrow_table::{self, Form};
-use covey_http::front::Guard;
-use covey_http::masked;
-use covey_auth::{Sight, spine_view};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_ops::erasure;
-use covey_runtime::error::{Failure, readable};
-use covey_features::catalog::{self, Declarations};
-use covey_features::consistency::Freshness;
-use covey_features::online::{self, OnlineRead};
-use covey_features::push;
-use covey_features::scan::{Extent, Scan};
-use covey_features::{dataset, dead_letters, load, nearest, profile};
-use covey_runtime::rows::TableRows;
 
 use self::pushes::{broken_stream, push_of, push_reply};
 

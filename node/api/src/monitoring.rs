@@ -3,21 +3,21 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use covey_batch::export;
+use covey_http::front::Guard;
+use covey_http::masked;
 use covey_proto::v1;
 use covey_proto::v1::monitoring_server::Monitoring;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::Timestamp;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::monitor::Monitor;
 use covey_state::pipeline::Pipeline;
+use covey_training::{pipelines, programs};
 use futures::{Stream, TryStreamExt};
 use tonic::{Request, Response, Status};
-use covey_http::front::Guard;
-use covey_http::masked;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_batch::export;
-use covey_training::{pipelines, programs};
 
 /// The implementation of the service.
 pub struct MonitoringApi {
@@ -78,7 +78,8 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::FlushDriftRequest>,
     ) -> Result<Response<v1::FlushDriftReply>, Status> {
         let caller = Caller::of(&request);
-        let rows = covey_drift::flush_everywhere(&self.context, &caller, &request.into_inner().deployment).await?;
+        let rows =
+            covey_drift::flush_everywhere(&self.context, &caller, &request.into_inner().deployment).await?;
         Ok(Response::new(v1::FlushDriftReply { rows }))
     }
 
@@ -103,7 +104,8 @@ impl Monitoring for MonitoringApi {
         request: Request<v1::ListDriftRequest>,
     ) -> Result<Response<v1::GetPerformanceReply>, Status> {
         let caller = Caller::of(&request);
-        let windows = covey_drift::performance(&self.context, &caller, &request.into_inner().deployment).await?;
+        let windows =
+            covey_drift::performance(&self.context, &caller, &request.into_inner().deployment).await?;
         Ok(Response::new(v1::GetPerformanceReply { windows }))
     }
 

@@ -6,9 +6,19 @@ use std::sync::Arc;
 
 use covey_cluster::Probation;
 use covey_cluster::membership::Part;
+use covey_membership::backup;
+use covey_membership::{Membership, activity, report};
+use covey_ops::{cost, doctor, erasure};
 use covey_proto::node::v1 as node_v1;
 use covey_proto::node::v1::node_peer_server::{NodePeer, NodePeerServer};
 use covey_proto::v1;
+use covey_runtime::artifacts::{Check, WriteKind};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_runtime::peers::MESSAGE_BYTES_MAX;
+use covey_serving::ReplicaTable;
 use covey_state::{ClusterVersion, Digest, GroupId};
 use futures::stream::BoxStream;
 use tokio::sync::OnceCell;
@@ -16,16 +26,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
-use covey_runtime::artifacts::{Check, WriteKind};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::control::ControlState;
-use covey_runtime::error::Failure;
-use covey_membership::{Membership, activity, report};
-use covey_runtime::peers::MESSAGE_BYTES_MAX;
-use covey_serving::ReplicaTable;
-use covey_membership::backup;
-use covey_ops::{cost, doctor, erasure};
 
 /// The implementation of the service.
 #[derive(Clone)]

@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use covey_proto::v1;
-use covey_proto::v1::registry_server::Registry;
-use covey_state::Timestamp;
-use covey_state::registry::{Artifact, Model, ModelVersion, ProtectionCommand, ProtectionStep, VersionSpec};
-use futures::stream::{BoxStream, StreamExt};
-use tonic::{Request, Response, Status, Streaming};
 use covey_http::front::Guard;
 use covey_http::masked;
+use covey_proto::v1;
+use covey_proto::v1::registry_server::Registry;
+use covey_registry::import::{self, Import};
+use covey_registry::registry::{self, AliasChange};
 use covey_runtime::artifacts::Upload;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_registry::import::{self, Import};
-use covey_registry::registry::{self, AliasChange};
+use covey_state::Timestamp;
+use covey_state::registry::{Artifact, Model, ModelVersion, ProtectionCommand, ProtectionStep, VersionSpec};
+use futures::stream::{BoxStream, StreamExt};
+use tonic::{Request, Response, Status, Streaming};
 
 /// The implementation of the service.
 pub struct RegistryApi {

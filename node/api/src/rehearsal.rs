@@ -3,6 +3,9 @@
 //! Invariant: what the cluster does by itself between two definitions, making groups and installing views, counts as done.
 
 use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::answer::Answer;
 use covey_state::namespace::Namespace;
 use covey_state::rehearsal::Rehearsal;
@@ -10,9 +13,6 @@ use covey_state::topology::Placement;
 use covey_state::{
     ClusterVersion, Command, Fault, GroupId, Key, Position, Rejection, Request, StateReader as _, Timestamp,
 };
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 
 /// For each command, why it would be refused after those before it; `None` if it would not.
 pub(crate) async fn refusals(

@@ -1,18 +1,18 @@
 //! The gRPC service `covey.v1.Serving`: converts requests and replies for serving.
 
-use covey_proto::v1;
-use covey_proto::v1::serving_server::Serving;
-use covey_state::deployment::Deployment;
-use covey_state::rollout::Order;
-use tokio::sync::OnceCell;
-use tonic::{Request, Response, Status};
 use covey_http::arrow_table;
 use covey_http::front::Guard;
 use covey_http::masked;
+use covey_proto::v1;
+use covey_proto::v1::serving_server::Serving;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_serving::{PredictQuery, ReplicaTable};
+use covey_state::deployment::Deployment;
+use covey_state::rollout::Order;
+use tokio::sync::OnceCell;
+use tonic::{Request, Response, Status};
 
 /// The implementation of the service.
 pub struct ServingApi {
@@ -88,7 +88,8 @@ impl Serving for ServingApi {
         let caller = Caller::of(&request);
         let request = request.into_inner();
         let order = Order::try_from(request.order()).map_err(Failure::from)?;
-        let status = covey_serving::steer(&self.context, &caller, &request.name, (order, request.reason)).await?;
+        let status =
+            covey_serving::steer(&self.context, &caller, &request.name, (order, request.reason)).await?;
         Ok(Response::new(status))
     }
 }

@@ -1,13 +1,13 @@
 //! The `Sources` service: places from which the cluster fetches rows. It only converts requests and replies.
 
+use covey_features::sources;
 use covey_proto::convert::required;
 use covey_proto::v1;
 use covey_proto::v1::sources_server::Sources;
-use tonic::{Request, Response, Status};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::sources;
+use tonic::{Request, Response, Status};
 
 /// The implementation of the service.
 pub struct SourcesApi {

@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use covey_http::front::Guard;
 use covey_proto::convert::tracking::run_status;
 use covey_proto::v1;
 use covey_proto::v1::tracking_server::Tracking;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::registry::Artifact;
 use covey_state::tracking::{
     Batch, Experiment, ExperimentChange, Lifecycle, Point, RunContent, RunKind, RunSpec, RunUpdate, Search,
     filter,
 };
 use covey_state::{Key, Timestamp};
-use tonic::{Request, Response, Status};
-use covey_http::front::Guard;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 use covey_tracking::PAGE_POINTS_MAX;
+use tonic::{Request, Response, Status};
 
 /// The runs in a page if the request does not say how many.
 const PAGE_RUNS: usize = 100;
@@ -44,7 +44,10 @@ impl TrackingApi {
         if experiment.is_empty() {
             return Ok(());
         }
-        let found = covey_tracking::run(&self.context, caller, run).await?.run.experiment;
+        let found = covey_tracking::run(&self.context, caller, run)
+            .await?
+            .run
+            .experiment;
         match covey_tracking::experiment(&self.context, caller, found).await? {
             known if known.name == experiment => Ok(()),
             _ => Err(Failure::not_found("run", run)),
@@ -264,7 +267,8 @@ impl Tracking for TrackingApi {
             page_size(request.limit, PAGE_POINTS_MAX),
             request.page_token.as_str(),
         );
-        let page = covey_tracking::history(&self.context, &caller, (&request.run, &request.metric), page).await?;
+        let page =
+            covey_tracking::history(&self.context, &caller, (&request.run, &request.metric), page).await?;
         Ok(Response::new(v1::GetMetricHistoryReply {
             points: page.items.into_iter().map(v1::MetricPoint::from).collect(),
             next_page_token: page.next.unwrap_or_default(),

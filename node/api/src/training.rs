@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use covey_proto::v1;
-use covey_proto::v1::training_server::Training;
-use covey_state::job::{Job, JobSpec};
-use futures::stream::BoxStream;
-use tonic::{Request, Response, Status};
+use covey_auth::Sight;
+use covey_features::dataset;
 use covey_http::front::Guard;
 use covey_http::masked::{self, HiddenInJob};
-use covey_auth::Sight;
+use covey_proto::v1;
+use covey_proto::v1::training_server::Training;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::dataset;
+use covey_state::job::{Job, JobSpec};
 use covey_training::programs;
+use futures::stream::BoxStream;
+use tonic::{Request, Response, Status};
 
 /// How often the state of a watched job is read.
 const WATCH_EVERY: Duration = Duration::from_millis(200);

@@ -4,8 +4,8 @@ use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use covey_state::access::Secret;
 use covey_runtime::error::Failure;
+use covey_state::access::Secret;
 
 /// What a request shows to prove who sends it.
 #[derive(Debug, PartialEq, Eq)]

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
-use covey_state::access::{AccessCommand, Action, ApiToken, Limits, Method, NODE, Object, Principal};
-use covey_state::{Command, Digest, GroupId, RequestId};
-use covey_tls::{Holder, Subject};
 use covey_runtime::caller::{Caller, Sender};
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_state::access::{AccessCommand, Action, ApiToken, Limits, Method, NODE, Object, Principal};
+use covey_state::{Command, Digest, GroupId, RequestId};
+use covey_tls::{Holder, Subject};
 
 use super::credentials::{Credentials, shown};
 use super::files::OwnerCache;

@@ -13,13 +13,13 @@ mod search;
 mod uploads;
 
 use bytes::Bytes;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::registry::Artifact;
 use covey_state::{Key, RequestId};
 use futures::stream::{BoxStream, StreamExt as _};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
 
 use super::{Door, Sight, Visitor};
 use owner::Decision;

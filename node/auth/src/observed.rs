@@ -9,14 +9,14 @@ use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::chain;
 use covey_state::access::{AccessCommand, Action, Method, Object};
 use covey_state::audit::{Observation, Origin, Outcome};
 use covey_state::window::MINUTE;
 use covey_state::{Command, GroupId, RequestId, Timestamp};
 use tokio::time::sleep;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::chain;
 
 use super::Visitor;
 

@@ -4,13 +4,13 @@
 //! release, and columns that were marked `pii` after training.
 
 use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::Key;
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::job::JobSpec;
 use covey_state::registry::VersionSpec;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 
 use super::Sight;
 

@@ -4,16 +4,16 @@
 use covey_cluster::Consistency;
 use covey_proto::convert::access::{self as convert, parsed, token};
 use covey_proto::v1;
-use covey_state::access::{
-    ADMIN, AccessCommand, AccessSettings, Method, Principal, Role, RoleBinding, TokenSpec, built_in,
-};
-use covey_state::{Command, GroupId, Key, Record, Rejection};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::{AccessState, ControlState};
 use covey_runtime::declared::wait_until_known;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
+use covey_state::access::{
+    ADMIN, AccessCommand, AccessSettings, Method, Principal, Role, RoleBinding, TokenSpec, built_in,
+};
+use covey_state::{Command, GroupId, Key, Record, Rejection};
 
 use super::Door;
 

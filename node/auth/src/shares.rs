@@ -9,9 +9,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use covey_runtime::error::Failure;
 use covey_state::access::{Limits, Method};
 use tokio::time::Instant;
-use covey_runtime::error::Failure;
 
 use super::Visitor;
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use covey_runtime::control::ControlState;
 use covey_state::RequestId;
 use covey_state::access::{Action, Object, ObjectKind};
-use covey_runtime::control::ControlState;
 
 use super::{Door, Visitor};
 

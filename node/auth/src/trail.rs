@@ -7,16 +7,16 @@ use std::ops::ControlFlow;
 use covey_cluster::Consistency;
 use covey_proto::convert::access::{audit_record, parsed, trail};
 use covey_proto::v1;
-use covey_state::access::Object;
-use covey_state::audit::{AuditBook, AuditRecord, Check};
-use covey_state::{Digest, GroupId, Key, Record, Timestamp};
-use tokio::sync::mpsc;
-use tonic::Status;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
+use covey_state::access::Object;
+use covey_state::audit::{AuditBook, AuditRecord, Check};
+use covey_state::{Digest, GroupId, Key, Record, Timestamp};
 pub use newest::newest;
+use tokio::sync::mpsc;
+use tonic::Status;
 
 /// Records that are read at once.
 const PAGE: usize = 1_000;

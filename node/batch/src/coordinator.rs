@@ -6,21 +6,21 @@ use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
+use covey_runtime::artifacts::{Finished, Piece};
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain, is_limit};
+use covey_runtime::group_client::LedGroups;
+use covey_runtime::running_jobs::Doing;
 use covey_state::job::BatchPrediction;
 use covey_state::registry::Artifact;
 use covey_state::{Command, NodeId, Record};
+use covey_training::{Claim, unfinished};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::task::{Id, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tonic::Code;
-use covey_runtime::artifacts::{Finished, Piece};
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain, is_limit};
-use covey_runtime::group_client::LedGroups;
-use covey_runtime::running_jobs::Doing;
-use covey_training::{Claim, unfinished};
 
 use super::dealer::Dealer;
 use super::whole;
@@ -311,8 +311,8 @@ async fn ask(context: Context, job: String, node: NodeId, piece: u64) -> Answer 
 
 #[cfg(test)]
 mod tests {
-    use tonic::Status;
     use covey_runtime::byte_count::ByteCount;
+    use tonic::Status;
 
     use super::*;
 

@@ -8,22 +8,22 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use arrow_schema::{Field, Schema};
 use bytes::Bytes;
+use covey_auth::Sight;
 use covey_cluster::Consistency;
+use covey_features::group::{self, Bounds, Query};
+use covey_features::served::{Labelled, PAGE_BYTES, Reach, Reader};
+use covey_files::encode::DatasetWriter;
+use covey_files::{arrow_array, arrow_type};
 use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Purpose, TEXT_COPIES, VALUE_BYTES, text_bytes};
 use covey_state::served::ServedColumn;
 use covey_state::{DataType, Timestamp, Value};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::Instrument;
-use covey_auth::Sight;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_features::group::{self, Bounds, Query};
-use covey_runtime::memory::{Purpose, TEXT_COPIES, VALUE_BYTES, text_bytes};
-use covey_features::served::{Labelled, PAGE_BYTES, Reach, Reader};
-use covey_files::encode::DatasetWriter;
-use covey_files::{arrow_array, arrow_type};
 
 /// The purpose of the reserved memory, for error messages.
 const EXPORTING: Purpose = Purpose {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray};
 use arrow_schema::{DataType as ArrowType, Field, Schema, SchemaRef};
 use covey_files::pieces::PieceWriter;
-use covey_runtime::error::Failure;
 use covey_registry::scorer::Answers;
+use covey_runtime::error::Failure;
 use covey_serving::Prediction;
 
 /// The column with the first answer of the model.

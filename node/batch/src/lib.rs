@@ -7,9 +7,9 @@
 //! Invariants: the result has one row for each row of the file, in the same order. The version and the moments as of which features
 //! are read are fixed when the job is submitted, so a piece can be repeated anywhere. Online requests go first.
 
-pub mod export;
 mod coordinator;
 mod dealer;
+pub mod export;
 mod layout;
 mod pace;
 mod piece;
@@ -18,21 +18,21 @@ mod row_file;
 mod whole;
 mod worker;
 
+use covey_features::consistency::Freshness;
 use covey_files::Types;
 use covey_proto::node::v1 as node_v1;
-use covey_state::dataset::{DatasetManifest, Spine};
-use covey_state::job::{BatchPrediction, Job, JobSpec, RowTime};
-use covey_state::registry::{FeatureKind, ModelVersion};
-use covey_state::{ClusterVersion, Command, DataType, Rejection};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_features::consistency::Freshness;
 use covey_runtime::memory::Holder;
 use covey_runtime::service_plan::ServicePlan;
-use covey_serving::{Pinned, PredictQuery};
 use covey_runtime::supervisor;
+use covey_serving::{Pinned, PredictQuery};
+use covey_state::dataset::{DatasetManifest, Spine};
+use covey_state::job::{BatchPrediction, Job, JobSpec, RowTime};
+use covey_state::registry::{FeatureKind, ModelVersion};
+use covey_state::{ClusterVersion, Command, DataType, Rejection};
 
 use questions::Questions;
 use row_file::RowFile;
@@ -52,12 +52,7 @@ pub async fn spawn(context: &Context) -> Result<(), Failure> {
 
 /// Validates and submits a batch prediction. Submitting the same one again returns the existing job; another job with the same id is
 /// refused.
-pub async fn submit(
-    context: &Context,
-    caller: &Caller,
-    id: &str,
-    asked: JobSpec,
-) -> Result<Job, Failure> {
+pub async fn submit(context: &Context, caller: &Caller, id: &str, asked: JobSpec) -> Result<Job, Failure> {
     let Some(batch) = asked.batch.clone() else {
         return Err(Failure::invalid("spec.batch", "it is missing"));
     };

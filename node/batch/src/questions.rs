@@ -6,13 +6,13 @@ use arrow_array::cast::AsArray;
 use arrow_array::{Array, RecordBatch};
 use arrow_cast::cast;
 use arrow_schema::{DataType as ArrowType, Schema};
-use covey_files::{Others, Types, Wanted, cells, own_type};
-use covey_state::job::{BatchPrediction, RowTime};
-use covey_state::{DataType, Timestamp, Value};
-use covey_runtime::error::Failure;
 use covey_features::push::EVENT_TIME;
+use covey_files::{Others, Types, Wanted, cells, own_type};
+use covey_runtime::error::Failure;
 use covey_runtime::memory::TEXT_COPIES;
 use covey_runtime::rows::{TableRows, quoted};
+use covey_state::job::{BatchPrediction, RowTime};
+use covey_state::{DataType, Timestamp, Value};
 
 /// The columns of a file that are needed.
 #[derive(Debug, Clone)]

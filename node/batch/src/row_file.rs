@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use arrow_schema::SchemaRef;
-use covey_state::registry::Artifact;
-use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
+use covey_features::batches::Batches;
 use covey_runtime::artifacts::{KEPT_BYTES, Stored};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::batches::Batches;
+use covey_state::registry::Artifact;
+use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 
 /// The rows of a piece, unless they are long or the file is short. A node that dies loses the work on one piece.
 const PIECE_ROWS_MAX: u64 = 65_536;

@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use covey_files::pieces::Joined;
-use covey_state::registry::Artifact;
 use covey_runtime::artifacts::{ARTIFACT_BYTES_MAX, Upload};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::registry::Artifact;
 
 /// Writes the file, in parts if it is larger than an artifact may be.
 pub(super) async fn write(

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
-use tokio::time::Instant;
-use tracing::{Instrument, Span};
 use covey_runtime::artifacts::Piece;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
+use tokio::time::Instant;
+use tracing::{Instrument, Span};
 
 use super::piece::Opened;
 

@@ -8,8 +8,8 @@
 use covey_ml::ProfileCounts;
 use covey_ml::profile::counts::{CategoricalCounts, FeatureCounts, NEW_EXAMPLES_MAX, NumericCounts};
 use covey_ml::profile::{FeatureShape, ReferenceProfile};
-use covey_state::monitor::{FeatureCounts as LoggedCounts, WindowCounts};
 use covey_runtime::error::Failure;
+use covey_state::monitor::{FeatureCounts as LoggedCounts, WindowCounts};
 
 /// The counters in the form of the log.
 pub(super) fn to_log(counts: &ProfileCounts) -> WindowCounts {

@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 use covey_state::monitor::FlushSource;
 use covey_state::served::{RECORD_KEPT_MICROS, ServedBatch};
 use covey_state::{ClusterVersion, Command};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
 
 use super::Tallies;
 use super::tally::Delta;

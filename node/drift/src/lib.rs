@@ -19,13 +19,6 @@ use std::time::Duration;
 use covey_cluster::Consistency;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
-use covey_state::monitor::{DriftReport, Monitor};
-use covey_state::registry::VersionId;
-use covey_state::topology::NodeState;
-use covey_state::{Command, GroupId, Key, NodeId, Record, Timestamp};
-use futures::future::join_all;
-use ractor::{ActorRef, call, cast};
-use tokio::time::Instant;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
@@ -33,6 +26,13 @@ use covey_runtime::declared::wait_until_known;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_named;
 use covey_runtime::supervisor;
+use covey_state::monitor::{DriftReport, Monitor};
+use covey_state::registry::VersionId;
+use covey_state::topology::NodeState;
+use covey_state::{Command, GroupId, Key, NodeId, Record, Timestamp};
+use futures::future::join_all;
+use ractor::{ActorRef, call, cast};
+use tokio::time::Instant;
 
 pub use outcomes::{newest_performance, performance, record_labels};
 pub use tallies::Tallies;
@@ -70,11 +70,7 @@ pub async fn flush_before_stop(context: &Context) {
 }
 
 /// Declares or changes a monitor.
-pub async fn apply_monitor(
-    context: &Context,
-    caller: &Caller,
-    monitor: Monitor,
-) -> Result<Monitor, Failure> {
+pub async fn apply_monitor(context: &Context, caller: &Caller, monitor: Monitor) -> Result<Monitor, Failure> {
     let command = Command::PutMonitor(monitor.clone());
     context
         .groups
@@ -134,11 +130,7 @@ pub async fn newest_verdict(
 }
 
 /// The alerts on a deployment, oldest window first.
-pub async fn alerts(
-    context: &Context,
-    caller: &Caller,
-    deployment: &str,
-) -> Result<Vec<v1::Alert>, Failure> {
+pub async fn alerts(context: &Context, caller: &Caller, deployment: &str) -> Result<Vec<v1::Alert>, Failure> {
     let from = Key::Alert(deployment.to_owned(), Timestamp::MIN, VersionId::default());
     let found = context.groups.list(caller, from).await?.into_iter();
     let alert = |(_, record)| match record {
@@ -149,11 +141,7 @@ pub async fn alerts(
 }
 
 /// Flushes the counters of every node that answers and then scores the windows; returns the number of flushed rows.
-pub async fn flush_everywhere(
-    context: &Context,
-    caller: &Caller,
-    deployment: &str,
-) -> Result<u64, Failure> {
+pub async fn flush_everywhere(context: &Context, caller: &Caller, deployment: &str) -> Result<u64, Failure> {
     let catalog = context.control.current();
     if !deployment.is_empty() && !catalog.deployments.contains_key(deployment) {
         return Err(context.control.missing("deployment", deployment));

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use covey_cluster::Consistency;
 use covey_ml::metrics;
 use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_named;
 use covey_state::answer::Answer;
 use covey_state::monitor::Outcome;
 use covey_state::plan::LABELS_MAX;
 use covey_state::registry::VersionId;
 use covey_state::{Command, Key, Record, RequestId, Timestamp};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_runtime::group_client::same_named;
 
 use super::window_micros_of;
 

@@ -12,17 +12,17 @@ use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_ml::ReferenceProfile;
-use covey_state::monitor::{Alert, DriftBook, DriftReport, Monitor};
-use covey_state::registry::VersionId;
-use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
-use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
-use tokio::time::Instant;
+use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_named;
 use covey_runtime::pipeline_trigger;
-use covey_registry::registry;
+use covey_state::monitor::{Alert, DriftBook, DriftReport, Monitor};
+use covey_state::registry::VersionId;
+use covey_state::{ClusterVersion, Command, Key, Record, Timestamp};
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
+use tokio::time::Instant;
 
 use super::ending::{Due, Flow, is_over};
 use super::{counts, monitor_of, verdict, window_micros_of};

@@ -1,16 +1,16 @@
 //! Declares objects of the catalog, and reads the catalog.
 
 use covey_cluster::Consistency;
-use covey_state::access::{Object, ObjectKind};
-use covey_state::answer::Answer;
-use covey_state::catalog::{Entity, FeatureService, FeatureView, InstalledView, Phase, Removable};
-use covey_state::{Command, GroupId, Key, Record};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::declared::wait_until_known;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
+use covey_state::access::{Object, ObjectKind};
+use covey_state::answer::Answer;
+use covey_state::catalog::{Entity, FeatureService, FeatureView, InstalledView, Phase, Removable};
+use covey_state::{Command, GroupId, Key, Record};
 
 /// Objects that are declared together, in the order in which they are applied.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -46,11 +46,7 @@ pub struct Applied {
 }
 
 /// Declares the objects one after the other, stops at the first refusal, and waits until the views are active.
-pub async fn apply(
-    ctx: &Context,
-    caller: &Caller,
-    declared: Declarations,
-) -> Result<Vec<Applied>, Failure> {
+pub async fn apply(ctx: &Context, caller: &Caller, declared: Declarations) -> Result<Vec<Applied>, Failure> {
     let entities = declared
         .entities
         .into_iter()

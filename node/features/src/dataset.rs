@@ -17,6 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
+use covey_runtime::artifacts::Upload;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::{Schemas, ServicePlan};
 use covey_state::answer::Answer;
 use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::erasure::Erasure;
@@ -24,11 +29,6 @@ use covey_state::read::Cutoff;
 use covey_state::{Command, Digest, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;
 use tokio::time::Instant;
-use covey_runtime::artifacts::Upload;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_runtime::service_plan::{Schemas, ServicePlan};
 
 use crate::group::{self, Bounds, Query};
 use crate::plan;
@@ -231,11 +231,7 @@ fn readable(manifest: DatasetManifest) -> Result<DatasetManifest, Failure> {
 }
 
 /// The manifests of all versions of a training set, oldest first; those of all training sets if the name is empty.
-pub async fn list(
-    ctx: &Context,
-    caller: &Caller,
-    name: &str,
-) -> Result<Vec<DatasetManifest>, Failure> {
+pub async fn list(ctx: &Context, caller: &Caller, name: &str) -> Result<Vec<DatasetManifest>, Failure> {
     let from = Key::Dataset(name.to_owned(), 0);
     let found = ctx.groups.list(caller, from).await?;
     let manifest = |record| match record {

@@ -1,12 +1,12 @@
 //! The rejected rows of a view (dead letters), with the reason and the column names.
 
 use covey_cluster::Consistency;
-use covey_state::catalog::InstalledView;
-use covey_state::{Timestamp, Value};
-use futures::future::try_join_all;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::catalog::InstalledView;
+use covey_state::{Timestamp, Value};
+use futures::future::try_join_all;
 
 use crate::group::{self, Bounds, FoundLetter, Query, Reply};
 
@@ -31,12 +31,7 @@ pub struct Letter {
 }
 
 /// The newest `limit` dead letters of a view over all groups; the newest one is the last.
-pub async fn list(
-    ctx: &Context,
-    caller: &Caller,
-    view: &str,
-    limit: usize,
-) -> Result<Vec<Letter>, Failure> {
+pub async fn list(ctx: &Context, caller: &Caller, view: &str, limit: usize) -> Result<Vec<Letter>, Failure> {
     let catalog = ctx.control.current();
     let view = catalog
         .views

@@ -10,6 +10,7 @@ use arrow_schema::ArrowError;
 use arrow_schema::DataType as ArrowType;
 use covey_files::{inputs, written_type};
 use covey_ml::frame::{Column, Frame};
+use covey_runtime::error::{BoxError, Failure};
 use covey_state::DataType;
 use covey_state::registry::FeatureKind;
 use parquet::arrow::ProjectionMask;
@@ -18,7 +19,6 @@ use parquet::basic::Type as PhysicalType;
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::reader::ChunkReader;
 use parquet::file::statistics::Statistics;
-use covey_runtime::error::{BoxError, Failure};
 
 use crate::batches::Batches;
 

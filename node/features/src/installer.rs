@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::{Command, GroupId};
 use futures::future::try_join_all;
 use tokio_util::sync::CancellationToken;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 
 /// How often to check for new schemas, in addition to each change of the catalog.
 const TICK: Duration = Duration::from_secs(1);

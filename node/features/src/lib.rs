@@ -4,8 +4,6 @@
 //! each group, and assembles the answers. Online reads and training sets use the same code ([`lookup`]), so that served features
 //! equal training features.
 
-pub mod served;
-pub mod sources;
 pub mod batches;
 pub mod catalog;
 pub mod consistency;
@@ -24,4 +22,6 @@ pub mod push;
 pub mod retention;
 pub mod scan;
 pub mod schema;
+pub mod served;
+pub mod sources;
 mod transform;

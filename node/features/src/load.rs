@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::declared::wait_until_known;
+use covey_runtime::error::Failure;
 use covey_state::answer::Answer;
 use covey_state::catalog::InstalledView;
 use covey_state::load::LoadCommand;
 use covey_state::source::SourceBook;
 use covey_state::{Command, GroupId, Key, Record, Rejection, ViewId};
 use futures::future::try_join_all;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::declared::wait_until_known;
-use covey_runtime::error::Failure;
 
 use crate::group::{self, Bounds, Query};
 

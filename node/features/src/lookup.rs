@@ -9,13 +9,13 @@ use std::collections::hash_map::Entry;
 use std::ops::Range;
 use std::sync::Arc;
 
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::{ServicePlan, ViewPlan};
 use covey_state::catalog::RequestFeature;
 use covey_state::entity::EntityKey;
 use covey_state::read::{Cutoff, Moment};
 use covey_state::{DataType, GroupId, Timestamp, Value};
-use covey_runtime::error::Failure;
-use covey_runtime::rows::TableRows;
-use covey_runtime::service_plan::{ServicePlan, ViewPlan};
 
 use crate::group::{FeatureStatus, ViewRead, ViewValues};
 use keys::{KeyColumns, RowKey, key_columns};
@@ -250,8 +250,8 @@ pub(super) fn status_of(value: &Value) -> FeatureStatus {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::catalog::{FeatureService, ViewSelection};
     use covey_runtime::service_plan::Schemas;
+    use covey_state::catalog::{FeatureService, ViewSelection};
     use covey_testkit::sample;
 
     use super::*;

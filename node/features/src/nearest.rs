@@ -2,14 +2,14 @@
 
 use covey_cluster::Consistency;
 use covey_proto::v1;
-use covey_state::catalog::InstalledView;
-use covey_state::entity::EntityKey;
-use covey_state::value::vector::{Similarity, Vector};
-use covey_state::{DataType, Key, Record, Rejection, Value};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
+use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
+use covey_state::value::vector::{Similarity, Vector};
+use covey_state::{DataType, Key, Record, Rejection, Value};
 
 use super::consistency::{Freshness, ReadPoints};
 use super::group::{self, Bounds, LOOKED_AT_MAX, Nearest, Neighbours, Query, Reply};

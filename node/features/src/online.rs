@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use covey_state::Timestamp;
-use covey_state::read::Cutoff;
-use covey_state::registry::SignatureField;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::Timestamp;
+use covey_state::read::Cutoff;
+use covey_state::registry::SignatureField;
 
 use crate::consistency::{Freshness, ReadPoints};
 use crate::group::{self, Bounds, FeatureStatus, Query, Reply};
@@ -51,11 +51,7 @@ pub struct OnlineRows {
 }
 
 /// Reads feature vectors: all groups on this node from one snapshot of its store, each other group from its own consistent view.
-pub async fn read(
-    ctx: &Context,
-    caller: &Caller,
-    wanted: OnlineRead<'_>,
-) -> Result<OnlineRows, Failure> {
+pub async fn read(ctx: &Context, caller: &Caller, wanted: OnlineRead<'_>) -> Result<OnlineRows, Failure> {
     let OnlineRead {
         service,
         rows,

@@ -2,20 +2,16 @@
 
 use std::sync::Arc;
 
-use covey_state::catalog::FeatureService;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::{Schemas, ServicePlan};
+use covey_state::catalog::FeatureService;
 
 use super::schema;
 
 /// The plan of a service as currently declared, with the schemas that are in use.
-pub async fn current(
-    ctx: &Context,
-    caller: &Caller,
-    service: &str,
-) -> Result<Arc<ServicePlan>, Failure> {
+pub async fn current(ctx: &Context, caller: &Caller, service: &str) -> Result<Arc<ServicePlan>, Failure> {
     let catalog = ctx.control.current();
     if let Some(plan) = ctx.plans.find(&catalog, service) {
         return Ok(plan);

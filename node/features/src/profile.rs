@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use covey_cluster::Consistency;
 use covey_proto::v1;
 use covey_proto::v1::column_profile::{Bin, Frequent};
-use covey_state::catalog::{Column, InstalledView};
-use covey_state::{DataType, Value};
-use futures::future::try_join_all;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::catalog::{Column, InstalledView};
+use covey_state::{DataType, Value};
+use futures::future::try_join_all;
 
 use super::group::{self, Bounds, CurrentRows, Query, Reply};
 

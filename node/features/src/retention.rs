@@ -5,14 +5,14 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use covey_files::moment_text;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::service_plan::{Schemas, ServicePlan};
 use covey_state::Timestamp;
 use covey_state::catalog::InstalledView;
 use covey_state::dataset::Spine;
 use tokio_util::sync::CancellationToken;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_runtime::service_plan::{Schemas, ServicePlan};
-use covey_files::moment_text;
 
 use crate::lookup::Moments;
 

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::{mem, vec};
 
 use covey_cluster::Consistency;
-use covey_state::catalog::InstalledView;
-use covey_state::{DataType, GroupId, Timestamp, Value};
-use futures::stream::{self, Stream};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::Lease;
+use covey_state::catalog::InstalledView;
+use covey_state::{DataType, GroupId, Timestamp, Value};
+use futures::stream::{self, Stream};
 
 use super::group::{self, Bounds, Query, READING, Reply, SpinePage, SpineRow};
 use super::push::EVENT_TIME;

@@ -3,21 +3,17 @@
 use std::sync::Arc;
 
 use covey_cluster::Consistency;
-use covey_state::catalog::{InstalledView, Phase};
-use covey_state::{Key, Record, Rejection};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::catalog::{InstalledView, Phase};
+use covey_state::{Key, Record, Rejection};
 
 /// The schema for writing and reading rows of a view.
 ///
 /// While a new version is being installed, this is the previous one. A new view cannot be used until its first version is
 /// installed.
-pub async fn usable(
-    ctx: &Context,
-    caller: &Caller,
-    name: &str,
-) -> Result<Arc<InstalledView>, Failure> {
+pub async fn usable(ctx: &Context, caller: &Caller, name: &str) -> Result<Arc<InstalledView>, Failure> {
     let catalog = ctx.control.current();
     let view = catalog
         .views

@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 
 use covey_cluster::Consistency;
-use covey_state::monitor::KeptPrediction;
-use covey_state::served::ServedRows;
-use covey_state::window::DAY;
-use covey_state::{Key, Record, Timestamp};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
+use covey_state::monitor::KeptPrediction;
+use covey_state::served::ServedRows;
+use covey_state::window::DAY;
+use covey_state::{Key, Record, Timestamp};
 
 /// The number of records that are read at once; each has the predictions of at most one flush.
 const PAGE: usize = 4;
@@ -61,11 +61,7 @@ impl Reader {
     }
 
     /// The next predictions, at least one; `None` at the end.
-    pub async fn next(
-        &mut self,
-        ctx: &Context,
-        caller: &Caller,
-    ) -> Result<Option<ServedRows>, Failure> {
+    pub async fn next(&mut self, ctx: &Context, caller: &Caller) -> Result<Option<ServedRows>, Failure> {
         loop {
             if let Some(rows) = self.found.pop_front() {
                 return Ok(Some(rows));

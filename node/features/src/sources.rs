@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_files::Fault;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::group_client::same_kind;
 use covey_sources::Address;
 use covey_state::source::{Source, SourceBook, SourceCommand};
 use covey_state::{Command, Key, Record};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
-use covey_runtime::group_client::same_kind;
 
 use self::files::Failed;
 use self::ledger::Ledger;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use covey_state::{Timestamp, Value};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::service_plan::{Computed, ServicePlan};
+use covey_state::{Timestamp, Value};
 
 use super::group::READING;
 use super::lookup::{Moments, Vectors, status_of};

@@ -15,14 +15,14 @@ use arrow_cast::cast;
 use arrow_ipc::writer::StreamWriter;
 use arrow_schema::ArrowError;
 use arrow_schema::{DataType as ArrowType, Field, Schema};
+use covey_features::push::PUSH_ROWS_MAX;
 use covey_proto::convert::table;
 use covey_proto::v1;
-use covey_state::value::Content;
-use covey_state::{DataType, Value};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
-use covey_features::push::PUSH_ROWS_MAX;
 use covey_runtime::memory::{Budget, Holder, Purpose};
+use covey_state::value::Content;
+use covey_state::{DataType, Value};
 
 use stream::Stream;
 

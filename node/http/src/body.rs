@@ -7,16 +7,16 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, RETRY_A
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::BytesMut;
-use flate2::Compression;
-use flate2::write::{GzEncoder, ZlibEncoder};
-use futures::StreamExt as _;
-use serde_json::{Value as Json, json};
-use tonic::{Code, Status};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::{ComputePool, Context};
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Purpose};
 use covey_runtime::peers::MESSAGE_BYTES_MAX;
+use flate2::Compression;
+use flate2::write::{GzEncoder, ZlibEncoder};
+use futures::StreamExt as _;
+use serde_json::{Value as Json, json};
+use tonic::{Code, Status};
 
 use crate::idle::broken;
 use crate::inflate::Encoding;

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::{Extensions, Request};
+use covey_runtime::error::chain;
 use futures::{Stream, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -28,7 +29,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::server::Connected;
 use tower_service::Service as _;
-use covey_runtime::error::chain;
 
 use crate::front::arrival;
 use crate::server::{Audience, KEEPALIVE_EVERY, KEEPALIVE_WITHIN};

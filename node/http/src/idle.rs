@@ -8,10 +8,10 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
+use covey_runtime::error::{BoxError, Failure};
 use hyper::body::{Frame, SizeHint};
 use tokio::time::{Sleep, sleep};
 use tonic::Status;
-use covey_runtime::error::{BoxError, Failure};
 
 /// The longest wait for the next part of a request.
 const SILENT_MAX: Duration = Duration::from_secs(60);

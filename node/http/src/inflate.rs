@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
-use flate2::read::{GzDecoder, ZlibDecoder};
 use covey_runtime::error::Failure;
+use flate2::read::{GzDecoder, ZlibDecoder};
 
 /// How much is decompressed before the next reservation.
 const STEP_BYTES: usize = 64 << 10;

@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use axum::body::{Body, BodyDataStream, Bytes};
 use bytes::{Buf as _, BufMut as _, BytesMut};
-use futures::stream::{self, StreamExt as _};
-use tonic::Status;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Lease, Purpose};
+use futures::stream::{self, StreamExt as _};
+use tonic::Status;
 
 use crate::front::Guard;
 use crate::idle::broken;

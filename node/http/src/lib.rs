@@ -1,17 +1,17 @@
 //! The HTTP and gRPC transport: listeners, connections, admission control, request bodies, PII masking and the web UI.
 
-pub mod front;
-pub mod connection;
-mod intake;
-pub mod idle;
-mod inflate;
-pub mod secured;
-pub mod masked;
 pub mod arrow_table;
 pub mod body;
-pub mod server;
-pub mod page;
+pub mod connection;
+pub mod front;
 pub mod health;
+pub mod idle;
+mod inflate;
+mod intake;
+pub mod masked;
+pub mod page;
+pub mod secured;
+pub mod server;
 
 pub use front::Gate;
 pub use health::Health;

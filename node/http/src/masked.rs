@@ -2,16 +2,16 @@
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
+use covey_auth::{HiddenInModel, Sight};
 use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::v1;
-use covey_state::catalog::FeatureService;
-use covey_state::dataset::DatasetManifest;
-use covey_state::registry::ModelVersion;
-use covey_auth::{HiddenInModel, Sight};
+use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_registry::registry;
+use covey_state::catalog::FeatureService;
+use covey_state::dataset::DatasetManifest;
+use covey_state::registry::ModelVersion;
 
 /// Features as they were read. A hidden one has neither values nor a status.
 pub fn online(mut reply: v1::GetOnlineFeaturesReply, sight: &Sight) -> v1::GetOnlineFeaturesReply {

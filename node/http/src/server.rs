@@ -10,21 +10,21 @@ use axum::http::header::CONTENT_TYPE;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use covey_membership::report::certificate_ends_at;
 use covey_proto::openapi;
+use covey_runtime::error::chain;
 use covey_tls::{Callers, Identity};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
-use covey_runtime::error::chain;
-use covey_membership::report::certificate_ends_at;
 
+use crate::body::refusal;
 use crate::connection::{self, Room, UNREAD_MAX};
 use crate::front::{self, Gate, check_page};
 use crate::page::{file, page};
 use crate::secured;
-use crate::body::refusal;
 
 /// The content type of the metrics in Prometheus' text format.
 const METRICS_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";

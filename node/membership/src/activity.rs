@@ -2,12 +2,12 @@
 
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
 use covey_state::NodeId;
 use covey_state::topology::NodeState;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
 
 use super::operate::REPORT_LIMIT;
 

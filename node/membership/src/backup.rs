@@ -17,6 +17,10 @@ use std::time::Duration;
 use covey_cluster::Consistency;
 use covey_proto::v1;
 use covey_proto::v1::backup_part::Part;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::{Failure, chain};
 use covey_state::erasure::files;
 use covey_state::{Digest, GroupId, Key, StateReader as _};
 use covey_storage::{GroupState, GroupView, SnapshotFile, StateDb};
@@ -27,10 +31,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tracing::Instrument as _;
 use uuid::Uuid;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::control::ControlState;
-use covey_runtime::error::{Failure, chain};
 
 use crate::durability;
 
@@ -88,11 +88,7 @@ fn passed_on(mut parts: tonic::Streaming<v1::BackupPart>) -> Parts {
 }
 
 /// Hands out a group from the replica on this node.
-pub async fn hand_out_here(
-    context: &Context,
-    caller: &Caller,
-    group: GroupId,
-) -> Result<Parts, Failure> {
+pub async fn hand_out_here(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
     let host = context.groups.host();
     let deadline = caller.deadline.min(Instant::now() + CATCH_UP_LIMIT);
     let point = host.read(group, Consistency::Linearizable, deadline).await?;

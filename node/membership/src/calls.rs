@@ -6,13 +6,13 @@ use std::time::Duration;
 use covey_cluster::membership::{Act, Obstacle, Part, PeerReport};
 use covey_cluster::{Peer, PeerCalls, Probation};
 use covey_proto::node::v1 as node_v1;
-use covey_state::topology::Placement;
-use covey_state::{Command, GroupId, NodeId, Rejection};
-use tokio::time::{Instant, timeout, timeout_at};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::peers::{Peers, peer_of};
+use covey_state::topology::Placement;
+use covey_state::{Command, GroupId, NodeId, Rejection};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::report::may_lead;
 use crate::durability;

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
+use covey_runtime::caller::Caller;
 use covey_state::topology::NodeState;
 use covey_state::{NodeId, Timestamp};
 use futures::future::join_all;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
-use covey_runtime::caller::Caller;
 
 use super::Membership;
 

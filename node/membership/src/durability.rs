@@ -10,10 +10,10 @@ mod survey;
 
 use std::collections::BTreeSet;
 
-use covey_state::{GroupId, NodeId};
 use covey_runtime::artifacts::Check;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::{GroupId, NodeId};
 
 pub use monitor::keep_replicated;
 pub use references::owner;

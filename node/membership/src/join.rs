@@ -9,6 +9,12 @@ use covey_client::{Client, ConnectError, code_of, hangs_up};
 use covey_cluster::Peer;
 use covey_proto::metadata::REQUEST_ID;
 use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::config::Config;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::identity::{DataDir, Identity};
+use covey_runtime::peers::peer_of;
 use covey_state::topology::NodeSpec;
 use covey_state::topology::NodeState;
 use covey_state::{ClusterVersion, Command, GroupId, Rejection};
@@ -18,12 +24,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tonic::{Code, Request, Status};
 use uuid::Uuid;
-use covey_runtime::caller::Caller;
-use covey_runtime::config::Config;
-use covey_runtime::control::ControlState;
-use covey_runtime::error::{Failure, chain};
-use covey_runtime::identity::{DataDir, Identity};
-use covey_runtime::peers::peer_of;
 
 use super::{Meeting, Membership};
 

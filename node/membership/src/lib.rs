@@ -1,14 +1,12 @@
 //! A node's part in placing the groups: the leader of group 0 decides which nodes hold which group, every node repeats the passes
 //! of [`covey_cluster::Membership`] that carry this out, and the nodes tell each other their addresses and their state.
 
-pub mod upgrade;
-pub mod verify;
-pub mod backup;
-pub mod durability;
 pub mod activity;
+pub mod backup;
 mod calls;
 mod clocks;
 mod disk;
+pub mod durability;
 pub mod groups;
 mod join;
 mod machine;
@@ -19,6 +17,8 @@ mod plan;
 mod removal;
 pub mod replication;
 pub mod report;
+pub mod upgrade;
+pub mod verify;
 mod watch;
 
 use std::future::Future;

@@ -2,7 +2,9 @@
 
 use covey_proto::node::v1 as node_v1;
 use covey_runtime::context::Context;
-use covey_runtime::memory::{memory_there_is, open_files_of_this_process, opened_by_this_process, resident_of_this_process};
+use covey_runtime::memory::{
+    memory_there_is, open_files_of_this_process, opened_by_this_process, resident_of_this_process,
+};
 
 /// The machine of this node.
 pub(super) fn of_this_node(context: &Context) -> node_v1::Machine {

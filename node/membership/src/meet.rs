@@ -10,12 +10,12 @@ use std::time::Duration;
 use covey_cluster::Peer;
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
-use futures::StreamExt as _;
-use tokio::time::{sleep, timeout};
-use tonic::Status;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::peers::{Met, dial};
+use futures::StreamExt as _;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
 
 /// How long the cluster may take to record a start before the node searches for the others; most starts are recorded at once.
 const ASK_AROUND_AFTER: Duration = Duration::from_secs(1);

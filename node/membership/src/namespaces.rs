@@ -2,13 +2,13 @@
 
 use covey_proto::convert::cluster::policy;
 use covey_proto::v1;
-use covey_state::namespace::{Namespace, Policy};
-use covey_state::placement::{feasible, score};
-use covey_state::{Command, GroupId};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_state::namespace::{Namespace, Policy};
+use covey_state::placement::{feasible, score};
+use covey_state::{Command, GroupId};
 
 use super::operate::fresh_catalog;
 

@@ -1,13 +1,13 @@
 //! Checks that removing a node loses neither a replica nor an artifact. The state machine only knows where data should be; the
 //! nodes know whether it has moved.
 
-use covey_state::topology::{NodeState, Placement};
-use covey_state::{GroupId, NodeId, Rejection};
-use futures::stream::{self, StreamExt as _};
 use covey_runtime::artifacts::Check;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::topology::{NodeState, Placement};
+use covey_state::{GroupId, NodeId, Rejection};
+use futures::stream::{self, StreamExt as _};
 
 use super::operate::{REPORT_LIMIT, fresh_catalog};
 use super::report::Reports;

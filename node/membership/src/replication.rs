@@ -3,12 +3,12 @@
 //! Invariant: no replica is given up while one that may be all that is left of its group is damaged or out of reach.
 
 use covey_proto::v1;
-use covey_state::placement::{Problem, place};
-use covey_state::topology::NodeState;
-use covey_state::{Command, GroupId, Rejection};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::placement::{Problem, place};
+use covey_state::topology::NodeState;
+use covey_state::{Command, GroupId, Rejection};
 
 use super::operate::{REPORT_LIMIT, fresh_catalog};
 use super::plan::problem;

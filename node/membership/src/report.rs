@@ -7,16 +7,16 @@ use covey_cluster::{GroupStatus, Members, Role};
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_proto::v1::list_groups_reply::Replica;
-use covey_state::topology::{Node, NodeState, Placement};
-use covey_state::{GroupId, NodeId};
-use covey_tls::Identity;
-use futures::future::join_all;
-use tokio::time::Instant;
 use covey_runtime::caller::Caller;
 use covey_runtime::config::Config;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::liveness::{Observed, Said};
+use covey_state::topology::{Node, NodeState, Placement};
+use covey_state::{GroupId, NodeId};
+use covey_tls::Identity;
+use futures::future::join_all;
+use tokio::time::Instant;
 
 use super::machine;
 

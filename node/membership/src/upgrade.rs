@@ -8,13 +8,13 @@ mod changes;
 use std::time::Duration;
 
 use covey_proto::v1;
-use covey_state::topology::NodeState;
-use covey_state::{ClusterVersion, Command, GroupId, Rejection};
-use tokio_util::sync::CancellationToken;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_state::topology::NodeState;
+use covey_state::{ClusterVersion, Command, GroupId, Rejection};
+use tokio_util::sync::CancellationToken;
 
 use crate::operate::fresh_catalog;
 

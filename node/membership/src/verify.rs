@@ -12,14 +12,14 @@ use covey_cluster::{Finding, Role, Verification};
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
 use covey_proto::v1::verify_group_reply::Reply;
-use covey_state::{GroupId, NodeId};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
 use covey_runtime::artifacts::Check;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
+use covey_state::{GroupId, NodeId};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
 
 use crate::durability::{Findings, Survey};
 

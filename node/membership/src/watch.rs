@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use covey_runtime::caller::Caller;
 use covey_state::topology::NodeState;
 use covey_state::{GroupId, NodeId};
 use tokio::time::{MissedTickBehavior, interval};
-use covey_runtime::caller::Caller;
 
 use super::Membership;
 use super::report::Reports;

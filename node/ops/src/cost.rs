@@ -7,20 +7,20 @@ mod bill;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use covey_features::dataset;
+use covey_membership::activity;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
+use covey_registry::registry;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 use covey_state::registry::Artifact;
 use covey_state::topology::NodeState;
 use covey_state::{Digest, NodeId};
 use covey_storage::Weights;
 use futures::future::{join, join_all};
 use tokio::time::{Instant, timeout_at};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
-use covey_features::dataset;
-use covey_membership::activity;
-use covey_registry::registry;
 
 use self::bill::{Bill, Files};
 

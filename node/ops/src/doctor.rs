@@ -10,20 +10,20 @@ mod settings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use covey_membership::durability::{Survey, placed_members};
+use covey_membership::operate::fresh_catalog;
+use covey_membership::report::Reports;
 use covey_proto::node::v1::Machine;
 use covey_proto::v1;
 use covey_proto::v1::list_groups_reply::Replica;
-use covey_state::topology::NodeState;
-use covey_state::{ClusterVersion, GroupId, NodeId, Timestamp};
-use tokio::time::timeout;
 use covey_runtime::artifacts::Check;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
-use covey_membership::durability::{Survey, placed_members};
 use covey_runtime::error::Failure;
-use covey_membership::operate::fresh_catalog;
-use covey_membership::report::Reports;
+use covey_state::topology::NodeState;
+use covey_state::{ClusterVersion, GroupId, NodeId, Timestamp};
+use tokio::time::timeout;
 
 pub use evidence::{evidence_here, evidence_of};
 

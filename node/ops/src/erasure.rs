@@ -19,6 +19,10 @@ mod traces;
 use std::collections::BTreeMap;
 
 use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 use covey_state::Key;
 use covey_state::access::{Object, ObjectKind};
 use covey_state::answer::Answer;
@@ -26,10 +30,6 @@ use covey_state::erasure::Erasure;
 use covey_state::source::{Source, SourceBook};
 use covey_state::{ClusterVersion, Command, GroupId, Rejection, RequestId};
 use uuid::Uuid;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_runtime::rows::TableRows;
 
 use target::Target;
 

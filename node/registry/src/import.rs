@@ -6,18 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use covey_features::frames::DatasetFile;
 use covey_ml::{FeatureSpec, Frame, ReferenceProfile};
 use covey_proto::v1;
-use covey_state::Digest;
-use covey_state::plan::check_name;
-use covey_state::registry::{Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::frames::DatasetFile;
 use covey_runtime::memory::Purpose;
 use covey_runtime::rows::quoted;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::Digest;
+use covey_state::plan::check_name;
+use covey_state::registry::{Artifact, FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec};
 
 use crate::registry::{AliasChange, check_cluster, create_model, external, register, set_alias};
 use crate::scorer::{READ_LIMIT, Scorer};

@@ -6,18 +6,18 @@ pub mod report;
 
 use std::collections::BTreeMap;
 
+pub use check::check_cluster;
 use covey_cluster::Consistency;
 use covey_ml::ReferenceProfile;
 use covey_ml::feature::{FeatureKind as MlKind, FeatureSpec};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::answer::Answer;
 use covey_state::registry::{
     AliasMove, FeatureKind, Model, ModelVersion, ProtectionCommand, SignatureField, VersionSpec,
 };
 use covey_state::{Command, Key, Record, Rejection, RequestId, Timestamp};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-pub use check::check_cluster;
 
 /// A change of an alias, with its precondition.
 #[derive(Debug, Clone)]
@@ -296,10 +296,7 @@ async fn get(context: &Context, caller: &Caller, model: &str, key: Key) -> Resul
 }
 
 /// The reference profile of a version, if it has one.
-pub async fn profile(
-    context: &Context,
-    version: &ModelVersion,
-) -> Result<Option<ReferenceProfile>, Failure> {
+pub async fn profile(context: &Context, version: &ModelVersion) -> Result<Option<ReferenceProfile>, Failure> {
     let Some(digest) = version.spec.profile else {
         return Ok(None);
     };

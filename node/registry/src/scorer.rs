@@ -7,9 +7,9 @@ use covey_formats::{Format, ImportError, ImportedModel, InputKind, Meaning};
 use covey_ml::feature::FeatureKind as MlKind;
 use covey_ml::profile::ReferenceProfile;
 use covey_ml::{Frame, Model, Output};
+use covey_runtime::error::Failure;
 use covey_state::registry::{FeatureKind, SignatureField};
 use tokio::time::Instant;
-use covey_runtime::error::Failure;
 
 use crate::external::{self, Description, ExternalModel};
 

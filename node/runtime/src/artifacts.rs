@@ -182,10 +182,7 @@ impl Artifacts {
     }
 
     /// Those of these chunks that this node has, each with the time at which it was last stored here.
-    pub async fn stored_here(
-        &self,
-        digests: Vec<Digest>,
-    ) -> Result<Vec<(Digest, SystemTime)>, Failure> {
+    pub async fn stored_here(&self, digests: Vec<Digest>) -> Result<Vec<(Digest, SystemTime)>, Failure> {
         let store = self.store.clone();
         blocking(move || {
             let found = digests

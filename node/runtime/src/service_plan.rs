@@ -276,6 +276,5 @@ impl ServicePlan {
     }
 }
 
-
 #[cfg(test)]
 mod tests;

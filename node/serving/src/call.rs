@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_ml::Frame;
-use tokio::time::Instant;
+use covey_registry::scorer::Answers;
 use covey_runtime::error::{Failure, chain, readable};
 use covey_runtime::metrics::ModelFault;
-use covey_registry::scorer::Answers;
+use tokio::time::Instant;
 
 use super::loaded::Loaded;
 use super::patience::Patience;

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use covey_features::online::READ_ROWS_MAX;
 use covey_proto::convert::inference::datatype::Datatype;
 use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::node::v1 as node_v1;
-use covey_state::NodeId;
-use covey_state::deployment::DeploymentRecord;
+use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::online::READ_ROWS_MAX;
-use covey_registry::registry;
+use covey_state::NodeId;
+use covey_state::deployment::DeploymentRecord;
 
 use super::seat::replica_of;
 use super::{ask_reports, ensemble, fitting};

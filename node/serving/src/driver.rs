@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
-use covey_state::topology::{Node, NodeState};
-use covey_state::{Command, GroupId, NodeId, Rejection};
-use futures::future::join_all;
-use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
-use tokio::time::{Instant, timeout};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::memory::resident_of_this_process;
+use covey_state::topology::{Node, NodeState};
+use covey_state::{Command, GroupId, NodeId, Rejection};
+use futures::future::join_all;
+use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
+use tokio::time::{Instant, timeout};
 
 use super::Reports;
 use super::place::{self, Burden, Eligible};

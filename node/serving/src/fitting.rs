@@ -3,14 +3,14 @@
 
 use std::borrow::Cow;
 
-use covey_state::registry::{FeatureKind, ModelVersion};
-use covey_state::{DataType, Timestamp, Value};
+use covey_features::online;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::online;
 use covey_runtime::memory;
 use covey_runtime::rows::TableRows;
+use covey_state::registry::{FeatureKind, ModelVersion};
+use covey_state::{DataType, Timestamp, Value};
 
 use super::prepared::PREDICTING;
 use super::query::PredictQuery;

@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
+use covey_registry::registry;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 use covey_state::deployment::{Deployment, Target};
 use covey_state::ensemble::Member;
 use covey_state::registry::VersionId;
 use covey_state::{Key, Record, Timestamp};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
-use covey_registry::registry;
 
 use super::loaded;
 use super::replica_table::ServedDeployment;

@@ -1,11 +1,11 @@
 //! The inputs of predictions with an id, for the log of served predictions.
 
-use covey_ml::frame::{ColumnValues, Frame};
-use covey_state::served::ServedColumn;
-use covey_state::{DataType, Value};
 use covey_drift::Ingredients;
+use covey_ml::frame::{ColumnValues, Frame};
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::served::ServedColumn;
+use covey_state::{DataType, Value};
 
 /// The inputs of a model's predictions. For a model with a feature service, these are the features that were read for the rows
 /// `asked`; otherwise the inputs of the request.

@@ -1,11 +1,11 @@
 //! Converts rows to the input frame of a model, and checks each column against the model's signature.
 
 use covey_ml::frame::{Column, Frame};
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 use covey_state::Value;
 use covey_state::registry::{FeatureKind, SignatureField};
 use covey_state::value::Content;
-use covey_runtime::error::Failure;
-use covey_runtime::rows::TableRows;
 
 /// The inputs of a model in the order of its signature. The error for a missing column or a wrong type names the column and what
 /// is expected.

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use covey_state::registry::ModelVersion;
+use covey_features::{lookup, online, retention};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, readable};
-use covey_features::{lookup, online, retention};
+use covey_state::registry::ModelVersion;
 
 use super::inputs;
 use super::query::{PredictQuery, Prediction};

@@ -45,21 +45,21 @@ mod unanswered;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use covey_drift::Tallies;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::declared::wait_until_known;
+use covey_runtime::error::Failure;
+use covey_runtime::supervisor;
 use covey_state::catalog::Removable;
 use covey_state::deployment::{Deployment, DeploymentRecord};
 use covey_state::{Command, GroupId, NodeId};
 use futures::future::join_all;
 use ractor::{ActorRef, call};
 use tokio::time::Instant;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::control::ControlState;
-use covey_runtime::declared::wait_until_known;
-use covey_drift::Tallies;
-use covey_runtime::error::Failure;
-use covey_runtime::supervisor;
 
 pub use description::describe;
 pub use pinned::{Pinned, version_of};
@@ -142,11 +142,7 @@ pub async fn unwatch(
 }
 
 /// The deployment with this name, or all deployments, with the state of their replicas.
-pub async fn list(
-    context: &Context,
-    caller: &Caller,
-    name: &str,
-) -> Result<Vec<v1::Deployment>, Failure> {
+pub async fn list(context: &Context, caller: &Caller, name: &str) -> Result<Vec<v1::Deployment>, Failure> {
     let catalog = context.control.current();
     let records = catalog
         .deployments

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use covey_ml::profile::ReferenceProfile;
-use covey_state::registry::{ModelVersion, VersionId};
+use covey_registry::registry;
+use covey_registry::scorer::{READ_LIMIT, Scorer};
 use covey_runtime::context::{ComputePool, Context, Overdue};
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::{Account, InMemory, Metrics, ModelFault};
-use covey_registry::registry;
-use covey_registry::scorer::{READ_LIMIT, Scorer};
+use covey_state::registry::{ModelVersion, VersionId};
 
 use super::cache::Cache;
 use super::pace::Pace;

@@ -2,10 +2,10 @@
 //!
 //! Invariant: a request that is wrong itself, or that its client has given up early, does not count against the deployment.
 
-use tokio::time::Instant;
-use tonic::Code;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use tokio::time::Instant;
+use tonic::Code;
 
 /// A request under way. One that is dropped when its time is up has failed.
 pub(super) struct Outcome<'a> {

@@ -6,16 +6,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use covey_registry::registry;
+use covey_registry::scorer::Scorer;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::Rejection;
 use covey_state::deployment::Target;
 use covey_state::ensemble::Member;
 use covey_state::registry::{ModelVersion, VersionId};
 use tokio::time::Instant;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_registry::registry;
-use covey_registry::scorer::Scorer;
 
 use super::loaded::{self, Loaded};
 use super::patience::Patience;
@@ -30,11 +30,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(3_600);
 pub struct Pinned(Arc<Loaded>);
 
 /// The version that a deployment serves, or is about to serve. Refuses a deployment in which several models answer.
-pub async fn version_of(
-    context: &Context,
-    caller: &Caller,
-    deployment: &str,
-) -> Result<VersionId, Failure> {
+pub async fn version_of(context: &Context, caller: &Caller, deployment: &str) -> Result<VersionId, Failure> {
     let catalog = context.control.current();
     let record = catalog.deployments.get(deployment);
     let spec = record

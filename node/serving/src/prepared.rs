@@ -3,16 +3,16 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use covey_features::consistency::ReadPoints;
+use covey_features::online::{self, OnlineRead};
 use covey_ml::Frame;
-use covey_state::registry::ModelVersion;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::consistency::ReadPoints;
-use covey_features::online::{self, OnlineRead};
 use covey_runtime::memory::Purpose;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::registry::ModelVersion;
 
 use super::inputs;
 use super::loaded::Loaded;

@@ -1,14 +1,14 @@
 //! A prediction request and its answer, with the conversions from and to protocol messages.
 
-use covey_proto::v1;
-use covey_proto::v1::predict_reply::AnsweredBy;
-use covey_state::registry::{ModelVersion, VersionId};
-use covey_state::{NodeId, Timestamp};
-use covey_runtime::error::Failure;
 use covey_features::consistency::{Freshness, ReadPoints};
 use covey_features::online::READ_ROWS_MAX;
-use covey_runtime::rows::TableRows;
+use covey_proto::v1;
+use covey_proto::v1::predict_reply::AnsweredBy;
 use covey_registry::scorer::Answers;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_state::registry::{ModelVersion, VersionId};
+use covey_state::{NodeId, Timestamp};
 
 use super::explained::{self, Explained};
 use super::loaded::Loaded;

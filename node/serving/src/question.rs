@@ -7,15 +7,15 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use covey_drift::{Ingredients, Served};
 use covey_ml::Frame;
+use covey_registry::scorer::Answers;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::metrics::{Account, Effort, Meter, ServingMetrics};
 use covey_state::Timestamp;
 use prometheus::IntCounter;
 use tokio::time::Instant;
-use covey_runtime::context::Context;
-use covey_drift::{Ingredients, Served};
-use covey_runtime::error::Failure;
-use covey_runtime::metrics::{Account, Effort, Meter, ServingMetrics};
-use covey_registry::scorer::Answers;
 
 use super::call::{self, Scored};
 use super::loaded::Loaded;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use covey_runtime::context::Context;
 use covey_state::deployment::DeploymentRecord;
 use ractor::{Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent, cast};
 use tokio::time::Instant;
-use covey_runtime::context::Context;
 
 use super::ensemble::{self, deployment_of};
 use super::follower::{self, Follower};

@@ -11,12 +11,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use covey_ml::frame::Frame;
-use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
-use tokio::time::Instant;
-use tracing::{Instrument, Span};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, cast};
+use tokio::time::Instant;
+use tracing::{Instrument, Span};
 
 use super::admission::Permit;
 use super::call::{self, Scored};

@@ -6,17 +6,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use covey_drift::{Tallies, Tally};
 use covey_proto::inference::ModelStatistics;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
+use covey_registry::external::ExternalModel;
+use covey_registry::scorer::Scorer;
+use covey_runtime::metrics::Meter;
 use covey_state::NodeId;
 use covey_state::deployment::Deployment;
 use covey_state::registry::VersionId;
 use tokio::time::Instant;
-use covey_drift::{Tallies, Tally};
-use covey_registry::external::ExternalModel;
-use covey_runtime::metrics::Meter;
-use covey_registry::scorer::Scorer;
 
 use super::ensemble::{Lineup, deployment_of};
 use super::loaded::Loaded;

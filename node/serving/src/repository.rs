@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
-use covey_state::deployment::Deployment;
-use tokio::time::Instant;
+use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_registry::registry;
+use covey_state::deployment::Deployment;
+use tokio::time::Instant;
 
 use super::{apply, list, remove};
 

@@ -15,18 +15,18 @@ mod split;
 
 use std::sync::Arc;
 
+use covey_features::consistency::ReadPoints;
 use covey_proto::v1;
-use covey_state::registry::VersionId;
-use covey_state::rollout::{Order, RolloutChange};
-use covey_state::{Command, GroupId, Value};
-use futures::future::try_join;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
-use covey_features::consistency::ReadPoints;
 use covey_runtime::metrics::Answering;
 use covey_runtime::rows::TableRows;
+use covey_state::registry::VersionId;
+use covey_state::rollout::{Order, RolloutChange};
+use covey_state::{Command, GroupId, Value};
+use futures::future::try_join;
 
 use super::ask_reports;
 use super::ensemble::gather;

@@ -7,15 +7,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use covey_drift::Ingredients;
 use covey_proto::v1;
-use covey_state::NodeId;
-use tokio::time::Instant;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_drift::Ingredients;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::metrics::Answering;
+use covey_state::NodeId;
+use tokio::time::Instant;
 
 use super::ensemble::{self, Who};
 use super::fitting::{check_version, fit};

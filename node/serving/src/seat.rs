@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ractor::{ActorRef, call};
-use tokio::time::Instant;
-use tracing::Span;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::Meter;
+use ractor::{ActorRef, call};
+use tokio::time::Instant;
+use tracing::Span;
 
 use super::admission::Permit;
 use super::call::INLINE_MAX;

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use covey_ml::Frame;
 use covey_ml::frame::{Column, ColumnValues};
 use covey_ml::profile::{FeatureShape, ReferenceProfile};
-use covey_state::registry::{FeatureKind, SignatureField};
-use covey_runtime::error::{BoxError, chain};
 use covey_registry::scorer::Answers;
+use covey_runtime::error::{BoxError, chain};
+use covey_state::registry::{FeatureKind, SignatureField};
 
 use super::call::{contained, predict};
 use super::loaded::Loaded;

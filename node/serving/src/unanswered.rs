@@ -4,10 +4,10 @@
 
 use covey_ml::Frame;
 use covey_ml::frame::ColumnValues;
+use covey_registry::scorer::Answers;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::ModelFault;
 use covey_runtime::rows::quoted;
-use covey_registry::scorer::Answers;
 
 use super::loaded::Loaded;
 

@@ -7,8 +7,8 @@ use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, remark};
 use covey_files::moment_text;
 use covey_proto::v1;
-use tokio::signal::unix::{SignalKind, signal};
 use covey_runtime::config::{Config, Options};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::run::mirror::{Mirror, Standing};
 

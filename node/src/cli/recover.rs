@@ -3,8 +3,8 @@
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, remark, say, say_json};
 use covey_files::moment_text;
-use serde_json::{Value as Json, json};
 use covey_runtime::config::{Config, Options};
+use serde_json::{Value as Json, json};
 
 use crate::run::{self, Survey};
 

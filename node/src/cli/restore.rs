@@ -7,8 +7,8 @@ use covey_backup::sealed::KeyFile;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, remark};
 use covey_files::{moment_of_text, moment_text};
-use covey_state::Timestamp;
 use covey_runtime::config::{Config, Options};
+use covey_state::Timestamp;
 
 use crate::run;
 

@@ -1,8 +1,8 @@
 //! `covey run-external`: stands between the node and the process of an external model. Users do not run it, so it is hidden.
 
-use covey_registry::external;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::remark;
+use covey_registry::external;
 
 /// Options of `covey run-external`.
 #[derive(Debug, clap::Args)]

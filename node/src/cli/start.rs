@@ -1,7 +1,7 @@
 //! `covey start`: runs a node until it receives a signal to stop.
 
-use covey_runtime::config::{Config, Options};
 use covey_cli_core::error::CliError;
+use covey_runtime::config::{Config, Options};
 use covey_tls::Invitation;
 
 use crate::run::{self, Beginning, NewCluster};

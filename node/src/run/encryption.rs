@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use covey_storage::{Encryption, Error, Keyring, OperatorKey};
-use tokio::sync::oneshot;
-use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 use covey_runtime::config::{Config, KeySource};
 use covey_runtime::context::Context;
 use covey_runtime::error::chain;
 use covey_runtime::identity::DataDir;
 use covey_runtime::supervisor::RootSupervisor;
+use covey_storage::{Encryption, Error, Keyring, OperatorKey};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 
 /// The directories of the data directory that hold users' data.
 const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];

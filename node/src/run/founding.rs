@@ -4,14 +4,14 @@
 
 use anyhow::Context as _;
 use covey_cluster::{Host, Peer};
-use covey_state::{Command, GroupId, Rejection, RequestId};
-use tokio::time::{Duration, Instant};
+use covey_membership::spec_of;
 use covey_runtime::caller::Caller;
 use covey_runtime::config::Config;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupClient;
 use covey_runtime::identity::{DataDir, Founding, Identity};
-use covey_membership::spec_of;
+use covey_state::{Command, GroupId, Rejection, RequestId};
+use tokio::time::{Duration, Instant};
 
 /// How long the first election and the first entry may take.
 const FOUNDING_LIMIT: Duration = Duration::from_secs(60);

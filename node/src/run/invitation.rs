@@ -7,14 +7,14 @@ use std::fs;
 
 use anyhow::{Context as _, anyhow};
 use covey_client::Client;
+use covey_membership::each_address;
 use covey_proto::metadata::REQUEST_ID;
 use covey_proto::v1;
+use covey_runtime::config::{Options, received_files};
+use covey_runtime::identity::DataDir;
 use covey_state::access::Secret;
 use covey_tls::{Files, Identity, Invitation};
 use tonic::Request;
-use covey_runtime::config::{Options, received_files};
-use covey_runtime::identity::DataDir;
-use covey_membership::each_address;
 
 /// The file beside the certificate with the digest of the token that it was given for.
 const CLAIMED: &str = "token.sha256";

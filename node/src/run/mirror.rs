@@ -15,12 +15,12 @@ use anyhow::{Context as _, bail};
 use covey_client::Client;
 use covey_cluster::replay::{next_index, replay};
 use covey_proto::v1;
-use covey_state::{GroupId, Timestamp};
-use futures::stream::{self, StreamExt as _, TryStreamExt as _};
-use tokio::time::{MissedTickBehavior, interval};
 use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
+use covey_state::{GroupId, Timestamp};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use tokio::time::{MissedTickBehavior, interval};
 
 use super::node::Opened;
 use super::{encryption, restore, telemetry};

@@ -4,16 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use covey_cluster::{Host, HostConfig, Probation, Stores};
-use covey_state::GroupId;
-use covey_storage::{ArtifactStore, Encryption, RaftDb, StateDb};
-use futures::future::join_all;
-use tokio::net::TcpListener;
-use tokio::sync::{Mutex, mpsc, watch};
-use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
 use covey_auth::{Door, Observed};
+use covey_cluster::{Host, HostConfig, Probation, Stores};
 use covey_http::{Audience, Gate, Health, Ports};
+use covey_membership::Membership;
+use covey_registry::external;
+use covey_registry::registry::external::FOLDER;
 use covey_runtime::artifacts::Artifacts;
 use covey_runtime::clock::{Clock, TimedMachine};
 use covey_runtime::config::Config;
@@ -21,19 +17,23 @@ use covey_runtime::context::{self, Background, ComputePool, Context};
 use covey_runtime::control::{ControlState, ControlWatch, confirm, feed};
 use covey_runtime::disk::Disks;
 use covey_runtime::error::chain;
-use covey_registry::external;
 use covey_runtime::group_client::{GroupClient, Parts};
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::liveness::Liveness;
-use covey_membership::Membership;
 use covey_runtime::memory::{Division, Memory};
 use covey_runtime::metrics::Metrics;
 use covey_runtime::peers::Peers;
-use covey_registry::registry::external::FOLDER;
 use covey_runtime::running_jobs::RunningJobs;
 use covey_runtime::service_plan::Plans;
 use covey_runtime::stored_rows::StoredRows;
 use covey_runtime::supervisor::RootSupervisor;
+use covey_state::GroupId;
+use covey_storage::{ArtifactStore, Encryption, RaftDb, StateDb};
+use futures::future::join_all;
+use tokio::net::TcpListener;
+use tokio::sync::{Mutex, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
 
 use super::encryption::keep_wrapped;
 use super::{founding, rebuild, services, settings};
@@ -114,12 +114,7 @@ impl RunningNode {
         let tls = context.config.tls.clone();
         let observed = Observed::default();
         let door = Door::new(context.clone(), observed.clone(), identity.authentication);
-        let gate = Gate::new(
-            context.clone(),
-            membership.clone(),
-            door,
-            covey_mlflow::refusal,
-        );
+        let gate = Gate::new(context.clone(), membership.clone(), door, covey_mlflow::refusal);
         let peer_routes = services::peer_routes(&context, &membership, gate.clone());
         listening
             .serve((ports.peer, tls.clone()), Audience::Peers, peer_routes)

@@ -21,16 +21,16 @@ use std::time::Duration;
 use anyhow::Context as _;
 use covey_cluster::membership::ask_each;
 use covey_cluster::{Host, HostConfig, PlanMachine, Stores};
+use covey_membership::ask_dismissal;
 use covey_proto::v1;
 use covey_proto::v1::cluster_client::ClusterClient;
-use covey_state::{GroupId, NodeId};
-use covey_storage::{RaftDb, RaftDbConfig, StateDb, StateDbConfig};
-use tokio::time::{Instant, sleep, timeout};
 use covey_runtime::config::Config;
 use covey_runtime::error::chain;
 use covey_runtime::identity::Identity;
-use covey_membership::ask_dismissal;
 use covey_runtime::peers::{Peers, dial};
+use covey_state::{GroupId, NodeId};
+use covey_storage::{RaftDb, RaftDbConfig, StateDb, StateDbConfig};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The mark file of step 2.
 const LET_GO: &str = "let-go";

@@ -10,12 +10,12 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow, bail};
 use covey_cluster::PlanMachine;
 use covey_cluster::remains::{self, Remains};
-use covey_state::clock::GroupClock;
-use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
-use covey_storage::Encryption;
 use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Identity};
 use covey_runtime::metrics::Metrics;
+use covey_state::clock::GroupClock;
+use covey_state::{GroupId, Key, Record, StateReader as _, Timestamp};
+use covey_storage::Encryption;
 
 use super::node::Opened;
 use super::{encryption, restore};

@@ -1,5 +1,25 @@
 //! What runs above the groups: the background services of a node, and the routes of its two ports.
 
+use covey_api::access::AccessApi;
+use covey_api::alerting::AlertingApi;
+use covey_api::cluster::ClusterApi;
+use covey_api::definitions::DefinitionsApi;
+use covey_api::features::FeaturesApi;
+use covey_api::flight::FlightApi;
+use covey_api::monitoring::MonitoringApi;
+use covey_api::node_peer::NodePeerApi;
+use covey_api::registry::RegistryApi;
+use covey_api::serving::ServingApi;
+use covey_api::sources::SourcesApi;
+use covey_api::tracking::TrackingApi;
+use covey_api::training::TrainingApi;
+use covey_auth::{Observed, keep_written};
+use covey_drift::Tallies;
+use covey_http::{Gate, Health};
+use covey_inference::InferenceApi;
+use covey_membership::Membership;
+use covey_membership::{durability, upgrade, verify};
+use covey_ops::{alerts, erasure};
 use covey_proto::inference::grpc_inference_service_server::GrpcInferenceServiceServer;
 use covey_proto::v1::access_server::AccessServer;
 use covey_proto::v1::alerting_server::AlertingServer;
@@ -11,33 +31,13 @@ use covey_proto::v1::serving_server::ServingServer;
 use covey_proto::v1::sources_server::SourcesServer;
 use covey_proto::v1::tracking_server::TrackingServer;
 use covey_proto::v1::training_server::TrainingServer;
-use tonic::service::Routes;
-use covey_auth::{Observed, keep_written};
-use covey_api::access::AccessApi;
-use covey_api::alerting::AlertingApi;
-use covey_api::cluster::ClusterApi;
-use covey_api::definitions::DefinitionsApi;
-use covey_api::features::FeaturesApi;
-use covey_api::flight::FlightApi;
-use covey_inference::InferenceApi;
-use covey_api::monitoring::MonitoringApi;
-use covey_api::registry::RegistryApi;
-use covey_api::serving::ServingApi;
-use covey_api::sources::SourcesApi;
-use covey_api::tracking::TrackingApi;
-use covey_api::training::TrainingApi;
-use covey_http::{Gate, Health};
+use covey_runtime::artifacts;
 use covey_runtime::context::Context;
-use covey_drift::Tallies;
 use covey_runtime::error::Failure;
-use covey_membership::Membership;
-use covey_api::node_peer::NodePeerApi;
 use covey_runtime::peers::MESSAGE_BYTES_MAX;
 use covey_runtime::supervisor::RootSupervisor;
-use covey_ops::{alerts, erasure};
-use covey_runtime::artifacts;
-use covey_membership::{durability, upgrade, verify};
 use covey_training::pipelines;
+use tonic::service::Routes;
 
 /// Sets the common size limit for the messages of a service. A macro, because the generated types share no trait for it.
 macro_rules! sized {
@@ -107,9 +107,13 @@ pub(super) async fn spawn(
     covey_drift::spawn(context, tallies).await?;
     covey_batch::spawn(context).await?;
     let ctx = context.clone();
-    root.run("batch predictions", move || covey_batch::keep_coordinating(ctx.clone()));
+    root.run("batch predictions", move || {
+        covey_batch::keep_coordinating(ctx.clone())
+    });
     let ctx = context.clone();
-    root.run("programs", move || covey_training::programs::keep_running(ctx.clone()));
+    root.run("programs", move || {
+        covey_training::programs::keep_running(ctx.clone())
+    });
     pipelines::spawn(context).await
 }
 

@@ -2,9 +2,9 @@
 //! it reads the system's limit on open files.
 
 use covey_cluster::HostConfig;
-use covey_storage::{Encryption, RaftDbConfig, StateDbConfig};
 use covey_runtime::config::Config;
 use covey_runtime::memory::{Division, open_files_of_this_process};
+use covey_storage::{Encryption, RaftDbConfig, StateDbConfig};
 
 /// Memtables that fill up or are written out at one time, of the state and of the log.
 const MEMTABLES: u64 = 4;

@@ -3,12 +3,12 @@
 mod lines;
 
 use anyhow::anyhow;
+use covey_runtime::config::{Config, LogFormat};
+use covey_runtime::recent_log::RecentLog;
 use tracing_subscriber::fmt::time::SystemTime;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, fmt, registry};
-use covey_runtime::config::{Config, LogFormat};
-use covey_runtime::recent_log::RecentLog;
 
 use lines::Lines;
 

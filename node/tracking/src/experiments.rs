@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
-use covey_state::answer::Answer;
-use covey_state::tracking::{Experiment, ExperimentChange, TrackingCommand};
-use covey_state::{Command, GroupId, Key, Record, Rejection, StateReader, Timestamp};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
+use covey_state::answer::Answer;
+use covey_state::tracking::{Experiment, ExperimentChange, TrackingCommand};
+use covey_state::{Command, GroupId, Key, Record, Rejection, StateReader, Timestamp};
 
 use super::group;
 

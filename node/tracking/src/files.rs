@@ -1,12 +1,12 @@
 //! The files of runs. Their content is in the artifact store, as that of registered models is.
 
 use covey_cluster::Consistency;
-use covey_state::registry::Artifact;
-use covey_state::tracking::{FileEntry, RunChange, RunFile, RunPart};
-use covey_state::{Key, Record};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::registry::Artifact;
+use covey_state::tracking::{FileEntry, RunChange, RunFile, RunPart};
+use covey_state::{Key, Record};
 
 use super::{change, group};
 

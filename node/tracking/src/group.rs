@@ -3,12 +3,12 @@
 use std::ops::ControlFlow;
 
 use covey_cluster::Consistency;
-use covey_state::{Fault, GroupId, Key, Record, StateReader};
-use tokio::runtime::Handle;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
+use covey_state::{Fault, GroupId, Key, Record, StateReader};
+use tokio::runtime::Handle;
 
 /// Records that are read at once from another node: few at first, because most scans end soon.
 const SCAN_RECORDS_MIN: usize = 100;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::notes::{Notes, NotesChange};
-use covey_state::{Command, Key, Record};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::notes::{Notes, NotesChange};
+use covey_state::{Command, Key, Record};
 
 /// The notes on a model, by version; those on the model itself have the number 0. What has none is left out.
 pub async fn notes(context: &Context, caller: &Caller, model: &str) -> Result<BTreeMap<u64, Notes>, Failure> {

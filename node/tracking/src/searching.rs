@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::tracking::{
     Gathering, Lifecycle, Place, Point, PointPlace, RunContent, RunPart, Search, content, find,
 };
 use covey_state::{GroupId, Key, Timestamp};
 use futures::future::try_join_all;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 
 use super::{experiments, group, token};
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use covey_state::GroupId;
-use covey_state::tracking::{Experiment, Lifecycle, RunKind, Search, find, inhabited};
-use tokio_util::sync::CancellationToken;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
+use covey_state::GroupId;
+use covey_state::tracking::{Experiment, Lifecycle, RunKind, Search, find, inhabited};
+use tokio_util::sync::CancellationToken;
 
 use super::{delete_run, experiments, group};
 

@@ -1,9 +1,9 @@
 //! Page tokens: the position after which a page begins, and which question it belongs to.
 
+use covey_runtime::error::Failure;
 use covey_state::Digest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use covey_runtime::error::Failure;
 
 /// The token of a position in the answer to a question.
 pub(super) fn write<P: Serialize>(question: &impl std::fmt::Debug, position: &P) -> String {

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
-use covey_state::due::{Due, FINISHED_WORK_KEPT_MICROS};
-use covey_state::tracking::DELETED_KEPT_MICROS;
-use covey_state::{ClusterVersion, GroupId, Key, Rejection, Timestamp};
-use tokio_util::sync::CancellationToken;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::{LedGroups, same_kind};
+use covey_state::due::{Due, FINISHED_WORK_KEPT_MICROS};
+use covey_state::tracking::DELETED_KEPT_MICROS;
+use covey_state::{ClusterVersion, GroupId, Key, Rejection, Timestamp};
+use tokio_util::sync::CancellationToken;
 
 use super::{About, create_experiment, experiment_named};
 use shown::Shown;

@@ -4,9 +4,9 @@
 use covey_ml::boosting::coordinator::Round;
 use covey_ml::search::{Outcome, Search};
 use covey_ml::training::trainer::Trainer;
+use covey_runtime::error::Failure;
 use covey_state::ClusterVersion;
 use serde::{Deserialize, Serialize};
-use covey_runtime::error::Failure;
 
 /// The first byte of a checkpoint with named fields, which are encoded as CBOR. Checkpoints of cluster version 1 are encoded with
 /// postcard and begin with the number of the algorithm.

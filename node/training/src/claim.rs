@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use covey_cluster::Consistency;
-use covey_state::answer::Answer;
-use covey_state::job::Job;
-use covey_state::{Command, GroupId, Key, Record, Rejection};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
+use covey_state::answer::Answer;
+use covey_state::job::Job;
+use covey_state::{Command, GroupId, Key, Record, Rejection};
 
 /// How often to check, while the work is done, whether the job is still needed.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -19,11 +19,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const COORDINATOR: &str = "job coordinator";
 
 /// The unfinished jobs of a group whose entry in the index of open jobs has this kind.
-pub async fn unfinished(
-    context: &Context,
-    group: GroupId,
-    is_of_kind: fn(&Record) -> bool,
-) -> Vec<String> {
+pub async fn unfinished(context: &Context, group: GroupId, is_of_kind: fn(&Record) -> bool) -> Vec<String> {
     let caller = Caller::internal(COORDINATOR);
     let from = Key::OpenJob(String::new());
     let open = context

@@ -4,14 +4,14 @@ use arrow_schema::DataType as ArrowType;
 use covey_ml::Output;
 use covey_ml::feature::FeatureSpec;
 use covey_ml::model::Artifact;
-use covey_state::dataset::DatasetManifest;
-use covey_state::registry::FeatureKind;
-use covey_state::{ClusterVersion, DataType};
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::dataset::DatasetManifest;
+use covey_state::registry::FeatureKind;
+use covey_state::{ClusterVersion, DataType};
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
 /// The inputs of a model trained on `dataset`, in service order, without the excluded ones.
 pub(super) fn features(

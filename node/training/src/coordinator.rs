@@ -4,13 +4,13 @@
 use covey_ml::search::Search;
 use covey_ml::training::TrainingSpec;
 use covey_ml::training::trainer::Trainer;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::Command;
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 
 use super::checkpoint::Kept;
 use super::claim::Claim;

@@ -11,14 +11,14 @@ use bytes::Bytes;
 use covey_ml::boosting::coordinator::Coordinator;
 use covey_ml::boosting::message::{Answer, Order as TreeOrder};
 use covey_proto::node::v1 as node_v1;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::NodeId;
 use futures::future::join_all;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 
 use super::fan_out::{ROUNDS_MAX, refused, share_out, workers};
 use super::grower::{Grower, sum};

@@ -3,9 +3,9 @@
 //! Invariant: the training set stays as it is, and one that is sorted by time trains the same model either way.
 
 use covey_ml::{Trainer, TrainingSpec};
-use covey_state::dataset::{DatasetManifest, Spine};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::dataset::{DatasetManifest, Spine};
 
 use super::evaluate;
 

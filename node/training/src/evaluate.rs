@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use covey_features::frames::DatasetFile;
+use covey_features::push::EVENT_TIME;
 use covey_ml::evaluation::EvaluationSums;
 use covey_ml::frame::{ColumnValues, Frame};
 use covey_ml::{Column, Output, classes, metrics, model};
-use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
-use covey_state::registry::ModelVersion;
-use tokio::time::Instant;
+use covey_registry::registry::external::{files_of, started};
+use covey_registry::scorer::{Answers, READ_LIMIT, Scorer};
 use covey_runtime::artifacts::Stored;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::frames::DatasetFile;
-use covey_features::push::EVENT_TIME;
 use covey_runtime::memory::{Holder, Lease};
-use covey_registry::registry::external::{files_of, started};
-use covey_registry::scorer::{Answers, READ_LIMIT, Scorer};
+use covey_state::dataset::{DatasetManifest, DatasetSpec, Spine};
+use covey_state::registry::ModelVersion;
+use tokio::time::Instant;
 
 use super::worker::DECODING;
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use covey_ml::training::task::Partial;
 use covey_proto::node::v1 as node_v1;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, is_limit};
 use covey_state::NodeId;
 use futures::future::join_all;
 use tokio::time::timeout;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, is_limit};
 
 use super::order::Order;
 use super::worker;

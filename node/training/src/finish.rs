@@ -8,15 +8,15 @@ use bytes::Bytes;
 use covey_ml::search::Search;
 use covey_ml::training::Trained;
 use covey_proto::metadata::{CHOSEN, VALUES_KEPT};
+use covey_registry::registry::report::{self, ModelReport};
+use covey_registry::registry::{self, AliasChange};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
 use covey_state::registry::{Lineage, ModelVersion, VersionSpec};
 use covey_state::{Digest, RequestId};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_registry::registry::report::{self, ModelReport};
-use covey_registry::registry::{self, AliasChange};
 
 /// The file name of the model among a version's artifacts.
 pub(crate) const MODEL_FILE: &str = "model.json";

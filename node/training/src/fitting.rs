@@ -13,13 +13,13 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::mpsc;
 
 use covey_ml::local::{Fitting, Grown, LocalFit};
+use covey_registry::external::own_binary;
+use covey_runtime::context::ComputePool;
+use covey_runtime::error::Failure;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::{ChildStdout, Command};
-use covey_runtime::context::ComputePool;
-use covey_runtime::error::Failure;
-use covey_registry::external::own_binary;
 
 /// The verb of the process.
 const VERB: &str = "fit";

@@ -12,13 +12,13 @@ use covey_ml::boosting::shard::Shard;
 use covey_ml::training::growing::{Place, take_in};
 use covey_ml::training::task::Task;
 use covey_proto::node::v1 as node_v1;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Lease, Purpose};
 use futures::future::try_join_all;
 use futures::stream::{BoxStream, StreamExt, try_unfold};
 use tokio::sync::oneshot;
 use tonic::{Status, Streaming};
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_runtime::memory::{Lease, Purpose};
 
 use super::order::Order;
 use super::spilled;

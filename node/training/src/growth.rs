@@ -5,10 +5,10 @@
 
 use covey_ml::boosting::coordinator::{Coordinator, Round};
 use covey_ml::training::trainer::Trainer;
-use covey_state::dataset::DatasetManifest;
-use tokio::sync::mpsc;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::dataset::DatasetManifest;
+use tokio::sync::mpsc;
 
 use super::claim::Claim;
 use super::crew::Crew;

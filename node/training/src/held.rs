@@ -6,16 +6,16 @@
 use std::borrow::{Borrow, Cow};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use covey_features::frames::DatasetFile;
 use covey_ml::frame::Frame;
 use covey_ml::training::answer::Kept as KeptRows;
 use covey_ml::training::growing::Place;
 use covey_ml::training::task::Task;
-use covey_state::dataset::DatasetManifest;
 use covey_runtime::artifacts::{KEPT_BYTES, Stored};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::frames::DatasetFile;
 use covey_runtime::memory::{Budget, Holder, Lease, Purpose};
+use covey_state::dataset::DatasetManifest;
 
 use super::worker::NAME;
 

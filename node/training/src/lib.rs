@@ -7,8 +7,6 @@
 //! Invariants: each epoch has one coordinator; the state machine refuses an older one, which then stops. The result of a job
 //! depends only on its specification and its dataset.
 
-pub mod programs;
-pub mod pipelines;
 mod checkpoint;
 mod claim;
 mod columns;
@@ -23,6 +21,8 @@ mod grower;
 mod growth;
 mod held;
 mod order;
+pub mod pipelines;
+pub mod programs;
 mod progress;
 mod reporting;
 mod searching;
@@ -32,12 +32,12 @@ mod supervisor;
 mod worker;
 
 use covey_cluster::Consistency;
-use covey_state::job::{Job, JobSpec};
-use covey_state::{Command, Key, Record, Rejection};
+use covey_registry::registry;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_registry::registry;
+use covey_state::job::{Job, JobSpec};
+use covey_state::{Command, Key, Record, Rejection};
 
 pub use claim::{Claim, unfinished};
 pub use evaluate::{column, evaluate, time_column};

@@ -13,12 +13,6 @@ mod seen;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
-use covey_state::answer::Answer;
-use covey_state::catalog::Removable;
-use covey_state::pipeline::{Pipeline, PipelineRun};
-use covey_state::schedule::Schedule;
-use covey_state::{Command, Digest, GroupId, Key, Record, Timestamp};
-use tokio::time::Instant;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
@@ -26,6 +20,12 @@ use covey_runtime::declared::wait_until_known;
 use covey_runtime::error::Failure;
 use covey_runtime::pipeline_trigger::{self, deterministic_caller};
 use covey_runtime::supervisor;
+use covey_state::answer::Answer;
+use covey_state::catalog::Removable;
+use covey_state::pipeline::{Pipeline, PipelineRun};
+use covey_state::schedule::Schedule;
+use covey_state::{Command, Digest, GroupId, Key, Record, Timestamp};
+use tokio::time::Instant;
 
 /// Starts the pipeline driver of this node.
 pub async fn spawn(context: &Context) -> Result<(), Failure> {
@@ -35,11 +35,7 @@ pub async fn spawn(context: &Context) -> Result<(), Failure> {
 }
 
 /// Creates or changes a pipeline.
-pub async fn apply(
-    context: &Context,
-    caller: &Caller,
-    mut pipeline: Pipeline,
-) -> Result<Pipeline, Failure> {
+pub async fn apply(context: &Context, caller: &Caller, mut pipeline: Pipeline) -> Result<Pipeline, Failure> {
     if let Some(schedule) = &mut pipeline.schedule {
         calendar::check(schedule)?;
         let catalog = context.control.current();
@@ -118,11 +114,7 @@ async fn start_scheduled(
 }
 
 /// The runs of a pipeline, newest first; those of all pipelines if the name is empty.
-pub async fn runs(
-    context: &Context,
-    caller: &Caller,
-    name: &str,
-) -> Result<Vec<PipelineRun>, Failure> {
+pub async fn runs(context: &Context, caller: &Caller, name: &str) -> Result<Vec<PipelineRun>, Failure> {
     let from = Key::PipelineRun(name.to_owned(), 0);
     let found = context.groups.list(caller, from).await?;
     let run = |(_, record)| match record {

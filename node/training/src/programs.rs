@@ -13,16 +13,16 @@ mod token;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
+use covey_registry::external::has_container_engine;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
+use covey_runtime::group_client::same_kind;
 use covey_state::access::{Action, Object, ObjectKind, Principal, Rules, Verdict};
 use covey_state::job::{Job, JobSpec};
 use covey_state::program::{Network, Program, is_free};
 use covey_state::{Command, Key, Record, Rejection};
 use tokio::time::{MissedTickBehavior, interval};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
-use covey_registry::external::has_container_engine;
-use covey_runtime::group_client::same_kind;
 
 use crate::Claim;
 
@@ -49,12 +49,7 @@ pub async fn submit(
 }
 
 /// Checks that this node would run a program for `who` as this job, or as any, and gives the program its role.
-pub fn admit(
-    context: &Context,
-    who: &Principal,
-    job: &Object,
-    program: &mut Program,
-) -> Result<(), Failure> {
+pub fn admit(context: &Context, who: &Principal, job: &Object, program: &mut Program) -> Result<(), Failure> {
     check_node(context, program)?;
     program.role = role(&context.control.current().access.rules, who, job, &program.role)?;
     Ok(())

@@ -6,12 +6,12 @@ use covey_ml::algorithm::Algorithm;
 use covey_ml::training::task::Task;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
+use covey_runtime::context::Context;
 use covey_state::NodeId;
 use covey_state::job::{Job, JobState};
 use covey_state::topology::NodeState;
 use futures::future::join_all;
 use tokio::time::timeout;
-use covey_runtime::context::Context;
 
 /// Time limit for the answer of a node.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);

@@ -8,11 +8,11 @@ use covey_ml::search::Search;
 use covey_ml::training::task::{Partial, Task};
 use covey_ml::training::trainer::Trainer;
 use covey_ml::training::{Trained, TrainingSpec};
+use covey_registry::registry::report::{ModelReport, TrainedOn};
+use covey_runtime::error::Failure;
 use covey_state::ClusterVersion;
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
-use covey_runtime::error::Failure;
-use covey_registry::registry::report::{ModelReport, TrainedOn};
 
 use super::claim::Claim;
 use super::fan_out;

@@ -12,10 +12,10 @@ use covey_ml::training::fold::{self, Split};
 use covey_ml::training::trainer::Trainer;
 use covey_ml::{Algorithm, Error, Output};
 use covey_proto::v1;
-use covey_state::dataset::DatasetManifest;
-use covey_state::job::{JobSpec, SearchMethod, SearchSpec};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::dataset::DatasetManifest;
+use covey_state::job::{JobSpec, SearchMethod, SearchSpec};
 
 use super::claim::Claim;
 use super::order::Order;

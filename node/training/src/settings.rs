@@ -2,12 +2,12 @@
 
 use covey_ml::boosting::plan::RowBytes;
 use covey_ml::{Algorithm, Error};
-use covey_state::dataset::DatasetManifest;
-use covey_state::job::JobSpec;
-use covey_state::{ClusterVersion, Rejection};
 use covey_runtime::byte_count::ByteCount;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::dataset::DatasetManifest;
+use covey_state::job::JobSpec;
+use covey_state::{ClusterVersion, Rejection};
 
 use super::{fan_out, worker};
 

@@ -6,11 +6,11 @@
 use std::{fs, io};
 
 use covey_ml::boosting::binned::{Keep, Store};
-use covey_storage::NewFile;
-use uuid::Uuid;
 use covey_runtime::byte_count::ByteCount;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_storage::NewFile;
+use uuid::Uuid;
 
 /// The share of the free disk that the bins of one training may take.
 const SHARE: u64 = 2;

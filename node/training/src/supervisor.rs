@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use covey_state::Record;
-use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::LedGroups;
 use covey_runtime::supervisor;
+use covey_state::Record;
+use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 
 use super::claim::unfinished;
 use super::coordinator::{Coordinator, GoOn, Start};

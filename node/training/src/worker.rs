@@ -7,20 +7,20 @@ use std::borrow::Borrow as _;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use covey_features::frames::DatasetFile;
 use covey_ml::local::Grown;
 use covey_ml::training::answer::Kept as KeptRows;
 use covey_ml::training::task::{Partial, Ready, Task};
 use covey_proto::node::v1 as node_v1;
+use covey_runtime::artifacts::Stored;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{Budget, Holder, Lease, Purpose};
 use covey_state::Digest;
 use covey_state::dataset::DatasetManifest;
 use futures::future::try_join_all;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call};
 use tracing::{Instrument, Span};
-use covey_runtime::artifacts::Stored;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_features::frames::DatasetFile;
-use covey_runtime::memory::{Budget, Holder, Lease, Purpose};
 
 use super::fitting;
 use super::held::Held;

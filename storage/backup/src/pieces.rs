@@ -22,11 +22,7 @@ pub struct Cutter {
 
 impl Cutter {
     /// Takes the next bytes of a file, and hands out each piece that ends in them.
-    pub fn push<E>(
-        &mut self,
-        data: &[u8],
-        mut take: impl FnMut(&[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
+    pub fn push<E>(&mut self, data: &[u8], mut take: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         for byte in data {
             self.piece.push(*byte);
             self.sum = (self.sum << 1).wrapping_add(GEAR[usize::from(*byte)]);

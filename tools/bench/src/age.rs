@@ -13,9 +13,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use indicatif::ProgressBar;
 
+use super::percentile;
 use node::{AgingNode, Clock};
 use writers::{Limit, Seen};
-use super::percentile;
 
 /// The ages at which the node is measured, in days.
 const AGES: [u32; 4] = [0, 2, 30, 400];

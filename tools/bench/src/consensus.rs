@@ -15,8 +15,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use comfy_table::Table;
 use covey_client::Client;
-use indicatif::ProgressBar;
 use covey_demo::{DemoCluster, Security};
+use indicatif::ProgressBar;
 
 use super::failover::load::{declare, item, rows};
 use super::security::{Side, cost};

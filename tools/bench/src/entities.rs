@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use covey_client::{TableBuilder, Transport};
+use covey_demo::NodeProcess;
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
-use covey_demo::NodeProcess;
-use covey_client::{TableBuilder, Transport};
 
 use super::process::{connect, use_of};
 use super::{Figures, percentile};

@@ -9,9 +9,9 @@ mod moving;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
+use covey_demo::{DemoCluster, settled};
 use covey_proto::v1;
 use indicatif::ProgressBar;
-use covey_demo::{DemoCluster, settled};
 
 use super::percentile;
 use load::{Load, declare, entity_of_group, push_one};

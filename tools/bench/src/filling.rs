@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Result, ensure};
+use covey_demo::Fleet;
 use indicatif::ProgressBar;
 use rand::Rng as _;
 use tokio::task::JoinSet;
-use covey_demo::Fleet;
 
 use super::failover::load::rows;
 

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use covey_proto::v1;
 use covey_demo::DemoCluster;
+use covey_proto::v1;
 
 use super::process::{ProcessUse, use_of};
 

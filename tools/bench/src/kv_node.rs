@@ -12,6 +12,7 @@ use bytes::Bytes;
 use covey_cluster::{
     Consistency, Host, HostConfig, Identity, LogPosition, Peer, SlotMap, StateMachine, Stores, slot_of,
 };
+use covey_http::{Audience, serve};
 use covey_proto::etcd::kv_server::{Kv, KvServer};
 use covey_proto::etcd::{KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse};
 use covey_state::{Change, GroupId, Key, NodeId, Record, StateReader as _};
@@ -24,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use uuid::Uuid;
-use covey_http::{Audience, serve};
 
 /// The timeout of a request.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use covey_client::TableBuilder;
+use covey_demo::{DemoCluster, Fleet, settled};
 use covey_proto::v1;
 use tokio::task::JoinHandle;
-use covey_demo::{DemoCluster, Fleet, settled};
-use covey_client::TableBuilder;
 
 use super::failover::load::{VIEW, declare, entity_of_group, falls_into, item, rows};
 use super::filling::Filling;

@@ -1,6 +1,5 @@
 //! `covey bench`: benchmarks on this machine against real processes, printed as tables and written as JSON files.
 
-pub mod kv_node;
 mod age;
 mod consensus;
 mod distance;
@@ -9,6 +8,7 @@ mod failover;
 mod features;
 mod filling;
 mod idle;
+pub mod kv_node;
 mod large_group;
 mod memory;
 mod outcomes;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use covey_demo::DemoCluster;
 use covey_proto::v1;
 use tokio::process::Command;
 use tokio::task::JoinSet;
-use covey_demo::DemoCluster;
 
 use super::Figures;
 use super::failover::load::{declare, rows};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use covey_cli_core::error::chain;
 use tokio::time::error::Elapsed;
 use tonic::{Code, Response, Status};
-use covey_cli_core::error::chain;
 
 /// For each outcome, the number of requests and the first message.
 #[derive(Debug, Default)]

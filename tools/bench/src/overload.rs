@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use covey_demo::{DemoCluster, settled};
 use covey_proto::v1;
 use futures::future::try_join_all;
 use tokio::task::JoinSet;
 use tonic::Streaming;
-use covey_demo::{DemoCluster, settled};
 
 use super::consensus::slow_disk;
 use super::failover::load::{declare, entity_of_group, rows};

@@ -12,8 +12,8 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use covey_client::Client;
-use covey_proto::v1;
 use covey_demo::{Prepared, Security, Vectors};
+use covey_proto::v1;
 
 use super::percentile;
 use super::security::{Side, cost};

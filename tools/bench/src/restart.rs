@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use covey_proto::v1;
 use covey_demo::DemoCluster;
+use covey_proto::v1;
 
 use super::Figures;
 use super::failover::load::{declare, item, rows};

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use covey_cli_core::waiting::{Look, wait_for};
+use covey_demo::{Prepared, Vectors};
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
 use futures::future::try_join_all;
-use covey_demo::{Prepared, Vectors};
-use covey_cli_core::waiting::{Look, wait_for};
 
 use super::percentile;
 use super::predict::request;

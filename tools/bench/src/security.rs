@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use covey_client::Client;
-use futures::future::try_join_all;
 use covey_demo::{DemoCluster, Security};
+use futures::future::try_join_all;
 
 use super::{Figures, percentile, told};
 

@@ -13,11 +13,11 @@ mod system;
 use anyhow::{Context, Result, ensure};
 use comfy_table::Table;
 
+use super::serving::peers;
 use calls::{Call, Session};
 use load::Cell;
 use postgres::Postgres;
 use system::System;
-use super::serving::peers;
 
 /// Turns of each line.
 const TURNS: usize = 2;

@@ -2,10 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-pub mod sample;
 pub mod binary;
 pub mod distance;
 pub mod http;
 pub mod leader;
 pub mod nodes;
 pub mod ports;
+pub mod sample;

@@ -1,10 +1,10 @@
 //! The expected content of a view: the rows to read, and the values that follow from the input.
 
 use anyhow::{Result, anyhow};
+use covey_client::TableBuilder;
 use covey_proto::convert::as_given;
 use covey_proto::v1;
 use covey_state::value::Content;
-use covey_client::TableBuilder;
 
 /// One value. Numbers are compared by their bits.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use covey_proto::v1;
-use futures::stream::{self, StreamExt as _};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::warn;
 use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
+use covey_proto::v1;
+use futures::stream::{self, StreamExt as _};
 
 use crate::definition::{Kind, Object};
 use crate::verbs::{dataset, feature, job, namespace};

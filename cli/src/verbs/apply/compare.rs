@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
 use covey_client::Client;
+use covey_proto::v1;
 
 use crate::definition::{Kind, Object};
 use crate::verbs::model::{Import, Standing};

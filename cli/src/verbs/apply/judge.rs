@@ -1,10 +1,10 @@
 //! Has the cluster judge the definitions of a dry run.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 use covey_client::Client;
 use covey_proto::v1;
 use tonic::Code;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::remark;
 
 use crate::definition::Object;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_proto::v1;
-use covey_cli_core::error::CliError;
 
 use super::compare::everything;
 use crate::definition::{Kind, Object};

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 
+use covey_backup::shelf::Shelf;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
+use covey_cli_core::progress;
 use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_proto::{metadata, v1};
 use covey_state::Digest;
 use sha2::{Digest as _, Sha256};
-use covey_backup::shelf::Shelf;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::remark;
-use covey_cli_core::progress;
 
 /// The artifacts that a backup references, by SHA-256, with the objects that own them.
 #[derive(Default)]

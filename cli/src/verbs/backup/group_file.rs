@@ -1,12 +1,12 @@
 //! A file of a group that is being received: it is cut into pieces, and those are stored that the folder does not have yet.
 
-use covey_proto::v1;
-use covey_state::Digest;
-use sha2::{Digest as _, Sha256};
 use covey_backup::pieces::Cutter;
 use covey_backup::shelf::Shelf;
 use covey_backup::{GroupFile, Piece};
 use covey_cli_core::error::CliError;
+use covey_proto::v1;
+use covey_state::Digest;
+use sha2::{Digest as _, Sha256};
 
 /// The file as far as it has come.
 pub(super) struct Receiving<'a> {

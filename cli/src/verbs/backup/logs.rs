@@ -2,12 +2,12 @@
 //!
 //! Invariant: a backup claims a cut, or to continue another one, only if it has that part of the log of every group.
 
+use covey_backup::{Backup, Piece};
+use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_proto::v1;
 use prost::Message as _;
 use tonic::Code;
-use covey_backup::{Backup, Piece};
-use covey_cli_core::error::CliError;
 
 use super::Taken;
 

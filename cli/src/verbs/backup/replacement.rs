@@ -4,11 +4,11 @@
 
 use std::path::PathBuf;
 
-use covey_client::Client;
 use covey_backup::sealed::{KeyFile, Keys};
 use covey_backup::{Backup, describe_missing, shelf};
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::remark;
+use covey_client::Client;
 
 use super::{Past, create};
 

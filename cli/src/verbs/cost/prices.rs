@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use covey_cli_core::error::CliError;
 use covey_proto::v1;
 use serde::Deserialize;
-use covey_cli_core::error::CliError;
 
 const GIB: f64 = 1_073_741_824.0;
 

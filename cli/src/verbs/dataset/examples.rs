@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use covey_proto::v1;
-use covey_state::DataType;
 use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_files::{Others, Wanted};
+use covey_proto::v1;
+use covey_state::DataType;
 
 use crate::verbs::feature::{catalog, request_types};
 use crate::verbs::table_upload;

@@ -1,5 +1,7 @@
 //! The other models of a deployment on the command line, as `MODEL@ALIAS` or `MODEL/VERSION`.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Card;
 use covey_proto::v1;
 use covey_proto::v1::ensemble::member::Target;
 use covey_proto::v1::ensemble::{
@@ -7,8 +9,6 @@ use covey_proto::v1::ensemble::{
 };
 use covey_state::Value;
 use serde_json::Value as Json;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::Card;
 
 /// Options for the other models.
 #[derive(Debug, clap::Args)]

@@ -1,10 +1,10 @@
 //! The steps of a rollout on the command line: `0:10m,0.05:30m,0.5`.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Card;
 use covey_proto::v1;
 use covey_proto::v1::rollout::Step;
 use covey_state::Length;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::Card;
 
 use crate::definition::rollout::as_kept;
 

@@ -1,10 +1,10 @@
 //! A number of replicas that follows the load, on the command line: `0..20:queue_ms=5`.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Card;
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
 use covey_state::window::window_text;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::Card;
 
 use crate::definition::scaling::micros;
 

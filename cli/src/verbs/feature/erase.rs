@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
+use covey_backup::sealed::KeyFile;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, remark, say_json};
 use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_proto::convert::table;
 use covey_proto::v1;
 use serde_json::json;
-use covey_backup::sealed::KeyFile;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, remark, say_json};
 
 use super::{Rows, catalog, join_key_types};
 use crate::cell;

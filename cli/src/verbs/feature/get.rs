@@ -1,13 +1,13 @@
 //! `covey feature get`: reads the feature vectors of a service, as of now or of a given time.
 
-use covey_proto::convert::table;
-use covey_proto::v1;
-use covey_state::{DataType, Value};
-use serde_json::Value as Json;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output, remark};
 use covey_client::Client;
 use covey_files::Batch;
+use covey_proto::convert::table;
+use covey_proto::v1;
+use covey_state::{DataType, Value};
+use serde_json::Value as Json;
 
 use super::{AsOf, Rows, catalog, request_types};
 use crate::cell;

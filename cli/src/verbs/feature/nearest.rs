@@ -1,11 +1,11 @@
 //! `covey feature nearest`: finds the entities whose vectors are nearest to a given one.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, remark};
 use covey_client::Client;
 use covey_proto::convert::table;
 use covey_proto::v1;
 use serde_json::Value as Json;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, remark};
 
 use super::{Rows, catalog, find_view, join_key_types};
 use crate::cell;

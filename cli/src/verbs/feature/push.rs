@@ -11,6 +11,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Output, remark};
+use covey_cli_core::progress;
+use covey_client::Client;
+use covey_files::{Copies, Numbered, Sifted, Wanted};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::Timestamp;
@@ -18,11 +23,6 @@ use covey_state::catalog::{FeatureView, JoinKey};
 use futures::stream::{FuturesUnordered, StreamExt};
 use indicatif::ProgressBar;
 use tokio::time::{Duration, Instant, sleep};
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Output, remark};
-use covey_cli_core::progress;
-use covey_client::Client;
-use covey_files::{Copies, Numbered, Sifted, Wanted};
 
 use crate::cell;
 use files::Files;

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use covey_proto::v1;
-use covey_state::Timestamp;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::remark;
 use covey_files::{Batch, TableFile, Types, Wanted};
+use covey_proto::v1;
+use covey_state::Timestamp;
 
 use crate::cell;
 use crate::consistency::consistency;

@@ -1,8 +1,8 @@
 //! `covey feature search`: finds entities, views, features and services by what is written about them.
 
+use covey_cli_core::output::Listing;
 use covey_proto::v1;
 use covey_state::catalog::{FeatureView, ViewSelection};
-use covey_cli_core::output::Listing;
 
 /// Something of the catalog, with all that people have written about it.
 struct Entry<'a> {

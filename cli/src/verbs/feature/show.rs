@@ -1,11 +1,11 @@
 //! Listings of feature views and feature services.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, moment, say};
 use covey_proto::v1;
 use covey_state::catalog::{Column, FeatureView, ViewSelection};
 use covey_state::window::{Aggregate, Function, condition, window_text};
 use serde_json::Value as Json;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, moment, say};
 
 /// The views as rows.
 pub(super) fn views(catalog: &v1::Catalog) -> Listing {

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::Listing;
 use covey_client::Client;
 use covey_proto::convert::each;
 use covey_proto::v1;
 use covey_state::catalog::{FeatureView, ViewSelection};
 use covey_state::transformation::Transformation;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::Listing;
 
 /// The users of a feature.
 #[derive(Debug, Default, PartialEq)]

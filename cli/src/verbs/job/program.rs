@@ -1,10 +1,10 @@
 //! What `covey job` shows of a job that runs a program.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Output, moment, say, say_json};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::window::window_text;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Output, moment, say, say_json};
 
 use super::state_text;
 

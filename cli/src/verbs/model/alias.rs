@@ -1,10 +1,10 @@
 //! `covey model alias`: moves aliases, protects them, and shows how they moved.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, Output, moment, remark, version};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::Timestamp;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, moment, remark, version};
 
 use crate::cell;
 

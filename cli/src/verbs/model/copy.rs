@@ -5,13 +5,13 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
 use tonic::Code;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::remark;
 
 use super::{VersionChoice, all_versions, card, version_of};
 use crate::access::Access;

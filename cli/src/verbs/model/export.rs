@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 use covey_client::Client;
 use covey_formats::{write_lightgbm, write_onnx};
 use covey_ml::Artifact;
 use covey_proto::v1;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::remark;
 
 use super::VersionChoice;
 use crate::verbs::artifact;

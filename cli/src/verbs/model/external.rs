@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
 use tempfile::TempDir;
-use covey_cli_core::error::CliError;
 
 use crate::verbs::artifact;
 

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_files::{Types, Wanted};
 use covey_proto::v1;
-use covey_cli_core::error::CliError;
 
 use super::external::{External, ModelFile};
 use crate::verbs::{artifact, table_upload};

@@ -1,12 +1,12 @@
 //! `covey model report`: what a version was worth when its training ended, where it is worth least, and what it goes by.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Card, Listing, Output, measure, say, say_json};
 use covey_client::Client;
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
 use covey_proto::v1::model_report::{Calibration, ClassQuality, Slice, TrainedOn};
 use serde_json::{Map, Value as Json, json};
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Card, Listing, Output, measure, say, say_json};
 
 use super::VersionChoice;
 use crate::curve;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use covey_proto::v1;
-use tokio::time::Instant;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::remark;
 use covey_cli_core::waiting::{Look, wait_for};
 use covey_client::Client;
+use covey_proto::v1;
 use covey_state::Length;
+use tokio::time::Instant;
 
 use super::{find, moving, status};
 

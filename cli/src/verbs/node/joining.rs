@@ -2,14 +2,14 @@
 
 use std::net::IpAddr;
 
+use covey_cli_core::clock::now;
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 use covey_client::Client;
 use covey_proto::v1;
 use covey_state::access::{NODE, Secret};
 use covey_state::window::HOUR;
 use tonic::{Code, Status};
-use covey_cli_core::clock::now;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::remark;
 
 use crate::verbs::cert::Folder;
 

@@ -1,10 +1,10 @@
 //! Lists predictions next to the rows that they belong to, in the order of the file.
 
-use covey_state::Value;
-use serde_json::Value as Json;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output, number, remark};
 use covey_files::Batch;
+use covey_state::Value;
+use serde_json::Value as Json;
 
 use super::importance::Importance;
 

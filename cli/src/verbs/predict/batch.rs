@@ -6,14 +6,14 @@
 
 use std::path::{Path, PathBuf};
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 use covey_client::Client;
 use covey_client::with_long_timeout;
 use covey_files::{Types, Wanted};
 use covey_proto::v1;
 use covey_proto::v1::batch_prediction;
 use covey_state::{DataType, Timestamp};
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::remark;
 
 use super::inputs::Inputs;
 use super::into_view;

@@ -1,9 +1,9 @@
 //! What each input added to the predictions, as a column of the listing: lines for people, objects for programs.
 
+use covey_cli_core::output::Output;
 use covey_proto::convert::explanation::Margin;
 use covey_proto::v1::Explanations;
 use serde_json::Value as Json;
-use covey_cli_core::output::Output;
 
 /// The name of the column.
 const EXPLANATION: &str = "explanation";

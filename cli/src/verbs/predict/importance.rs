@@ -1,7 +1,7 @@
 //! How much each input matters for some rows: the mean amount that it added to their margins.
 
-use covey_proto::v1::Explanations;
 use covey_cli_core::output::{Listing, Output, measure};
+use covey_proto::v1::Explanations;
 
 /// The amounts that were added so far.
 #[derive(Debug, Default)]

@@ -1,5 +1,8 @@
 //! The columns that a deployment's model expects: their names, types and roles.
 
+use covey_cli_core::error::CliError;
+use covey_client::Client;
+use covey_files::{Batch, Types};
 use covey_proto::v1;
 use covey_proto::v1::deployment_spec::Target;
 use covey_proto::v1::ensemble::{self, Choice, Member};
@@ -7,9 +10,6 @@ use covey_proto::v1::get_version_request::Which;
 use covey_proto::v1::value::Kind;
 use covey_state::registry::FeatureKind;
 use covey_state::{DataType, Value};
-use covey_cli_core::error::CliError;
-use covey_client::Client;
-use covey_files::{Batch, Types};
 
 use crate::verbs::deploy;
 use crate::verbs::feature::{catalog, key_names, request_types};

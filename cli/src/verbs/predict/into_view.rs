@@ -4,12 +4,12 @@
 
 use std::path::Path;
 
+use covey_cli_core::error::CliError;
 use covey_client::Client;
 use covey_files::EVENT_TIME;
 use covey_proto::v1;
 use covey_proto::v1::batch_prediction::AsOf;
 use covey_state::Timestamp;
-use covey_cli_core::error::CliError;
 
 use crate::verbs::feature::{self, Push};
 

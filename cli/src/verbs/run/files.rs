@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use covey_client::Client;
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Listing, Output};
+use covey_client::Client;
+use covey_proto::v1;
 
 use crate::verbs::artifact;
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::{Listing, number};
 use covey_files::{moment_text, to_json};
 use covey_state::Value;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
@@ -10,8 +12,6 @@ use rusqlite::limits::Limit;
 use rusqlite::types::{Value as Stored, ValueRef};
 use rusqlite::{Connection, Error, ErrorCode, Statement, params_from_iter};
 use serde_json::Value as Json;
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, number};
 
 /// The clock is read after so many steps of a query.
 const STEPS: i32 = 10_000;

@@ -1,12 +1,12 @@
 //! Fetches the tables that a query names from the cluster.
 
+use covey_cli_core::error::CliError;
+use covey_cli_core::output::remark;
 use covey_client::Client;
 use covey_files::{TableFile, Types, Wanted};
 use covey_proto::convert::table;
 use covey_proto::v1;
 use covey_state::{Timestamp, Value};
-use covey_cli_core::error::CliError;
-use covey_cli_core::output::remark;
 
 use super::database::{Database, Shelf, TableName};
 use crate::verbs::{artifact, dataset};

@@ -1,8 +1,8 @@
 //! What is shown of the time between two samples: lines for people, and the same for programs.
 
+use covey_cli_core::output::{Listing, Output, number, say, say_json};
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
-use covey_cli_core::output::{Listing, Output, number, say, say_json};
 
 use super::Sample;
 use super::traffic::Traffic;
@@ -182,7 +182,7 @@ fn deployments(before: &Sample, now: &Sample, seconds: f64) -> Listing {
             spec.name.clone().into(),
             spec.model.clone().into(),
             versions.into(),
-            format!("{} of {}", ready.count(), spec.replicas.max(1)).into(),
+            format!("{} of {}", ready.count(), crate::verbs::deploy::replicas_wanted(deployment)).into(),
             rounded(requests),
             rounded(refused),
             milliseconds(traffic.quantile_ms(0.5)),

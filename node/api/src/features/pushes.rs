@@ -1,12 +1,12 @@
 //! Pushes as they come over the wire, and their answers.
 
+use covey_features::push::{Push, PushId, Pushed};
 use covey_proto::v1;
+use covey_runtime::error::{Failure, readable};
+use covey_runtime::rows::TableRows;
 use covey_state::ViewId;
 use covey_state::producer::SOURCE_PREFIX;
 use tonic::{Code, Status};
-use covey_runtime::error::{Failure, readable};
-use covey_features::push::{Push, PushId, Pushed};
-use covey_runtime::rows::TableRows;
 
 /// The failure if a stream of pushes breaks off, or a message of it finds no free memory. The earlier batches have been applied,
 /// so the caller must repeat the rest, unless it has no right to it.

@@ -1,13 +1,13 @@
 //! Feature vectors as answers: a message for each value, a list for each feature, or Arrow.
 
-use covey_proto::convert::packed;
-use covey_proto::v1;
 use covey_auth::Sight;
-use covey_http::{arrow_table, masked};
-use covey_runtime::caller::Caller;
-use covey_runtime::error::Failure;
 use covey_features::group::FeatureStatus;
 use covey_features::online::OnlineRows;
+use covey_http::{arrow_table, masked};
+use covey_proto::convert::packed;
+use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
 use covey_runtime::memory::Budget;
 
 /// The answer in the form that was asked for, without the personal data that the caller may not see.

@@ -1,8 +1,8 @@
 //! Flight sends the messages of an Arrow stream one by one, each as its description and its body.
 
 use bytes::{BufMut as _, Bytes};
-use covey_proto::flight::FlightData;
 use covey_http::arrow_table::stream::{MARK, next};
+use covey_proto::flight::FlightData;
 use covey_runtime::error::Failure;
 
 /// Descriptions are filled up to a multiple of this.

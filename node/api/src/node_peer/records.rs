@@ -4,11 +4,13 @@ use bytes::Bytes;
 use covey_cluster::ReadPoint;
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
-use covey_state::{Fault, GroupId, Key, StateReader};
-use covey_storage::GroupView;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
-use covey_runtime::group_client::{GroupClient, PAGE_RECORDS_MAX, collect, consistency_of, decode, encode, encode_record, same_kind};
+use covey_runtime::group_client::{
+    GroupClient, PAGE_RECORDS_MAX, collect, consistency_of, decode, encode, encode_record, same_kind,
+};
+use covey_state::{Fault, GroupId, Key, StateReader};
+use covey_storage::GroupView;
 
 /// What is read.
 enum Wanted {

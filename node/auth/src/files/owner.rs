@@ -1,13 +1,13 @@
 //! The permissions that each kind of owner requires for its files.
 
 use covey_cluster::Consistency;
+use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::Job;
 use covey_state::registry::{Artifact, ModelVersion};
 use covey_state::tracking::RunPart;
 use covey_state::{Key, Record};
-use covey_runtime::error::Failure;
 
 use super::FileAccess;
 use crate::pii_lineage::stored_manifest;

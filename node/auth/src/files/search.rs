@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
 use covey_state::access::Object;
 use covey_state::erasure::files::places;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, Key, Record};
-use covey_runtime::error::Failure;
-use covey_runtime::group_client::same_kind;
 
 use super::FileAccess;
 use super::owner::Decision;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use covey_proto::node::v1 as node_v1;
+use covey_runtime::context::UploadReceipts;
 use covey_state::registry::Artifact;
 use covey_state::topology::NodeState;
 use covey_state::{Digest, NodeId};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::timeout;
 use tonic::{Code, Status};
-use covey_runtime::context::UploadReceipts;
 
 use super::FileAccess;
 

@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 
 use covey_proto::convert::access::audit_record;
 use covey_proto::v1;
-use covey_state::{Key, Record};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::{Key, Record};
 
 use super::{book, groups, page};
 

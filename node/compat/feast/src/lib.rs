@@ -15,14 +15,14 @@ use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
-use serde::de::DeserializeOwned;
-use tonic::Status;
-use covey_http::front::Guard;
 use covey_http::body::{receive_within, with_length};
+use covey_http::front::Guard;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Purpose, VALUE_BYTES};
+use serde::de::DeserializeOwned;
+use tonic::Status;
 
 use reading::Asked;
 use refusal::Refused;

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use covey_features::consistency::Freshness;
+use covey_features::online::{self, OnlineRows};
+use covey_features::{plan, schema};
 use covey_files::of_json;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::{FeatureSource, Schemas, ServicePlan, ViewPlan};
 use covey_state::catalog::{FeatureService, ViewSelection};
 use covey_state::{DataType, Value};
 use serde::Deserialize;
 use serde_json::Value as Json;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_features::consistency::Freshness;
-use covey_features::online::{self, OnlineRows};
-use covey_features::{plan, schema};
-use covey_runtime::rows::TableRows;
-use covey_runtime::service_plan::{FeatureSource, Schemas, ServicePlan, ViewPlan};
 
 /// A request for features.
 #[derive(Debug, Deserialize)]
@@ -176,8 +176,8 @@ pub(super) fn values(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
     use covey_testkit::sample;
+    use serde_json::json;
 
     use super::*;
 

@@ -1,10 +1,10 @@
 //! Refusals as Feast's client reads them: a JSON string that holds JSON, with the name of the exception that it raises.
 
 use axum::response::{IntoResponse, Response};
-use serde_json::{Value as Json, json};
-use tonic::Status;
 use covey_http::body::{refusal, refused};
 use covey_runtime::error::Failure;
+use serde_json::{Value as Json, json};
+use tonic::Status;
 
 /// The exception for everything that has none of its own.
 const ANY: &str = "FeastError";

@@ -4,16 +4,16 @@ use std::collections::hash_map::RandomState;
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher as _;
 
+use covey_features::push::{self, EVENT_TIME, Push, PushId};
+use covey_features::schema;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::TableRows;
 use covey_state::catalog::InstalledView;
 use covey_state::{DataType, Timestamp, Value};
 use serde::Deserialize;
 use serde_json::Value as Json;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_features::push::{self, EVENT_TIME, Push, PushId};
-use covey_features::schema;
-use covey_runtime::rows::TableRows;
 
 use super::reading::values;
 
@@ -190,8 +190,8 @@ fn copies(rows: &TableRows) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
     use covey_testkit::sample;
+    use serde_json::json;
 
     use super::*;
 

@@ -1,13 +1,13 @@
 //! Explanations of predictions, for `:explain` of KServe's first protocol.
 
+use covey_auth::Sight;
+use covey_http::masked;
 use covey_proto::convert::explanation::Margin;
 use covey_proto::convert::inference::request::InferRequest;
 use covey_proto::v1;
+use covey_runtime::caller::Caller;
 use serde_json::{Value as Json, json};
 use tonic::Status;
-use covey_auth::Sight;
-use covey_http::masked;
-use covey_runtime::caller::Caller;
 
 use super::InferenceApi;
 

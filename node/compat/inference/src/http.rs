@@ -8,12 +8,12 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use covey_http::body::{self, refusal};
 use covey_proto::convert::inference::error::InferError;
+use covey_runtime::error::Failure;
 use serde::Deserialize;
 use serde_json::json;
 use tonic::Status;
-use covey_runtime::error::Failure;
-use covey_http::body::{self, refusal};
 
 use super::InferenceApi;
 

@@ -8,14 +8,14 @@ use covey_proto::convert::inference::request::InferRequest;
 use covey_proto::inference::{ModelInferRequest, ModelStreamInferResponse};
 use covey_proto::v1;
 use covey_proto::v1::predict_request::Tensors;
-use futures::stream::{BoxStream, StreamExt as _};
-use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Status, Streaming};
 use covey_runtime::caller::{Caller, DEADLINE_DEFAULT};
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Purpose, VALUE_BYTES};
 use covey_runtime::rows::TableRows;
 use covey_serving::PredictQuery;
+use futures::stream::{BoxStream, StreamExt as _};
+use tokio::time::{Instant, timeout_at};
+use tonic::{Code, Status, Streaming};
 
 use super::InferenceApi;
 use super::models::unknown;

@@ -11,6 +11,7 @@ mod settings;
 
 use std::sync::Arc;
 
+use covey_http::front::Guard;
 use covey_proto::convert::inference::repository;
 use covey_proto::inference::grpc_inference_service_server::GrpcInferenceService;
 use covey_proto::inference::{
@@ -26,13 +27,12 @@ use covey_proto::inference::{
     SystemSharedMemoryStatusResponse, SystemSharedMemoryUnregisterRequest,
     SystemSharedMemoryUnregisterResponse, TraceSettingRequest, TraceSettingResponse,
 };
-use futures::stream::BoxStream;
-use tokio::sync::OnceCell;
-use tonic::{Request, Response, Status, Streaming};
-use covey_http::front::Guard;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_serving::ReplicaTable;
+use futures::stream::BoxStream;
+use tokio::sync::OnceCell;
+use tonic::{Request, Response, Status, Streaming};
 
 /// The implementation of the protocol. Clones share it.
 #[derive(Clone)]

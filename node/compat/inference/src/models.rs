@@ -1,16 +1,16 @@
 //! Questions about models, and changes of the repository.
 
+use covey_auth::Sight;
+use covey_http::masked;
 use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::convert::inference::repository;
 use covey_proto::convert::inference::request::version;
 use covey_proto::inference::{ModelStatistics, RepositoryIndexResponse};
 use covey_proto::v1;
-use tonic::{Code, Status};
-use covey_auth::Sight;
-use covey_http::masked;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
 use covey_serving::ReplicaTable;
+use tonic::{Code, Status};
 
 use super::InferenceApi;
 

@@ -6,14 +6,14 @@ use axum::RequestExt as _;
 use axum::body::Bytes;
 use axum::extract::{FromRequest, RawPathParams, Request};
 use axum::http::Method;
-use covey_state::Timestamp;
-use serde_json::{Map, Value as Json};
 use covey_auth::FileAccess;
 use covey_http::body::receive_within;
 use covey_http::front::Guard;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::memory::Purpose;
+use covey_state::Timestamp;
+use serde_json::{Map, Value as Json};
 
 use super::importer::Importing;
 use super::query;

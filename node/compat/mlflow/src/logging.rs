@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use covey_state::tracking::{Batch, DatasetInput, DatasetRef, Links, MetricValue, Point, RunUpdate};
-use serde_json::{Value as Json, json};
 use covey_tracking::PAGE_POINTS_MAX;
+use serde_json::{Value as Json, json};
 
 use super::asked::{Asked, Fields};
 use super::forms::point;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use covey_registry::registry::{self, AliasChange};
 use covey_state::tracking::Test;
 use covey_state::tracking::filter::{self, Entity, MODELS, Name};
 use serde_json::json;
-use covey_registry::registry::{self, AliasChange};
 
 use super::asked::{Asked, Fields};
 use super::forms::millis;

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use covey_formats::Format;
-use covey_state::registry::{Artifact, FeatureKind, SignatureField, VersionSpec};
-use covey_runtime::error::Failure;
-use covey_runtime::memory::Purpose;
 use covey_registry::registry::check_cluster;
 use covey_registry::scorer::{KEPT, READ_LIMIT, Scorer};
+use covey_runtime::error::Failure;
+use covey_runtime::memory::Purpose;
+use covey_state::registry::{Artifact, FeatureKind, SignatureField, VersionSpec};
 
 use super::asked::Asked;
 use super::names::{FILE_BYTES_MAX, escaped};

@@ -5,11 +5,11 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use covey_http::body::refused;
+use covey_runtime::error::Failure;
 use covey_state::Rejection;
 use serde_json::json;
 use tonic::{Code, Status};
-use covey_http::body::refused;
-use covey_runtime::error::Failure;
 
 /// The reason why a request is not carried out.
 #[derive(Debug)]

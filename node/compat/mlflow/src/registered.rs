@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_registry::registry;
 use covey_state::notes::Notes;
 use covey_state::registry::{Model, ModelVersion};
 use covey_state::tracking::filter::Entity;
 use serde_json::{Value as Json, json};
-use covey_registry::registry;
 
 use super::asked::Asked;
 use super::forms::{millis, pairs};

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::registry::ModelVersion;
 use covey_registry::registry;
+use covey_state::registry::ModelVersion;
 
 use super::asked::Asked;
 use super::models::{annotate, answer, check_name, former, hide, moved};

@@ -1,9 +1,9 @@
 //! Answers in JSON.
 
 use axum::response::{IntoResponse, Response};
+use covey_http::body::with_length;
 use serde::Serialize;
 use serde_json::Value as Json;
-use covey_http::body::with_length;
 
 use super::refused::Refused;
 

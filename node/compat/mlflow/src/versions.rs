@@ -3,10 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use covey_registry::registry;
 use covey_state::registry::Artifact;
 use covey_state::tracking::filter::{self, VERSIONS};
 use serde_json::json;
-use covey_registry::registry;
 
 use super::asked::{Asked, Fields};
 use super::found::select;

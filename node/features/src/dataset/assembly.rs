@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use arrow_select::concat::concat_batches;
-use covey_state::dataset::{DatasetSpec, Spine};
-use futures::future::{try_join, try_join_all};
+use covey_files::encode::DatasetWriter;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{self, Lease, Purpose};
 use covey_runtime::rows::TableRows;
-use covey_files::encode::DatasetWriter;
+use covey_state::dataset::{DatasetSpec, Spine};
+use futures::future::{try_join, try_join_all};
 
 use super::destination::Destination;
 use super::examples::{ExampleSource, Examples};

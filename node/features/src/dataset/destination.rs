@@ -1,10 +1,10 @@
 //! Receives the bytes of a training set in parts, so that no node needs to hold a whole file.
 
 use bytes::Bytes;
-use covey_state::Digest;
-use sha2::{Digest as _, Sha256};
 use covey_runtime::artifacts::Upload;
 use covey_runtime::error::Failure;
+use covey_state::Digest;
+use sha2::{Digest as _, Sha256};
 
 /// A consumer of a file's bytes, in their order.
 pub(super) trait Destination {

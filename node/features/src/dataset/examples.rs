@@ -1,9 +1,9 @@
 //! The examples of a training set before the features are joined, and their sources.
 
-use covey_state::{DataType, Timestamp, Value};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
+use covey_state::{DataType, Timestamp, Value};
 
 use super::file_spine::FileSpine;
 use super::served_spine::ServedSpine;

@@ -7,8 +7,6 @@ mod columns;
 
 use std::sync::Arc;
 
-use covey_state::dataset::{DatasetSpec, Spine};
-use covey_state::{DataType, Timestamp, Value};
 use covey_runtime::artifacts::KEPT_BYTES;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -16,6 +14,8 @@ use covey_runtime::error::Failure;
 use covey_runtime::memory::{Lease, Purpose};
 use covey_runtime::rows::moments;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::dataset::{DatasetSpec, Spine};
+use covey_state::{DataType, Timestamp, Value};
 
 use super::examples::{ExampleColumn, Examples};
 use columns::{Columns, WantedColumn};

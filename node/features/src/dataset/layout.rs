@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{Field, Schema, SchemaRef};
-use covey_state::{DataType, Value};
+use covey_files::{arrow_array, arrow_type};
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
-use covey_files::{arrow_array, arrow_type};
+use covey_state::{DataType, Value};
 
 use super::examples::Examples;
 use crate::lookup::{Moments, Vectors};
@@ -146,14 +146,14 @@ impl Layout {
 #[cfg(test)]
 mod tests {
     use covey_files::encode;
-    use covey_state::read::Cutoff;
     use covey_state::Timestamp;
     use covey_state::catalog::RequestFeature;
+    use covey_state::read::Cutoff;
 
-    use crate::lookup::Times;
     use super::*;
     use crate::dataset::examples::ExampleColumn;
     use crate::frames::DatasetFile;
+    use crate::lookup::Times;
 
     fn plan() -> ServicePlan {
         ServicePlan {

@@ -5,6 +5,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::quoted;
+use covey_runtime::service_plan::{FeatureSource, ServicePlan};
 use covey_state::catalog::FeatureView;
 use covey_state::dataset::{DatasetManifest, Spine};
 use covey_state::read::Cutoff;
@@ -12,10 +16,6 @@ use covey_state::registry::Artifact;
 use parquet::errors::ParquetError;
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData, ParquetMetaDataReader};
 use tokio::time::timeout;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_runtime::rows::quoted;
-use covey_runtime::service_plan::{FeatureSource, ServicePlan};
 
 /// The time limit for fetching the footer from other nodes.
 const FOOTER_TIMEOUT: Duration = Duration::from_secs(5);

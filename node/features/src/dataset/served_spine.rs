@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use covey_state::dataset::{DatasetSpec, Spine};
-use covey_state::served::ServedRows;
-use covey_state::{DataType, Timestamp, Value};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::dataset::{DatasetSpec, Spine};
+use covey_state::served::ServedRows;
+use covey_state::{DataType, Timestamp, Value};
 
 use super::examples::{ExampleColumn, Examples};
 use super::{Fixed, unhurried};

@@ -5,16 +5,16 @@
 
 use std::{mem, vec};
 
-use covey_state::catalog::InstalledView;
-use covey_state::dataset::{DatasetSpec, Spine};
-use covey_state::{DataType, GroupId, Timestamp, Value};
-use futures::future::try_join_all;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::Lease;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::catalog::InstalledView;
+use covey_state::dataset::{DatasetSpec, Spine};
+use covey_state::{DataType, GroupId, Timestamp, Value};
+use futures::future::try_join_all;
 
 use super::Fixed;
 use super::assembly::BUILDING;

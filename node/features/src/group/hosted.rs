@@ -5,12 +5,12 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Instant;
 
-use covey_state::{Fault, StateReader};
-use covey_storage::GroupView;
-use futures::future::join_all;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::{Fault, StateReader};
+use covey_storage::GroupView;
+use futures::future::join_all;
 
 use super::books::Books;
 use super::{Query, READING, Reply, ViewRead, answer};

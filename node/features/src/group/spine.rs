@@ -5,12 +5,12 @@
 
 use std::ops::ControlFlow;
 
+use covey_runtime::memory;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::read::{self, AsOf};
 use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
-use covey_runtime::memory;
 
 /// Rows of one page.
 pub(crate) const PAGE_ROWS_MAX: usize = 20_000;

@@ -7,15 +7,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::same_kind;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::load::{CLEARED_MAX, LoadCommand};
 use covey_state::window::{DAY, SECOND};
 use covey_state::{Command, GroupId, Key, ViewId};
 use tokio_util::sync::CancellationToken;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_runtime::group_client::same_kind;
 
 use super::{abandon, decide, driver, tell_groups};
 

@@ -2,11 +2,11 @@
 
 use std::hash::{Hash, Hasher};
 
-use covey_state::Value;
-use covey_state::entity::EntityKey;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_runtime::service_plan::ViewPlan;
+use covey_state::Value;
+use covey_state::entity::EntityKey;
 
 use crate::push::entity_key;
 

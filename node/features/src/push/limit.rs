@@ -3,12 +3,12 @@
 //! Invariant: a push that was let in can be repeated under its id, also when it has filled the limit.
 
 use covey_cluster::Consistency;
-use covey_state::due::ANSWERS_SPAN_MICROS;
-use covey_state::request::RETENTION_MICROS;
-use covey_state::{Key, RequestId, Timestamp};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::due::ANSWERS_SPAN_MICROS;
+use covey_state::request::RETENTION_MICROS;
+use covey_state::{Key, RequestId, Timestamp};
 
 use super::PushId;
 use super::routing::Part;

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_runtime::error::Failure;
+use covey_runtime::rows::{TableRows, quoted};
 use covey_state::catalog::InstalledView;
 use covey_state::event::DELETED;
 use covey_state::plan::VALUE_BYTES_MAX;
 use covey_state::row::IncomingRow;
 use covey_state::{DataType, Timestamp, Value};
-use covey_runtime::error::Failure;
-use covey_runtime::rows::{TableRows, quoted};
 
 /// The column with the time at which a fact was true.
 pub const EVENT_TIME: &str = "event_time";

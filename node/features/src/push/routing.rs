@@ -3,12 +3,12 @@
 //! Invariant: the parts depend only on the request, never on the view's schema or the load. So a retry is split in the same way,
 //! and each group recognises the parts that it has already answered.
 
+use covey_runtime::rows::TableRows;
 use covey_state::entity::EntityKey;
 use covey_state::row::IncomingRow;
 use covey_state::slot::Span;
 use covey_state::value::Content;
 use covey_state::{DataType, GroupId, Value};
-use covey_runtime::rows::TableRows;
 
 /// The largest number of rows in a command.
 pub(crate) const COMMAND_ROWS_MAX: usize = 1_000;

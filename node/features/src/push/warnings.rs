@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use covey_runtime::rows::TableRows;
 use covey_state::Value;
 use covey_state::catalog::JoinKey;
-use covey_runtime::rows::TableRows;
 
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

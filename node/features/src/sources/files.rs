@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use covey_files::{Copies, Fault, Sieve, Sifted};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
+use covey_runtime::memory::Purpose;
 use covey_sources::{DataFile, Folder, Table};
 use covey_state::source::{MARKS_MAX, Mark, Reached};
 use tokio::sync::mpsc;
 use uuid::Uuid;
-use covey_runtime::caller::Caller;
-use covey_runtime::error::Failure;
-use covey_runtime::memory::Purpose;
 
 use super::ledger::Ledger;
 use super::{READER, Trouble};

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Once};
 
 use covey_files::{Batch, Wanted};
-use covey_state::answer::Answer;
-use covey_state::catalog::InstalledView;
-use covey_state::source::{Mark, Reached, SourceBook, SourceCommand, SourceReport};
-use covey_state::{Command, Key};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
+use covey_state::answer::Answer;
+use covey_state::catalog::InstalledView;
+use covey_state::source::{Mark, Reached, SourceBook, SourceCommand, SourceReport};
+use covey_state::{Command, Key};
 
 use super::READER;
 use crate::push::{self, Push, PushId};

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use covey_files::{Batch, Copies, EVENT_TIME, Place, Sieve, Sifted};
+use covey_runtime::error::Failure;
 use covey_sources::{Message, Partition, Topic, TopicName};
 use covey_state::producer::SOURCE_PREFIX;
 use covey_state::source::{Mark, Offsets, Reached};
@@ -15,7 +16,6 @@ use futures::future::try_join_all;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
-use covey_runtime::error::Failure;
 
 use super::ledger::Ledger;
 use super::{Trouble, cause};

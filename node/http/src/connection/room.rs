@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::time::Instant;
 use covey_runtime::memory::open_files_of_this_process;
+use tokio::time::Instant;
 
 /// The most connections, if the process may open enough files.
 const CONNECTIONS_MAX: usize = 10_000;

@@ -7,10 +7,10 @@ use std::sync::LazyLock;
 use axum::extract::{MatchedPath, Request};
 use axum::http::Method;
 use covey_proto::access::{self, Needs};
+use covey_runtime::metrics::PROBES;
 use covey_state::access::Action;
 use prost::Message as _;
 use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
-use covey_runtime::metrics::PROBES;
 
 use super::connect::{Form, Misfit};
 

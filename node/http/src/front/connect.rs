@@ -14,13 +14,13 @@ use axum::response::Response;
 use bytes::{BufMut as _, BytesMut};
 use covey_proto::connect::{self, Codec, TIMEOUT_HEADER, VERSION, VERSION_HEADER};
 use covey_proto::json;
-use futures::stream;
-use http_body_util::BodyExt as _;
-use tonic::{Code, Status};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::ComputePool;
 use covey_runtime::error::Failure;
 use covey_runtime::memory::{Budget, Purpose};
+use futures::stream;
+use http_body_util::BodyExt as _;
+use tonic::{Code, Status};
 
 use crate::body::{compressed, receive_within, refused, text, with_length};
 

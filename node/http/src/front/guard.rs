@@ -7,13 +7,13 @@ use std::sync::Arc;
 use axum::RequestExt as _;
 use axum::extract::{RawPathParams, Request};
 use axum::http::{Extensions, HeaderMap};
+use covey_auth::{Arrival, Door, FileAccess, Sight, Visitor};
 use covey_proto::access::{self, Needs};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
 use covey_state::access::{Action, Object};
 use covey_tls::Arrived;
 use tonic::transport::server::TcpConnectInfo;
-use covey_auth::{Arrival, Door, FileAccess, Sight, Visitor};
-use covey_runtime::caller::Caller;
-use covey_runtime::error::Failure;
 
 use super::Call;
 

@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use axum::response::Response;
+use covey_runtime::metrics::Metrics;
 use prometheus::{Histogram, IntCounter};
 use tonic::Code;
-use covey_runtime::metrics::Metrics;
 
 use super::call::{Call, METHODS};
 

@@ -11,8 +11,8 @@ use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::Request;
 use axum::middleware::Next;
 use axum::response::Response;
-use hyper::body::{Frame, SizeHint};
 use covey_runtime::caller::Caller;
+use hyper::body::{Frame, SizeHint};
 
 use super::place::Place;
 use crate::connection::Delivery;

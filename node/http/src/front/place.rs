@@ -6,14 +6,14 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
+use covey_auth::{Meter, Share};
+use covey_runtime::caller::Caller;
+use covey_runtime::error::Failure;
 use covey_state::Rejection;
 use futures::StreamExt as _;
 use http_body_util::{BodyStream, StreamBody};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
-use covey_auth::{Meter, Share};
-use covey_runtime::caller::Caller;
-use covey_runtime::error::Failure;
 
 use super::call::{Call, Streams};
 use super::outgoing::Outgoing;

@@ -5,13 +5,13 @@
 use covey_cluster::Consistency;
 use covey_cluster::replay::request_of;
 use covey_proto::v1;
-use covey_state::{Command, GroupId, Timestamp};
-use futures::future::try_join_all;
-use uuid::Uuid;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_state::{Command, GroupId, Timestamp};
+use futures::future::try_join_all;
+use uuid::Uuid;
 
 /// The bytes of entries from which on a page is full.
 const PAGE_BYTES: usize = 2 << 20;
@@ -103,11 +103,7 @@ pub async fn read_here(
 }
 
 /// Fences every group, or lifts the fences. The control group comes first, so that no group is made meanwhile.
-pub async fn fence(
-    context: &Context,
-    caller: &Caller,
-    request: v1::SetFenceRequest,
-) -> Result<(), Failure> {
+pub async fn fence(context: &Context, caller: &Caller, request: v1::SetFenceRequest) -> Result<(), Failure> {
     let (meant, id) = (&request.cluster_id, id_of(context)?);
     if !meant.is_empty() && *meant != id {
         return Err(Failure::invalid(

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use covey_runtime::artifacts::Check;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 use covey_state::{GroupId, NodeId};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
-use covey_runtime::artifacts::Check;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
 
 use super::{Survey, placed_members};
 

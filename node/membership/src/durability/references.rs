@@ -1,10 +1,10 @@
 //! The files that records reference, and the names of their owners.
 
+use covey_runtime::artifacts::Finished;
+use covey_runtime::error::Failure;
 use covey_state::erasure::files;
 use covey_state::registry::Artifact;
 use covey_state::{ClusterVersion, Key, Record};
-use covey_runtime::artifacts::Finished;
-use covey_runtime::error::Failure;
 
 /// The first key of each kind of record that references files.
 pub(super) fn scan_starts(version: ClusterVersion) -> Vec<Key> {

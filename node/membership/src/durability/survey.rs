@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
 use covey_proto::v1;
-use covey_state::registry::Artifact;
-use covey_state::{Digest, GroupId, Key, NodeId, Record};
-use futures::future::join_all;
-use futures::stream::{self, StreamExt as _};
 use covey_runtime::artifacts::{CHUNKS_AT_ONCE, Check};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
+use covey_state::registry::Artifact;
+use covey_state::{Digest, GroupId, Key, NodeId, Record};
+use futures::future::join_all;
+use futures::stream::{self, StreamExt as _};
 
 use super::references::{files_of, owner, scan_starts};
 

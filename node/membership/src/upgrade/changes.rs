@@ -4,16 +4,16 @@
 
 use std::collections::BTreeMap;
 
+use covey_features::dataset;
 use covey_proto::v1::upgrade::Change;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::rows::quoted;
 use covey_state::ClusterVersion;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::read::Cutoff;
 use tokio::time::Instant;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::control::ControlState;
-use covey_features::dataset;
-use covey_runtime::rows::quoted;
 
 /// How the values of a view change.
 const VIEW_CHANGE: &str =

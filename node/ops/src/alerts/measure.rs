@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use covey_features::profile;
 use covey_files::moment_text;
+use covey_membership::activity;
 use covey_proto::v1;
 use covey_proto::v1::Severity;
-use covey_state::Timestamp;
-use covey_state::alerting::{AlertBook, AlertRule, Watch};
-use tokio::time::Instant;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_features::profile;
-use covey_membership::activity;
+use covey_state::Timestamp;
+use covey_state::alerting::{AlertBook, AlertRule, Watch};
+use tokio::time::Instant;
 
 use super::judge::Trouble;
 use super::load::Load;

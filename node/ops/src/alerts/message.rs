@@ -3,12 +3,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use covey_files::moment_text;
+use covey_runtime::config::{AlertFormat, Receiver};
 use covey_state::Timestamp;
 use covey_state::alerting::{AlertBook, Raised, Urgency};
 use covey_state::window::MINUTE;
 use ring::hmac;
 use serde_json::{Value as Json, json};
-use covey_runtime::config::{AlertFormat, Receiver};
 
 /// Alertmanager is told again and again, as Prometheus does it, and repeats by its own rules; after this time without news it takes an
 /// alert for ended.

@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use covey_runtime::config::AlertFormat;
 use covey_state::Timestamp;
 use covey_state::alerting::AlertBook;
 use covey_state::window::DAY;
 use tokio::time::Instant;
-use covey_runtime::config::AlertFormat;
 
 /// The pause after a failed attempt; it doubles up to the longest one.
 const PAUSE: Duration = Duration::from_secs(2);

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use covey_proto::node::v1::NodeCosts;
 use covey_proto::v1;
 use covey_proto::v1::get_costs_reply::{Idle, Node};
+use covey_runtime::control::ControlState;
 use covey_state::NodeId;
 use covey_state::catalog::InstalledView;
-use covey_runtime::control::ControlState;
 
 /// The kinds of what has files.
 pub(super) const MODEL: &str = "model";

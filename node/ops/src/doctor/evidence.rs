@@ -2,12 +2,12 @@
 
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
-use covey_state::NodeId;
-use covey_state::id::ParseIdError;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::recent_log;
+use covey_state::NodeId;
+use covey_state::id::ParseIdError;
 
 /// The evidence of this node.
 pub fn evidence_here(context: &Context) -> Result<v1::Evidence, Failure> {
@@ -21,11 +21,7 @@ pub fn evidence_here(context: &Context) -> Result<v1::Evidence, Failure> {
 }
 
 /// The evidence of the node with this id.
-pub async fn evidence_of(
-    context: &Context,
-    caller: &Caller,
-    node: &str,
-) -> Result<v1::Evidence, Failure> {
+pub async fn evidence_of(context: &Context, caller: &Caller, node: &str) -> Result<v1::Evidence, Failure> {
     let id: NodeId = node
         .parse()
         .map_err(|error: ParseIdError| Failure::invalid("node", error.to_string()))?;

@@ -1,12 +1,12 @@
 //! Finds the batch predictions that hold an entity, and erases their files: the rows that they were given, and the result.
 
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 use covey_state::access::ObjectKind;
 use covey_state::erasure::Erasure;
 use covey_state::job::{BatchPrediction, Job};
 use covey_state::{Key, Record};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
 
 use super::datasets::Verdicts;
 use super::{Held, Report, Target, columns};

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use covey_cluster::Consistency;
-use covey_state::erasure::files;
-use covey_state::registry::Artifact;
-use covey_state::{Digest, Key, Record, Timestamp};
 use covey_runtime::artifacts::Finished;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
+use covey_state::erasure::files;
+use covey_state::registry::Artifact;
+use covey_state::{Digest, Key, Record, Timestamp};
 
 /// A chunk that no record has named for so long is not about to be.
 const NAMED_WITHIN: Duration = Duration::from_secs(24 * 3_600);
@@ -109,8 +109,8 @@ fn time(moment: Timestamp) -> SystemTime {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::job::{BatchPrediction, Job, JobSpec, JobState};
     use covey_runtime::artifacts::Piece;
+    use covey_state::job::{BatchPrediction, Job, JobSpec, JobState};
 
     use super::*;
 

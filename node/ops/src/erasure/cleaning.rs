@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 use covey_state::clock::GroupClock;
 use covey_state::topology::NodeState;
 use covey_state::{GroupId, Key, NodeId, StateReader};
@@ -15,9 +18,6 @@ use covey_storage::StateDb;
 use futures::future::join_all;
 use tokio::time::{Instant, interval_at, timeout_at};
 use tokio_util::sync::CancellationToken;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
 
 use super::chunks;
 
@@ -89,11 +89,7 @@ async fn clean_on(
 }
 
 /// Cleans the files of this node, once its replicas have come to these positions.
-pub async fn clean(
-    ctx: &Context,
-    caller: &Caller,
-    positions: BTreeMap<GroupId, u64>,
-) -> Result<(), Failure> {
+pub async fn clean(ctx: &Context, caller: &Caller, positions: BTreeMap<GroupId, u64>) -> Result<(), Failure> {
     for (group, index) in positions {
         if let Some(mut applied) = ctx.groups.applied(group) {
             let comes = applied.wait_for(|applied| *applied >= index);

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use arrow_array::RecordBatch;
-use covey_state::registry::Artifact;
-use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use covey_features::group::text_of;
 use covey_runtime::artifacts::Stored;
 use covey_runtime::context::Context;
 use covey_runtime::error::{BoxError, Failure};
-use covey_features::group::text_of;
+use covey_state::registry::Artifact;
+use parquet::arrow::ProjectionMask;
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 
 use super::{Held, Target};
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::access::ObjectKind;
-use covey_state::dataset::DatasetManifest;
-use covey_state::erasure::Erasure;
+use covey_features::dataset;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
-use covey_features::dataset;
+use covey_state::access::ObjectKind;
+use covey_state::dataset::DatasetManifest;
+use covey_state::erasure::Erasure;
 
 use super::{Held, Report, Target, columns, examples};
 

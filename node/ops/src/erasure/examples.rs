@@ -1,13 +1,13 @@
 //! Finds entities among the examples of a training set that are rows of another view: the file has the features of the entities then,
 //! and not their join keys.
 
-use covey_state::catalog::InstalledView;
-use covey_state::dataset::{DatasetManifest, Spine};
-use covey_state::{GroupId, Value};
+use covey_features::group::{self, Bounds, Query, Reply, SpinePage, SpineRow, text_of};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::group::{self, Bounds, Query, Reply, SpinePage, SpineRow, text_of};
+use covey_state::catalog::InstalledView;
+use covey_state::dataset::{DatasetManifest, Spine};
+use covey_state::{GroupId, Value};
 
 use super::{Held, Target};
 

@@ -3,10 +3,10 @@
 //! Their files hold categories, ranges and split thresholds from the training set. They are not erased, because versions are immutable
 //! and may be serving.
 
-use covey_state::{Key, Record};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::{Key, Record};
 
 use super::datasets::{KIND, Verdicts};
 use super::{Held, Report};

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use covey_features::group::text_of;
+use covey_runtime::control::ControlState;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::{TableRows, quoted};
 use covey_state::catalog::{Entity, InstalledView, JoinKey, ViewSelection};
 use covey_state::entity::EntityKey;
 use covey_state::{Rejection, Value};
-use covey_runtime::control::ControlState;
-use covey_runtime::error::Failure;
-use covey_features::group::text_of;
-use covey_runtime::rows::{TableRows, quoted};
 
 /// The most entities of one request.
 const ENTITIES_MAX: usize = 1_000;

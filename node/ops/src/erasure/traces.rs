@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
+use covey_features::group::{self, Bounds, Found, Query, Reply, Search};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
 use covey_state::entity::EntityKey;
 use covey_state::erasure::{Erasure, ServedPlace, TRACES_MAX};
 use covey_state::{GroupId, Rejection, ViewId};
 use futures::future::try_join_all;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_features::group::{self, Bounds, Found, Query, Reply, Search};
 
 use super::{Report, Target};
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
 
-use uuid::Uuid;
 use covey_runtime::error::Failure;
+use uuid::Uuid;
 
 use super::description::{PORT, SOCKET};
 use super::folder::Folder;

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use covey_formats::Meaning;
+use covey_runtime::byte_count::ByteCount;
+use covey_runtime::error::Failure;
 use covey_state::Length;
 use covey_state::registry::FeatureKind;
 use serde::Deserialize;
-use covey_runtime::byte_count::ByteCount;
-use covey_runtime::error::Failure;
 
 /// The largest description.
 const BYTES_MAX: usize = 64 << 10;

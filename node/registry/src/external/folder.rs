@@ -7,8 +7,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use tempfile::TempDir;
 use covey_runtime::error::Failure;
+use tempfile::TempDir;
 
 use super::container;
 

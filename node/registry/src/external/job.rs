@@ -11,12 +11,12 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use bytes::Bytes;
+use covey_runtime::error::Failure;
 use covey_state::access::Secret;
 use covey_state::program::{Network, Program};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
-use covey_runtime::error::Failure;
 
 use super::folder::Folder;
 use super::{container, guard};

@@ -11,11 +11,11 @@ use covey_proto::convert::inference::asking::{Given, Numbers, Question};
 use covey_proto::convert::inference::error::InferError;
 use covey_proto::inference::ModelInferRequest;
 use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceClient;
+use covey_runtime::error::Failure;
 use covey_state::registry::FeatureKind;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Status};
-use covey_runtime::error::Failure;
 
 use super::container;
 use super::description::Description;

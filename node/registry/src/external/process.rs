@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use covey_proto::inference::ModelReadyRequest;
 use covey_proto::inference::grpc_inference_service_client::GrpcInferenceServiceClient;
+use covey_runtime::error::Failure;
 use tokio::net::TcpSocket;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
-use covey_runtime::error::Failure;
 
 use super::container::Container;
 use super::description::{Description, PORT, SOCKET};

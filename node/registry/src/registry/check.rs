@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use covey_state::registry::{FeatureKind, SignatureField, VersionSpec};
-use covey_state::{ClusterVersion, Rejection};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::registry::{FeatureKind, SignatureField, VersionSpec};
+use covey_state::{ClusterVersion, Rejection};
 
 use super::external;
 use crate::scorer::{READ_LIMIT, Scorer};

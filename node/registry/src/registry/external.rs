@@ -1,9 +1,9 @@
 //! Starts the processes of external models, with the files of their version.
 
-use covey_state::Rejection;
-use covey_state::registry::{Artifact, VersionSpec};
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::Rejection;
+use covey_state::registry::{Artifact, VersionSpec};
 
 use crate::external::Folder;
 use crate::scorer::Scorer;

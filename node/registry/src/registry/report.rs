@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use covey_ml::report::{Calibration, ClassQuality, Importance, Report, Slice};
 use covey_proto::v1;
 use covey_proto::v1::model_report as wire;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::Rejection;
 use covey_state::registry::ModelVersion;
 use serde::{Deserialize, Serialize};
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 
 /// The name of the file among a version's artifacts.
 pub const FILE: &str = "report.json";

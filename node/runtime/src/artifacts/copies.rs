@@ -77,12 +77,7 @@ impl Artifacts {
     }
 
     /// Copies a chunk to `target` from the first of `sources` that returns it intact.
-    pub async fn repair(
-        &self,
-        digest: Digest,
-        sources: &[NodeId],
-        target: NodeId,
-    ) -> Result<(), Failure> {
+    pub async fn repair(&self, digest: Digest, sources: &[NodeId], target: NodeId) -> Result<(), Failure> {
         let _permit = self.turns.acquire().await;
         let mut read = self.local(digest).await;
         for source in sources.iter().filter(|source| **source != self.node) {

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::builder::BoolishValueParser;
-use serde::Deserialize;
 use covey_state::Length;
+use serde::Deserialize;
 
 use super::{LogFormat, received_files};
 use crate::byte_count::ByteCount;

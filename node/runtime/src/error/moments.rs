@@ -3,8 +3,8 @@
 //! The answer of a group is part of its state, so its text never changes; it has timestamps in microseconds since 1970. They are
 //! converted to RFC 3339 when the text leaves the cluster.
 
-use covey_state::window::window_text;
 use covey_files::moment_text;
+use covey_state::window::window_text;
 
 /// The text before a duration, which is also in microseconds but must not be converted.
 const LENGTH: &str = "tolerance of ";

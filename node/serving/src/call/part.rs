@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_ml::Frame;
-use tokio::time::Instant;
-use covey_runtime::error::Failure;
 use covey_registry::scorer::Answers;
+use covey_runtime::error::Failure;
+use tokio::time::Instant;
 
 use crate::cache::{self, Vector};
 use crate::loaded::Loaded;

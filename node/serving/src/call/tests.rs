@@ -3,14 +3,14 @@
 use std::pin::pin;
 
 use covey_ml::frame::Column;
+use covey_registry::scorer::Scorer;
+use covey_runtime::context::ComputePool;
+use covey_runtime::metrics::Metrics;
 use covey_state::Timestamp;
 use covey_state::registry::{FeatureKind, Lineage, ModelVersion, SignatureField, VersionSpec};
 use fail::FailScenario;
 use futures::poll;
 use tokio::sync::Notify;
-use covey_runtime::context::ComputePool;
-use covey_runtime::metrics::Metrics;
-use covey_registry::scorer::Scorer;
 
 use super::*;
 use crate::pace::Pace;

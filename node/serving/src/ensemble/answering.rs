@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use covey_ml::Frame;
-use covey_state::Value;
-use covey_state::ensemble::{Choice, Ensemble};
-use covey_state::registry::VersionId;
-use futures::future::try_join_all;
-use tokio::time::Instant;
+use covey_registry::scorer::Answers;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::memory;
 use covey_runtime::metrics::Answering;
 use covey_runtime::rows::TableRows;
-use covey_registry::scorer::Answers;
+use covey_state::Value;
+use covey_state::ensemble::{Choice, Ensemble};
+use covey_state::registry::VersionId;
+use futures::future::try_join_all;
+use tokio::time::Instant;
 
 use super::combining::{deal, gather, mean};
 use super::team::{Part, Team};

@@ -1,26 +1,22 @@
 //! Checks the models of an ensemble when it is declared: whether they exist, read what is given, and answer the same.
 
+use covey_registry::registry;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
+use covey_runtime::rows::{TableRows, quoted};
+use covey_runtime::service_plan::ServicePlan;
 use covey_state::ClusterVersion;
 use covey_state::deployment::Deployment;
 use covey_state::ensemble::{Ensemble, Fallback, Member};
 use covey_state::plan::check_deployment;
 use covey_state::registry::ModelVersion;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
-use covey_registry::registry;
-use covey_runtime::rows::{TableRows, quoted};
-use covey_runtime::service_plan::ServicePlan;
 
 use super::team::{Meaning, check_meanings, fitted};
 use crate::pinned::{Pinned, resolve};
 
 /// Refuses an ensemble whose models do not fit together. The error names the field.
-pub async fn check(
-    context: &Context,
-    caller: &Caller,
-    spec: &Deployment,
-) -> Result<(), Failure> {
+pub async fn check(context: &Context, caller: &Caller, spec: &Deployment) -> Result<(), Failure> {
     let Some(ensemble) = &spec.ensemble else {
         return Ok(());
     };

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use covey_registry::scorer::{Answers, greatest};
 use covey_state::Value;
 use covey_state::ensemble::{Case, Member};
-use covey_registry::scorer::{Answers, greatest};
 
 /// For each model the rows that it answers, by their values of a feature. A model has the position of its first case, from 1; the
 /// deployment's `own` is 0.

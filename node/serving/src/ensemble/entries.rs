@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use covey_runtime::control::ControlState;
 use covey_state::deployment::{Deployment, DeploymentRecord};
 use covey_state::ensemble::Member;
-use covey_runtime::control::ControlState;
 
 use super::team::Lineup;
 use crate::replica_table::ReplicaTable;
@@ -31,10 +31,7 @@ pub(crate) fn deployment_of(entry: &str) -> &str {
 }
 
 /// The declared deployment to which an entry belongs; `None` if there is no such entry.
-pub fn declared<'a>(
-    catalog: &'a ControlState,
-    name: &str,
-) -> Option<&'a DeploymentRecord> {
+pub fn declared<'a>(catalog: &'a ControlState, name: &str) -> Option<&'a DeploymentRecord> {
     let record = catalog.deployments.get(deployment_of(name))?;
     let is_there = name == record.spec.name || others(&record.spec).any(|(entry, _)| entry == name);
     is_there.then_some(record)
@@ -42,10 +39,7 @@ pub fn declared<'a>(
 
 /// The entries that this node should have besides the deployments, each as a deployment of its model. Those of a team or a new version
 /// that still answers are among them.
-pub fn records(
-    catalog: &ControlState,
-    replica_table: &ReplicaTable,
-) -> BTreeMap<String, DeploymentRecord> {
+pub fn records(catalog: &ControlState, replica_table: &ReplicaTable) -> BTreeMap<String, DeploymentRecord> {
     let mut records = BTreeMap::new();
     for record in catalog.deployments.values() {
         let local = replica_table.local(&record.spec.name);

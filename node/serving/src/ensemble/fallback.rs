@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use covey_proto::v1;
-use covey_state::ensemble::Fallback;
-use tokio::time::{Instant, timeout_at};
-use tonic::Code;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_state::ensemble::Fallback;
+use tokio::time::{Instant, timeout_at};
+use tonic::Code;
 
 use super::deployment_of;
 use super::entries::entry;

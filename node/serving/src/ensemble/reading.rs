@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use covey_runtime::error::Failure;
 use covey_state::deployment::Deployment;
 use covey_state::ensemble::{Case, Choice};
 use covey_state::registry::{FeatureKind, ModelVersion, SignatureField, VersionSpec};
-use covey_runtime::error::Failure;
 
 /// The features of the service that all models read, and its name.
 pub(super) type Given<'a> = (&'a str, BTreeMap<&'a str, FeatureKind>);

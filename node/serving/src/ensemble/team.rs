@@ -3,14 +3,14 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use covey_ml::Output;
-use covey_state::deployment::{Deployment, DeploymentRecord, Target};
-use covey_state::ensemble::{Choice, Ensemble, Member};
-use covey_state::registry::ModelVersion;
+use covey_registry::scorer::Scorer;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::Meter;
-use covey_registry::scorer::Scorer;
 use covey_runtime::service_plan::ServicePlan;
+use covey_state::deployment::{Deployment, DeploymentRecord, Target};
+use covey_state::ensemble::{Choice, Ensemble, Member};
+use covey_state::registry::ModelVersion;
 
 use super::entries::entry;
 use super::reading;

@@ -1,7 +1,7 @@
 //! Tests that nothing keeps a version that is no longer served.
 
-use covey_state::deployment::Target;
 use covey_runtime::metrics::Metrics;
+use covey_state::deployment::Target;
 
 use super::*;
 use crate::call::tests::{REGRESSION, loaded};

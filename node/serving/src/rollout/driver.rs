@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
+use covey_registry::registry;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 use covey_state::deployment::{DeploymentRecord, Target};
 use covey_state::rollout::{Progress, RolloutChange, Verdict, judge};
 use covey_state::{Command, GroupId, Rejection};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Instant;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
-use covey_registry::registry;
 
 use super::evidence::gather;
 use crate::ask_reports;

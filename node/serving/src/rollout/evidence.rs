@@ -3,11 +3,11 @@
 use covey_proto::node::v1 as node_v1;
 use covey_proto::node::v1::deployment_replicas::Tried;
 use covey_proto::v1;
-use covey_state::deployment::DeploymentRecord;
-use covey_state::rollout::{Current, Evidence, Quality, Verdict, WHOLE, judge};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
+use covey_state::deployment::DeploymentRecord;
+use covey_state::rollout::{Current, Evidence, Quality, Verdict, WHOLE, judge};
 
 use crate::Reports;
 

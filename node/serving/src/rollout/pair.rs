@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use covey_features::consistency::Freshness;
 use covey_ml::Output;
 use covey_proto::node::v1::deployment_replicas::Tried;
-use covey_state::rollout::WHOLE;
-use tokio::time::Instant;
+use covey_registry::scorer::Scorer;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::consistency::Freshness;
 use covey_runtime::rows::TableRows;
-use covey_registry::scorer::Scorer;
+use covey_state::rollout::WHOLE;
+use tokio::time::Instant;
 
 use super::split::Split;
 use super::{Asked, Side};

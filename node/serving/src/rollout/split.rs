@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use covey_proto::node::v1::deployment_replicas::Tried;
+use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
+use covey_runtime::service_plan::ServicePlan;
 use covey_state::Value;
 use covey_state::deployment::DeploymentRecord;
 use covey_state::ensemble::Member;
 use covey_state::rollout::{Current, is_chosen};
 use tokio::time::Instant;
-use covey_runtime::context::Context;
-use covey_runtime::control::ControlState;
-use covey_runtime::service_plan::ServicePlan;
 
 use super::Side;
 use super::pair::{Counts, Pair};

@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use covey_runtime::group_client::same_kind;
 use covey_state::clock::GroupClock;
 use covey_state::erasure::files;
 use covey_state::{Digest, Key, StateReader as _};
-use covey_runtime::group_client::same_kind;
 
 use crate::run::node::Opened;
 

@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context as _;
-use serde::{Deserialize, Serialize};
 use covey_runtime::identity::{MIRROR, replace};
+use serde::{Deserialize, Serialize};
 
 /// Whom a mirror follows, and how far it has come.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

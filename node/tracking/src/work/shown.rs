@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 
 use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::job::{Job, JobState};
 use covey_state::pipeline::{PipelineRun, Stage};
 use covey_state::tracking::{
@@ -10,9 +13,6 @@ use covey_state::tracking::{
     RunStatus, RunUpdate, TrackingCommand,
 };
 use covey_state::{Digest, Key, Record, Rejection, Timestamp};
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 
 use crate::{ask, short_id};
 

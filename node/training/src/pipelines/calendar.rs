@@ -2,11 +2,11 @@
 //!
 //! Invariants: a time that the clocks skip is made up for right after the gap, and one that they go through twice counts once.
 
+use covey_runtime::error::Failure;
 use covey_state::Timestamp;
 use covey_state::schedule::{Cron, Schedule};
 use jiff::ToSpan;
 use jiff::tz::TimeZone;
-use covey_runtime::error::Failure;
 
 /// Refuses a schedule that means nothing. The error names the field.
 pub(super) fn check(schedule: &Schedule) -> Result<(), Failure> {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
-use covey_state::pipeline::Pipeline;
-use covey_state::{GroupId, Key, Timestamp};
-use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::chain;
 use covey_runtime::group_client::{LedGroups, same_kind};
+use covey_state::pipeline::Pipeline;
+use covey_state::{GroupId, Key, Timestamp};
+use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent, cast};
 
 use super::calendar;
 use super::run::{GoOn, Runner, Running};

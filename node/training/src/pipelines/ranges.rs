@@ -3,10 +3,10 @@
 //! Invariant: the training set of the candidate ends where the hold-out set begins, so the candidate has not seen the rows that
 //! evaluate it.
 
+use covey_runtime::error::Failure;
 use covey_state::Timestamp;
 use covey_state::dataset::{DatasetSpec, Spine};
 use covey_state::pipeline::Pipeline;
-use covey_runtime::error::Failure;
 
 /// The data sets of a run.
 #[derive(Debug, Clone, PartialEq)]

@@ -3,6 +3,10 @@
 //! Invariants: the id of every request to the log is derived from the run and its stage, so repeating a stage, here or on the
 //! next leader, changes nothing. A temporary failure leaves the run in its stage.
 
+use covey_registry::registry::{self, AliasChange};
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::{Failure, chain};
 use covey_state::dataset::DatasetManifest;
 use covey_state::job::{Job, JobSpec, JobState};
 use covey_state::pipeline::{Pipeline, PipelineRun, Stage};
@@ -10,10 +14,6 @@ use covey_state::registry::ModelVersion;
 use covey_state::{Command, Rejection};
 use ractor::{Actor, ActorProcessingErr, ActorRef, cast};
 use tokio::time::Duration;
-use covey_runtime::caller::Caller;
-use covey_runtime::context::Context;
-use covey_runtime::error::{Failure, chain};
-use covey_registry::registry::{self, AliasChange};
 
 use super::{deterministic_caller, gate, ranges, seen};
 use crate::programs;
@@ -131,7 +131,8 @@ impl Running {
         let caller = self.caller(run, "training set");
         let sets = self.sets(run, &caller).await?;
         let dataset =
-            covey_features::dataset::build(&self.context, &caller, sets.training, &|_| false, |_, _| {}).await?;
+            covey_features::dataset::build(&self.context, &caller, sets.training, &|_| false, |_, _| {})
+                .await?;
         // No client waits for a pipeline run, so its warnings go only to the log.
         covey_features::dataset::null_features::warnings(&self.context, &dataset, &pipeline.exclude).await;
         let job = format!("{}-{}", pipeline.name, run.number);
@@ -148,8 +149,7 @@ impl Running {
 
     /// Waits for the training job, and builds the hold-out set.
     async fn train(&self, run: &PipelineRun, job: &str) -> Result<Step, Failure> {
-        let Job { state, epoch, .. } =
-            crate::job(&self.context, &Caller::internal("pipeline"), job).await?;
+        let Job { state, epoch, .. } = crate::job(&self.context, &Caller::internal("pipeline"), job).await?;
         let candidate = match state {
             JobState::Pending | JobState::Running => return Ok(Step::Wait),
             JobState::Succeeded { version: 0 } => {
@@ -171,7 +171,8 @@ impl Running {
         let caller = self.caller(run, "hold-out set");
         let sets = self.sets(run, &caller).await?;
         let holdout =
-            covey_features::dataset::build(&self.context, &caller, sets.holdout, &|_| false, |_, _| {}).await?;
+            covey_features::dataset::build(&self.context, &caller, sets.holdout, &|_| false, |_, _| {})
+                .await?;
         Ok(Step::Enter(Stage::Gate {
             dataset_version: holdout.version,
             candidate,
@@ -256,7 +257,8 @@ impl Running {
 
     /// The data sets of the run, with the same specification as the newest version of the pipeline's dataset.
     async fn sets(&self, run: &PipelineRun, caller: &Caller) -> Result<ranges::Sets, Failure> {
-        let newest = covey_features::dataset::manifest(&self.context, caller, &run.pipeline.dataset, None).await?;
+        let newest =
+            covey_features::dataset::manifest(&self.context, caller, &run.pipeline.dataset, None).await?;
         ranges::sets(&run.pipeline, &newest.spec, run.as_of)
     }
 

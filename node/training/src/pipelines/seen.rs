@@ -3,12 +3,12 @@
 
 use std::ops::Range;
 
-use covey_state::dataset::DatasetManifest;
-use covey_state::registry::ModelVersion;
+use covey_features::frames::DatasetFile;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_features::frames::DatasetFile;
+use covey_state::dataset::DatasetManifest;
+use covey_state::registry::ModelVersion;
 
 /// The rows of `holdout` outside the time range of the champion's training set. These are all rows if that range is unknown,
 /// because the version was trained elsewhere or its training set was deleted.

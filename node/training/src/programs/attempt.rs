@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use covey_registry::external::{JobProcess, Way};
+use covey_registry::registry::external::FOLDER;
+use covey_runtime::error::{Failure, chain};
 use covey_state::Command;
 use covey_state::access::Secret;
 use covey_state::program::{LEASE_MICROS, Network, Program};
 use covey_state::window::window_text;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
-use covey_runtime::error::{Failure, chain};
-use covey_registry::external::{JobProcess, Way};
-use covey_registry::registry::external::FOLDER;
 
 use super::log::Log;
 use super::token;

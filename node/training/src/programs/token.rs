@@ -3,16 +3,16 @@
 //! Invariant: only the node of the attempt and its program know the secret.
 
 use covey_cluster::Consistency;
-use covey_state::access::{AccessCommand, Secret, TokenSpec};
-use covey_state::job::Job;
-use covey_state::program::Program;
-use covey_state::window::MINUTE;
-use covey_state::{Command, Digest, GroupId, Key, Record};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::declared::wait_until_known;
 use covey_runtime::error::Failure;
+use covey_state::access::{AccessCommand, Secret, TokenSpec};
+use covey_state::job::Job;
+use covey_state::program::Program;
+use covey_state::window::MINUTE;
+use covey_state::{Command, Digest, GroupId, Key, Record};
 
 use super::RUNNER;
 

@@ -9,8 +9,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use tokio::process::{Child, Command};
 use covey_demo::{Fleet, settled};
+use tokio::process::{Child, Command};
 
 use crate::failover::load::declare;
 

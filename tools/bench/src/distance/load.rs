@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use covey_demo::{DemoCluster, Fleet};
 use covey_proto::v1;
 use futures::future::try_join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use covey_demo::{DemoCluster, Fleet};
 
 use crate::failover::load::{entity_of_group, rows};
 use crate::percentile;

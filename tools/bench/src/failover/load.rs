@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use covey_client::{Client, TableBuilder};
+use covey_demo::Fleet;
 use covey_proto::v1;
 use covey_state::GroupId;
 use covey_state::entity::{EntityKey, KeyPart};
@@ -12,8 +14,6 @@ use covey_state::slot::Span;
 use futures::future::try_join_all;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
-use covey_demo::Fleet;
-use covey_client::{Client, TableBuilder};
 
 /// The name of the view that is written.
 pub(crate) const VIEW: &str = "items";

@@ -7,11 +7,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use covey_client::{TableBuilder, Transport};
+use covey_demo::command;
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::value::Kind;
 use covey_state::window::{DAY, HOUR, window_text};
-use covey_demo::command;
 
 use super::load::{Cell, Session};
 use super::store::Store;

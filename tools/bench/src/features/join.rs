@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use tokio::process::Command;
 use covey_demo::{DemoCluster, command, example};
+use tokio::process::Command;
 
 use crate::serving::peers::programs;
 

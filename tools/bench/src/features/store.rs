@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use covey_client::{TableBuilder, Transport};
+use covey_demo::{Prepared, Vectors, command};
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;
 use covey_proto::v1::serving_client::ServingClient;
 use covey_proto::v1::value::Kind;
-use covey_demo::{Prepared, Vectors, command};
 
 use super::numbers::{COLUMNS, ENTITIES, name, of};
 

@@ -7,10 +7,10 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use arrow_array::{ArrayRef, Float64Array, Int64Array, RecordBatch, TimestampMicrosecondArray};
+use covey_demo::command;
 use covey_files::{Others, TableFile, Types, Wanted};
 use covey_state::Value;
 use tokio::sync::{Mutex, mpsc};
-use covey_demo::command;
 
 use super::numbers::{COLUMNS, name, of};
 use super::redis::{Layout, Redis, RedisClient, Sync, Writes};

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Result, ensure};
+use covey_demo::free_port;
 use futures::future::try_join_all;
 use tokio::process::Command;
-use covey_demo::free_port;
 
 use super::http::Http;
 use super::peers::{Peer, programs};

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use covey_proto::v1;
 use covey_demo::{DemoCluster, command};
+use covey_proto::v1;
 
 use super::rows;
 use super::target::{BY_INPUTS, BY_KEY, Call, Target};

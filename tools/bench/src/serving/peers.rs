@@ -9,10 +9,10 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use covey_demo::free_port;
 use serde_json::json;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
-use covey_demo::free_port;
 
 use super::target::{BY_INPUTS, Call, Target};
 

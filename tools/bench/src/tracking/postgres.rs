@@ -6,10 +6,10 @@ use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use covey_demo::free_port;
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::process::Command;
-use covey_demo::free_port;
 
 use crate::serving::peers::Peer;
 

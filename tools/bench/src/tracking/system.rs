@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, ensure};
+use covey_demo::{DemoCluster, free_port};
 use futures::future::try_join_all;
 use tokio::process::Command;
-use covey_demo::{DemoCluster, free_port};
 
 use super::calls::{Call, Session, experiment};
 use super::postgres::Postgres;

@@ -9,9 +9,9 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use arrow_array::{ArrayRef, Float64Array, RecordBatch, TimestampMicrosecondArray};
+use covey_demo::{DemoCluster, command};
 use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame, metrics};
-use covey_demo::{DemoCluster, command};
 
 use super::ours::name;
 use super::rows::{INPUTS, Rows};

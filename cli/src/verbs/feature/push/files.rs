@@ -4,9 +4,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use covey_cli_core::error::CliError;
 use covey_files::{Fault, TableFile, Wanted};
 use covey_sources::{Address, DataFile, Folder, Table};
-use covey_cli_core::error::CliError;
 
 /// Files with rows, known by their positions.
 #[derive(Debug, Clone)]

@@ -1,9 +1,9 @@
 //! `covey feature push --replace`: the rows go into a load, which takes the place of the view's rows only if all of them are in.
 
-use covey_client::Client;
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Output, remark};
+use covey_client::Client;
+use covey_proto::v1;
 
 use super::tally::Tally;
 

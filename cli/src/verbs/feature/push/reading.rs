@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use covey_cli_core::error::CliError;
 use covey_files::{EVENT_TIME, Sieve, Sifted, Wanted};
 use covey_state::Timestamp;
 use covey_state::producer::UPLOAD_DIGITS;
 use sha2::{Digest as _, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use covey_cli_core::error::CliError;
 
 use super::files::Files;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use covey_proto::v1;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, remark, say, warn};
 use covey_files::{Batch, Place};
+use covey_proto::v1;
 
 use super::Answered;
 use super::reading::Source;

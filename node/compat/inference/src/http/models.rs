@@ -5,15 +5,15 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{Extensions, HeaderMap, StatusCode};
 use axum::response::Response;
+use covey_http::body::{of_json, reply};
+use covey_http::front::Guard;
 use covey_proto::convert::inference::{json, repository};
 use covey_proto::inference::{
     ModelRepositoryParameter, ModelStatisticsResponse, RepositoryModelLoadRequest,
     RepositoryModelUnloadRequest,
 };
-use serde_json::{Value as Json, json};
-use covey_http::body::{of_json, reply};
-use covey_http::front::Guard;
 use covey_runtime::caller::Caller;
+use serde_json::{Value as Json, json};
 
 use super::settings::object;
 use super::{Model, Refused};

@@ -6,14 +6,14 @@ use axum::extract::{Path, State};
 use axum::http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
-use covey_proto::convert::inference::json;
-use covey_proto::convert::inference::request::InferRequest;
-use tonic::Status;
 use covey_auth::Sight;
 use covey_http::body::{compressed, receive, reply, text, with_length};
 use covey_http::front::Guard;
+use covey_proto::convert::inference::json;
+use covey_proto::convert::inference::request::InferRequest;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
+use tonic::Status;
 
 use super::{Model, Refused};
 use crate::InferenceApi;
@@ -144,8 +144,8 @@ fn predictions(request_headers: &HeaderMap, body: Vec<u8>, json_length: Option<u
 
 #[cfg(test)]
 mod tests {
-    use covey_state::Value;
     use covey_runtime::memory::VALUE_BYTES;
+    use covey_state::Value;
 
     use super::*;
 

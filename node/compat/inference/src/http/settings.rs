@@ -6,11 +6,11 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
-use covey_proto::inference::log_settings_response::setting_value::ParameterChoice;
-use serde_json::{Map, Value as Json, json};
 use covey_http::body::{of_json, receive, reply};
+use covey_proto::inference::log_settings_response::setting_value::ParameterChoice;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
+use serde_json::{Map, Value as Json, json};
 
 use super::{Model, Refused};
 use crate::{InferenceApi, settings};

@@ -4,14 +4,14 @@ use arrow_array::Array;
 use arrow_array::cast::AsArray;
 use arrow_cast::cast;
 use arrow_schema::{DataType as ArrowType, Schema};
+use covey_files::{self, Others, Types, Wanted, cells, own_type};
+use covey_runtime::error::Failure;
+use covey_runtime::memory::{self, Lease};
+use covey_runtime::rows::{TableRows, quoted};
 use covey_state::{DataType, Value};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use parquet::file::reader::ChunkReader;
-use covey_runtime::error::Failure;
-use covey_runtime::memory::{self, Lease};
-use covey_runtime::rows::{TableRows, quoted};
-use covey_files::{self, Others, Types, Wanted, cells, own_type};
 
 use super::super::examples::ExampleColumn;
 use super::READING;
@@ -200,9 +200,9 @@ mod tests {
         StringArray,
     };
     use bytes::Bytes;
-    use covey_state::Timestamp;
-    use covey_runtime::memory::{Budget, Holder};
     use covey_files::encode;
+    use covey_runtime::memory::{Budget, Holder};
+    use covey_state::Timestamp;
 
     use super::*;
 

@@ -1,9 +1,9 @@
 //! The values that a read of a view has found so far, and the memory that their texts take.
 
-use covey_state::read::{self, RowStatus};
-use covey_state::{Fault, Row, Value};
 use covey_runtime::memory;
 use covey_runtime::service_plan::FeatureSource;
+use covey_state::read::{self, RowStatus};
+use covey_state::{Fault, Row, Value};
 
 use super::{FeatureStatus, ViewRead, ViewValues};
 use crate::group::Pay;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use covey_runtime::service_plan::FeatureSource;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::read::Moment;
 use covey_state::{Fault, Key, Record, StateReader};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use covey_runtime::service_plan::FeatureSource;
 
 /// A request for features of one view, for some entities of the group.
 #[derive(Debug, Clone, PartialEq)]
@@ -116,8 +116,8 @@ impl<'de> Deserialize<'de> for ViewRead {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::Timestamp;
     use covey_runtime::group_client::{decode, encode};
+    use covey_state::Timestamp;
     use covey_testkit::sample;
 
     use super::*;

@@ -1,14 +1,14 @@
 //! Counts what a team has served: for drift monitoring each model with the rows that it has scored, for the log of predictions each
 //! row once.
 
+use covey_drift::{Ingredients, Served};
 use covey_ml::Frame;
+use covey_registry::scorer::Answers;
+use covey_runtime::rows::TableRows;
+use covey_runtime::service_plan::ServicePlan;
 use covey_state::ensemble::Choice;
 use covey_state::served::ServedColumn;
 use covey_state::{DataType, Timestamp};
-use covey_drift::{Ingredients, Served};
-use covey_runtime::rows::TableRows;
-use covey_registry::scorer::Answers;
-use covey_runtime::service_plan::ServicePlan;
 
 use super::{Answered, Asked};
 use crate::ingredients;
@@ -116,7 +116,10 @@ impl Asked<'_> {
             at: &[],
             ids: &[],
             ingredients,
-            window_micros: covey_drift::window_micros_of(&self.context.control.current(), &self.team.spec.name),
+            window_micros: covey_drift::window_micros_of(
+                &self.context.control.current(),
+                &self.team.spec.name,
+            ),
         }
     }
 

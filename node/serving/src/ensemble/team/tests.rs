@@ -1,9 +1,9 @@
 //! Tests of who answers while a declaration changes.
 
-use covey_state::Timestamp;
-use covey_state::ensemble::{Choice, Weighted};
 use covey_drift::Tallies;
 use covey_runtime::metrics::Metrics;
+use covey_state::Timestamp;
+use covey_state::ensemble::{Choice, Weighted};
 
 use super::*;
 use crate::call::tests::{REGRESSION, loaded};
