@@ -94,32 +94,29 @@ impl Visit for Line {
     }
 }
 
-/// A text without what stands between quotation marks, and without numbers.
+
+/// Masks numbers and quoted values. A value can itself contain quotes, so everything from the first quote to the last is removed, or to
+/// the end if the quotes are unbalanced.
 fn without_values(text: &str) -> String {
-    let mut kept = String::with_capacity(text.len());
-    let mut quoted = None;
-    let mut before = ' ';
-    for letter in text.chars() {
-        match quoted {
-            Some(mark) if letter == mark => quoted = None,
-            Some(_) => continue,
-            None if matches!(letter, '`' | '"') => {
-                quoted = Some(letter);
-                kept.push_str("`…");
-                kept.push('`');
-            }
-            None if letter.is_ascii_digit() => {
-                if before != '#' {
-                    kept.push('#');
-                }
-                before = '#';
-                continue;
-            }
-            None => kept.push(letter),
+    const QUOTES: [char; 2] = ['`', '"'];
+    let Some((first, last)) = text.find(QUOTES).zip(text.rfind(QUOTES)) else {
+        return mask_numbers(text);
+    };
+    let is_balanced = QUOTES.iter().all(|quote| text.matches(*quote).count().is_multiple_of(2));
+    let suffix = if is_balanced { &text[last + 1..] } else { "" };
+    mask_numbers(&format!("{}`…`{suffix}", &text[..first]))
+}
+
+fn mask_numbers(text: &str) -> String {
+    let mut masked = String::with_capacity(text.len());
+    for character in text.chars() {
+        if !character.is_ascii_digit() {
+            masked.push(character);
+        } else if !masked.ends_with('#') {
+            masked.push('#');
         }
-        before = letter;
     }
-    kept
+    masked
 }
 
 #[cfg(test)]
@@ -132,7 +129,9 @@ mod tests {
     fn a_text_loses_everything_quoted_and_every_number() {
         for (text, kept) in [
             ("`4111-1111` is no e-mail", "`…` is no e-mail"),
-            ("row 17: \"Ada\" and `x", "row #: `…` and `…`"),
+            ("row 17: \"Ada\" and `x", "row #: `…`"),
+            ("`a`secret`b` is invalid", "`…` is invalid"),
+            (r#""a\"secret\"b" is invalid"#, "`…` is invalid"),
             ("the group is damaged", "the group is damaged"),
             ("3.5 is not above zero", "#.# is not above zero"),
         ] {

@@ -30,15 +30,20 @@ pub struct Folder {
     socket: TempDir,
 }
 
+fn private_directory(prefix: &str, parent: &Path) -> io::Result<TempDir> {
+    let owner_only = std::fs::Permissions::from_mode(0o700);
+    tempfile::Builder::new().prefix(prefix).permissions(owner_only).tempdir_in(parent)
+}
+
 impl Folder {
     /// New folders, that of the files below `parent`.
     pub async fn new(parent: &Path) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::internal("making a folder for an external model", error);
         tokio::fs::create_dir_all(parent).await.map_err(failed)?;
-        let home = TempDir::with_prefix_in("model-", parent).map_err(failed)?;
+        let home = private_directory("model-", parent).map_err(failed)?;
         let files = home.path().join(FILES);
         tokio::fs::create_dir(&files).await.map_err(failed)?;
-        let socket = TempDir::with_prefix("covey-").map_err(failed)?;
+        let socket = private_directory("covey-", &std::env::temp_dir()).map_err(failed)?;
         let link = tokio::fs::symlink(socket.path(), home.path().join(LINK));
         link.await.map_err(failed)?;
         Ok(Self { home, files, socket })
@@ -103,6 +108,15 @@ mod tests {
     use std::mem::ManuallyDrop;
 
     use super::*;
+
+    #[tokio::test]
+    async fn only_the_owner_can_enter_the_directories() {
+        let parent = tempfile::tempdir().unwrap();
+        let directories = Folder::new(parent.path()).await.unwrap();
+        for path in [directories.home.path(), directories.socket.path()] {
+            assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+        }
+    }
 
     #[tokio::test]
     async fn files_stay_in_their_folder_and_go_with_it() {
