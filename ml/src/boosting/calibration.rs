@@ -128,11 +128,13 @@ impl Margins {
                 break;
             }
         }
-        // Trees that rank worse than chance are not turned round.
-        Calibration::Sigmoid {
-            slope: here.0.max(0.0),
-            intercept: here.1,
-        }
+        // Calibration never reverses the ranking. For a model that ranks worse than chance, the best fit is the base rate.
+        let base_rate = (positives * high + negatives * low) / (positives + negatives);
+        let (slope, intercept) = match here.0 < 0.0 {
+            true => (0.0, libm::log(base_rate / (1.0 - base_rate))),
+            false => here,
+        };
+        Calibration::Sigmoid { slope, intercept }
     }
 
     /// Neighbours whose shares fall are joined until none does (pool adjacent violators). Of those joined, the ends remain. So many rows
@@ -203,6 +205,17 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_reversed_ranking_is_calibrated_to_the_base_rate() {
+        let mut margins = Margins::default();
+        for (margin, positives) in [(2.0, 400.0), (3.0, 100.0)] {
+            margins.count(margin, 1.0, positives);
+            margins.count(margin, 0.0, 1_000.0 - positives);
+        }
+        let probability = margins.fit(Method::Sigmoid).unwrap().share(2.5);
+        assert!((probability - 0.25).abs() < 1e-3, "{probability}");
     }
 
     #[test]
