@@ -73,11 +73,9 @@ missing_packages() {
     fi
 }
 
-# ccache is optional: it keeps the compiled RocksDB when the target directory is deleted. So is Chromium: without it, the
-# web UI tests are skipped.
+# Chromium is optional: without it, the web UI tests are skipped.
 wanted_packages() {
     missing_packages
-    has ccache || echo ccache
     if lacks_browser; then echo chromium; fi
 }
 

@@ -8,7 +8,6 @@ use covey_cli_core::output::Output;
 use covey_client::{Builder, Client, ConnectError, Files, Identity};
 use covey_state::Length;
 use tokio::time::{Instant, sleep};
-use tonic::Request;
 
 use crate::contexts::{Context, Contexts, unknown};
 
@@ -177,29 +176,6 @@ fn is_local(endpoint: &str) -> bool {
     ["127.", "localhost", "[::1]"]
         .iter()
         .any(|local| address.starts_with(local))
-}
-
-impl From<ConnectError> for CliError {
-    fn from(error: ConnectError) -> Self {
-        match &error {
-            ConnectError::Endpoint { .. } => Self::usage(
-                format!("--endpoint {}", chain(&error)),
-                "give it as http://HOST:PORT, for instance http://127.0.0.1:7400",
-            ),
-            ConnectError::Authority { .. } => Self::usage(
-                chain(&error),
-                "name the certificate of the cluster's authority with --ca or COVEY_CA",
-            ),
-            ConnectError::Unreachable { .. } if chain(&error).contains("certificate") => Self::refused(
-                chain(&error),
-                "--ca has to be the authority of this cluster, and --endpoint an address that the node's certificate names",
-            ),
-            ConnectError::Unreachable { .. } => Self::unavailable(
-                chain(&error),
-                "start a node with `covey start`, or name one that runs with --endpoint or COVEY_ENDPOINT",
-            ),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -89,9 +89,14 @@ async fn an_in_process_server_accepts_writes_and_releases_its_port() {
         ..Options::default()
     };
     let mode = Beginning::Found(NewCluster::named("embedded".to_owned()));
-    let server = Server::start(Config::resolve(options).unwrap(), mode).await.unwrap();
+    let server = Server::start(Config::resolve(options).unwrap(), mode)
+        .await
+        .unwrap();
 
-    let client = Client::builder(&format!("http://{address}")).connect().await.unwrap();
+    let client = Client::builder(&format!("http://{address}"))
+        .connect()
+        .await
+        .unwrap();
     client.features().apply_catalog(catalog()).await.unwrap();
     let response = client.features().push(payment("c1")).await.unwrap();
     assert_eq!(response.into_inner().accepted, 1);

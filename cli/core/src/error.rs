@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use covey_backup::BackupError;
 pub use covey_backup::chain;
-use covey_client::{code_of, hangs_up};
+use covey_client::{ConnectError, code_of, hangs_up};
 use covey_files::Fault;
 use covey_files::encode::EncodeError;
 use covey_proto::metadata;
@@ -172,6 +172,35 @@ impl From<EncodeError> for CliError {
             format!("the rows cannot be written as Parquet: {}", chain(&error)),
             "correct the value, and repeat the command",
         )
+    }
+}
+
+impl From<ConnectError> for CliError {
+    fn from(error: ConnectError) -> Self {
+        match &error {
+            ConnectError::Endpoint { .. } => Self::usage(
+                format!("--endpoint {}", chain(&error)),
+                "use http://HOST:PORT, for example http://127.0.0.1:7400",
+            ),
+            ConnectError::Authority { .. } => Self::usage(
+                chain(&error),
+                "pass the cluster's CA certificate with --ca or COVEY_CA",
+            ),
+            ConnectError::Unreachable { .. } if chain(&error).contains("certificate") => Self::refused(
+                chain(&error),
+                "--ca must be this cluster's CA, and --endpoint must be an address in the node's certificate",
+            ),
+            ConnectError::Unreachable { .. } => Self::unavailable(
+                chain(&error),
+                "start a node with `covey start`, or select a running node with --endpoint or COVEY_ENDPOINT",
+            ),
+        }
+    }
+}
+
+impl From<covey_tls::Error> for CliError {
+    fn from(error: covey_tls::Error) -> Self {
+        Self::refused(chain(&error), "see `covey cert --help`, then retry")
     }
 }
 

@@ -20,6 +20,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The demo's nodes, and the client that reaches them.
 pub struct DemoCluster {
+    /// Clients for the nodes.
     pub fleet: Fleet,
     nodes: Vec<NodeProcess>,
 }

@@ -42,7 +42,7 @@ pub struct Fleet {
 
 /// The final answer, with the errors of earlier attempts.
 #[derive(Debug)]
-pub struct Answer<T> {
+pub(crate) struct Answer<T> {
     /// The answer.
     pub value: T,
     /// The errors of earlier attempts on nodes that were up.

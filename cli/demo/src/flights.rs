@@ -220,6 +220,7 @@ pub struct Sheet {
 }
 
 impl Sheet {
+    /// Reads a Parquet file.
     pub fn read(path: &Path) -> Result<Self> {
         let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
         let reader = ParquetRecordBatchReaderBuilder::try_new(file)?.build()?;
@@ -230,6 +231,7 @@ impl Sheet {
         })
     }
 
+    /// The number of rows.
     pub fn rows(&self) -> usize {
         self.batch.num_rows()
     }
@@ -250,6 +252,7 @@ impl Sheet {
             .collect())
     }
 
+    /// A column as floating-point numbers.
     pub fn numbers(&self, name: &str) -> Result<Vec<Option<f64>>> {
         Ok(self
             .column(name, &DataType::Float64)?
@@ -258,6 +261,7 @@ impl Sheet {
             .collect())
     }
 
+    /// A column as timestamps in microseconds.
     pub fn times(&self, name: &str) -> Result<Vec<Option<i64>>> {
         let micros = self.column(
             name,
@@ -266,6 +270,7 @@ impl Sheet {
         Ok(micros.as_primitive::<TimestampMicrosecondType>().iter().collect())
     }
 
+    /// A column as strings.
     pub fn texts(&self, name: &str) -> Result<Vec<Option<String>>> {
         let column = self.column(name, &DataType::Utf8)?;
         Ok(column

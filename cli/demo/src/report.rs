@@ -70,7 +70,7 @@ pub(super) struct LivePoint {
 
 /// All results of the demo.
 #[derive(Debug, Clone, Serialize)]
-pub struct Report {
+pub(crate) struct Report {
     #[serde(skip)]
     pub(super) period: Period,
     pub(super) rows_offered: u64,

@@ -42,7 +42,7 @@ const TRY: [&str; 7] = [
 ];
 
 /// The state of a running demo.
-pub struct Story {
+pub(crate) struct Story {
     root: PathBuf,
     definitions: PathBuf,
     fleet: Fleet,
@@ -56,7 +56,7 @@ pub struct Story {
 
 impl Story {
     /// Forms the cluster.
-    pub async fn begin(root: &Path, definitions: &Path, period: Period) -> Result<Self> {
+    pub(crate) async fn begin(root: &Path, definitions: &Path, period: Period) -> Result<Self> {
         let act = Act::begin("Forming a cluster", 0);
         let cluster = DemoCluster::form(root).await?;
         act.end("3 nodes, 3 voters in every group");
@@ -75,7 +75,7 @@ impl Story {
     }
 
     /// Runs all acts, from the definitions to the report.
-    pub async fn tell(&mut self, year: &Year) -> Result<Report> {
+    pub(crate) async fn tell(&mut self, year: &Year) -> Result<Report> {
         self.define(&["entities.yaml", "views.yaml", "services.yaml"])
             .await?;
         let mut timeline = Timeline::new(year);
@@ -323,7 +323,7 @@ impl Story {
     }
 
     /// Stops all nodes.
-    pub async fn stop(self) -> Result<()> {
+    pub(crate) async fn stop(self) -> Result<()> {
         match self.cluster {
             Some(cluster) => cluster.stop().await,
             // The task that owned the cluster was aborted, which ended the processes.
@@ -348,7 +348,7 @@ impl Story {
 }
 
 /// Reads the year's data from the subfolder `data` of the definitions.
-pub async fn read(definitions: &Path, period: Period) -> Result<Year> {
+pub(crate) async fn read(definitions: &Path, period: Period) -> Result<Year> {
     let act = Act::begin("Reading the 2013 data", 0);
     let data = definitions.join("data");
     let mut year = tokio::task::spawn_blocking(move || Year::load(&data)).await??;

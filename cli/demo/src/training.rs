@@ -172,7 +172,7 @@ pub(crate) async fn pipeline_runs(fleet: &Fleet) -> Result<Vec<v1::PipelineRun>>
 }
 
 /// The drift reports and the alerts of the retrained deployment.
-pub async fn drift(fleet: &Fleet) -> Result<(Vec<v1::DriftReport>, Vec<v1::Alert>)> {
+pub(crate) async fn drift(fleet: &Fleet) -> Result<(Vec<v1::DriftReport>, Vec<v1::Alert>)> {
     let request = v1::ListDriftRequest {
         deployment: Model::Retrained.deployment().to_owned(),
     };

@@ -26,6 +26,7 @@ pub struct Demo {
 }
 
 impl Demo {
+    /// Runs the demo.
     pub async fn run(self) -> Result<(), CliError> {
         let options = DemoOptions {
             keep: self.keep,

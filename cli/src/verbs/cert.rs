@@ -4,11 +4,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use covey_cli_core::error::{CliError, chain};
+use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Output, remark};
 use covey_files::moment_text;
 use covey_state::Length;
-use covey_tls::{Authority, Error, Files, Holder, Identity, Invitation, Signed};
+use covey_tls::{Authority, Files, Holder, Identity, Invitation, Signed};
 
 /// The longest life of a certificate.
 const LIFE_MAX: i64 = 36_500 * 86_400 * 1_000_000;
@@ -202,12 +202,5 @@ impl Folder {
             .with("ends", moment_text(subject.ends_at.saturating_mul(1_000_000)))
             .print(output);
         Ok(())
-    }
-}
-
-impl From<Error> for CliError {
-    fn from(error: Error) -> Self {
-        let next = "see `covey cert --help`, and repeat the command";
-        Self::refused(chain(&error), next)
     }
 }

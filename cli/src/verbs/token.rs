@@ -4,8 +4,8 @@ use covey_cli_core::clock::now;
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, moment, remark};
 use covey_proto::v1;
+use covey_state::Length;
 use covey_state::access::Secret;
-use covey_state::{Length, Timestamp};
 
 use crate::access::Access;
 

@@ -115,7 +115,10 @@ async fn large_entries_delay_no_small_write_of_another_group_and_cut_no_connecti
     let after = Calm::of(&cluster);
     assert_eq!(after.terms, before.terms, "a follower missed its heartbeats");
     let new = after.connections - before.connections;
-    assert_eq!(new, 1, "the stream of large messages comes up once, and nothing is cut");
+    assert_eq!(
+        new, 1,
+        "the stream of large messages comes up once, and nothing is cut"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -154,5 +157,8 @@ async fn a_snapshot_delays_no_small_write_and_cuts_no_connection() {
     let after = Calm::of(&cluster);
     assert_eq!(after.terms, before.terms, "a follower missed its heartbeats");
     let new = after.connections - before.connections;
-    assert!(new <= 1, "besides that of large messages {new} streams came up: one was cut");
+    assert!(
+        new <= 1,
+        "besides that of large messages {new} streams came up: one was cut"
+    );
 }

@@ -94,7 +94,6 @@ impl Visit for Line {
     }
 }
 
-
 /// Masks numbers and quoted values. A value can itself contain quotes, so everything from the first quote to the last is removed, or to
 /// the end if the quotes are unbalanced.
 fn without_values(text: &str) -> String {
@@ -102,7 +101,9 @@ fn without_values(text: &str) -> String {
     let Some((first, last)) = text.find(QUOTES).zip(text.rfind(QUOTES)) else {
         return mask_numbers(text);
     };
-    let is_balanced = QUOTES.iter().all(|quote| text.matches(*quote).count().is_multiple_of(2));
+    let is_balanced = QUOTES
+        .iter()
+        .all(|quote| text.matches(*quote).count().is_multiple_of(2));
     let suffix = if is_balanced { &text[last + 1..] } else { "" };
     mask_numbers(&format!("{}`…`{suffix}", &text[..first]))
 }

@@ -34,7 +34,7 @@ const EXPLAINING: Purpose = Purpose {
 
 /// The values of some rows, with the names of what they belong to.
 #[derive(Debug, Clone)]
-pub struct Explained {
+pub(crate) struct Explained {
     /// The inputs, in the order of the signature.
     inputs: Vec<String>,
     /// The margins of a row.

@@ -32,7 +32,9 @@ pub(crate) fn of(covey: &Path) -> Record {
 fn add(record: &mut Record, covey: &Path, verb: &str) {
     let help = help(covey, verb).unwrap_or_else(|| panic!("`{verb} --help` fails"));
     record.insert(verb.to_owned(), words(&help));
-    let headings = help.lines().filter(|line| line.to_lowercase().ends_with("commands:"));
+    let headings = help
+        .lines()
+        .filter(|line| line.to_lowercase().ends_with("commands:"));
     let lines = headings.flat_map(|heading| section(&help, heading));
     for beneath in lines.filter_map(|line| line.strip_prefix("  ")) {
         match beneath.split(' ').next() {

@@ -42,7 +42,9 @@ pub async fn unfinished(context: &Context, group: GroupId, is_of_kind: fn(&Recor
 /// A job that this node coordinates, with the epoch of the claim.
 #[derive(Clone)]
 pub struct Claim {
+    /// The node that coordinates the job.
     pub context: Context,
+    /// The claimed job.
     pub job: Job,
 }
 

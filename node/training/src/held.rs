@@ -31,7 +31,7 @@ const READING: Purpose = Purpose {
 };
 
 /// The rows of a training set with their reserved memory, which is released when the last user has dropped them.
-pub struct Held {
+pub(crate) struct Held {
     source: Source,
     places: Vec<Place>,
     _memory: Lease,

@@ -10,8 +10,6 @@ mod ranges;
 mod run;
 mod seen;
 
-use std::time::Duration;
-
 use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -20,12 +18,10 @@ use covey_runtime::declared::wait_until_known;
 use covey_runtime::error::Failure;
 use covey_runtime::pipeline_trigger::{self, deterministic_caller};
 use covey_runtime::supervisor;
-use covey_state::answer::Answer;
 use covey_state::catalog::Removable;
 use covey_state::pipeline::{Pipeline, PipelineRun};
 use covey_state::schedule::Schedule;
-use covey_state::{Command, Digest, GroupId, Key, Record, Timestamp};
-use tokio::time::Instant;
+use covey_state::{Command, GroupId, Key, Record, Timestamp};
 
 /// Starts the pipeline driver of this node.
 pub async fn spawn(context: &Context) -> Result<(), Failure> {

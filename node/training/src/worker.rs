@@ -38,10 +38,10 @@ pub(super) const DECODING: Purpose = Purpose {
 };
 
 /// The actor type.
-pub struct Worker;
+pub(crate) struct Worker;
 
 /// A request to the worker for the frames of a training set.
-pub struct Work {
+pub(crate) struct Work {
     dataset: DatasetManifest,
     /// Whether all partitions should be combined into one frame.
     whole: bool,
@@ -66,7 +66,7 @@ struct Cached {
 }
 
 /// The state of the worker.
-pub struct Kept {
+pub(crate) struct Kept {
     context: Context,
     /// The cached datasets; the most recently used one is the last.
     datasets: Vec<Cached>,

@@ -37,6 +37,12 @@ impl BackupError {
     }
 }
 
+impl From<covey_files::Fault> for BackupError {
+    fn from(fault: covey_files::Fault) -> Self {
+        Self::rejected(fault.what, fault.next)
+    }
+}
+
 /// The message of an error, followed by those of its sources.
 pub fn chain(error: &dyn Error) -> String {
     let mut text = error.to_string();

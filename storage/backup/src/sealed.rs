@@ -159,7 +159,9 @@ fn nonce(number: u64, is_last: bool) -> Nonce {
 
 /// A file of a backup that is being written.
 pub enum Target {
+    /// Unencrypted.
     Plain(Unfinished),
+    /// Encrypted with the backup key.
     Sealed(Box<Sealing<Unfinished>>),
 }
 

@@ -18,6 +18,7 @@ const BEGUN: &str = "begun";
 /// Where the files of backups are.
 #[derive(Debug, Clone)]
 pub enum Store {
+    /// The local file system.
     Disk,
     /// With `s3://BUCKET`.
     Bucket(Bucket, PathBuf),
@@ -27,6 +28,7 @@ pub enum Store {
 pub enum Unfinished {
     /// With the path that it is to have.
     File(File, PathBuf),
+    /// An upload to an object store.
     Object(ObjectWriter),
 }
 

@@ -59,17 +59,29 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn new(rows_max: u64, deadline: Instant) -> Result<Self, CliError> {
-        let mut connection = Connection::open_in_memory()?;
+        let mut connection = Connection::open_in_memory().map_err(query_error)?;
         for shelf in &Shelf::ALL[1..] {
-            connection.execute_batch(&format!("attach ':memory:' as {}", shelf.schema()))?;
+            connection
+                .execute_batch(&format!("attach ':memory:' as {}", shelf.schema()))
+                .map_err(query_error)?;
         }
-        connection.execute_batch("pragma temp_store = memory")?;
+        connection
+            .execute_batch("pragma temp_store = memory")
+            .map_err(query_error)?;
         // The first use of these functions makes their tables, which a query may not.
-        connection.query_row("select count(*) from json_each(1), json_tree(1)", [], |_| Ok(()))?;
+        connection
+            .query_row("select count(*) from json_each(1), json_tree(1)", [], |_| Ok(()))
+            .map_err(query_error)?;
         // A name in double quotes that is no column would otherwise be a text.
-        connection.set_db_config(rusqlite::config::DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
-        connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, TEXT_BYTES_MAX)?;
-        connection.progress_handler(STEPS, Some(move || Instant::now() >= deadline))?;
+        connection
+            .set_db_config(rusqlite::config::DbConfig::SQLITE_DBCONFIG_DQS_DML, false)
+            .map_err(query_error)?;
+        connection
+            .set_limit(Limit::SQLITE_LIMIT_LENGTH, TEXT_BYTES_MAX)
+            .map_err(query_error)?;
+        connection
+            .progress_handler(STEPS, Some(move || Instant::now() >= deadline))
+            .map_err(query_error)?;
         Ok(Self {
             connection,
             rows: (rows_max, 0),
@@ -80,13 +92,14 @@ impl Database {
     pub(super) fn missing(&mut self, query: &str) -> Result<Option<TableName>, CliError> {
         let prepared = self.prepare(query).map(drop);
         self.connection
-            .authorizer(None::<fn(AuthContext<'_>) -> Authorization>)?;
+            .authorizer(None::<fn(AuthContext<'_>) -> Authorization>)
+            .map_err(query_error)?;
         let Err(error) = prepared else {
             return Ok(None);
         };
         let text = message(&error).to_lowercase();
         let Some(written) = text.strip_prefix("no such table: ") else {
-            return Err(error.into());
+            return Err(query_error(error));
         };
         let (schema, name) = written
             .split_once('.')
@@ -112,7 +125,7 @@ impl Database {
             table.quoted(),
             listed(columns)
         );
-        Ok(self.connection.execute_batch(&statements)?)
+        self.connection.execute_batch(&statements).map_err(query_error)
     }
 
     /// Adds rows, which are given as some of the table's columns.
@@ -137,24 +150,26 @@ impl Database {
             table.quoted(),
             listed(names)
         );
-        let transaction = self.connection.transaction()?;
-        let mut insert = transaction.prepare(&statement)?;
+        let transaction = self.connection.transaction().map_err(query_error)?;
+        let mut insert = transaction.prepare(&statement).map_err(query_error)?;
         for row in 0..rows {
-            insert.execute(params_from_iter(
-                columns.iter().map(|column| stored(&column[row])),
-            ))?;
+            insert
+                .execute(params_from_iter(
+                    columns.iter().map(|column| stored(&column[row])),
+                ))
+                .map_err(query_error)?;
         }
         drop(insert);
-        Ok(transaction.commit()?)
+        transaction.commit().map_err(query_error)
     }
 
     /// At most so many rows of the answer, and whether there are more.
     pub(super) fn answer(mut self, query: &str, limit: usize) -> Result<(Listing, bool), CliError> {
-        let mut statement = self.prepare(query)?;
+        let mut statement = self.prepare(query).map_err(query_error)?;
         let names = distinct(statement.column_names());
         let (width, mut listing) = (names.len(), Listing::with_headers(names));
-        let mut rows = statement.query([])?;
-        while let Some(row) = rows.next()? {
+        let mut rows = statement.query([]).map_err(query_error)?;
+        while let Some(row) = rows.next().map_err(query_error)? {
             if listing.len() == limit {
                 return Ok((listing, true));
             }
@@ -253,18 +268,16 @@ pub(super) fn too_slow() -> CliError {
     CliError::refused("the query has not ended in time", next)
 }
 
-impl From<Error> for CliError {
-    fn from(error: Error) -> Self {
-        match (&error, error.sqlite_error_code()) {
-            (_, Some(ErrorCode::OperationInterrupted)) => too_slow(),
-            (Error::InvalidQuery | Error::MultipleStatement, _)
-            | (_, Some(ErrorCode::AuthorizationForStatementDenied)) => {
-                Self::refused("this is not one query that only reads", "give one `select`")
-            }
-            (_, _) => Self::refused(
-                format!("the query: {}", message(&error)),
-                "correct it; the dialect is SQLite's",
-            ),
+fn query_error(error: Error) -> CliError {
+    match (&error, error.sqlite_error_code()) {
+        (_, Some(ErrorCode::OperationInterrupted)) => too_slow(),
+        (Error::InvalidQuery | Error::MultipleStatement, _)
+        | (_, Some(ErrorCode::AuthorizationForStatementDenied)) => {
+            CliError::refused("this is not one query that only reads", "give one `select`")
         }
+        (_, _) => CliError::refused(
+            format!("the query: {}", message(&error)),
+            "correct it; the dialect is SQLite's",
+        ),
     }
 }

@@ -182,7 +182,12 @@ fn deployments(before: &Sample, now: &Sample, seconds: f64) -> Listing {
             spec.name.clone().into(),
             spec.model.clone().into(),
             versions.into(),
-            format!("{} of {}", ready.count(), crate::verbs::deploy::replicas_wanted(deployment)).into(),
+            format!(
+                "{} of {}",
+                ready.count(),
+                crate::verbs::deploy::replicas_wanted(deployment)
+            )
+            .into(),
             rounded(requests),
             rounded(refused),
             milliseconds(traffic.quantile_ms(0.5)),

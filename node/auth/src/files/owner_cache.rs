@@ -13,7 +13,7 @@ const FILES_MAX: usize = 50_000;
 
 /// The key of an owning record, by the first chunk of the file.
 #[derive(Default)]
-pub struct OwnerCache(Mutex<BTreeMap<Digest, Key>>);
+pub(crate) struct OwnerCache(Mutex<BTreeMap<Digest, Key>>);
 
 impl OwnerCache {
     pub(super) fn get(&self, file: &Artifact) -> Option<Key> {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 const PREDICTIONS_PER_PAGE: usize = 200_000;
 
 /// Join keys of entities, as texts, each in the same order.
-pub type KeyTexts = BTreeSet<Vec<String>>;
+pub(super) type KeyTexts = BTreeSet<Vec<String>>;
 
 /// What to look for.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::group::Pay;
 use crate::group::nearby::Nearby;
 use answer::Answer;
-pub(crate) use request::ViewRead;
+pub use request::ViewRead;
 
 /// The status of a feature value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

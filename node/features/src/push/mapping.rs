@@ -17,13 +17,13 @@ use covey_state::{DataType, Timestamp, Value};
 /// The column with the time at which a fact was true.
 pub const EVENT_TIME: &str = "event_time";
 /// The column with the time at which the producer created the row.
-pub const CREATED_TIME: &str = "created_time";
+pub(super) const CREATED_TIME: &str = "created_time";
 /// The number of characters of a refused value that are kept.
 const SHOWN_MAX: usize = 100;
 
 /// The converted rows, and the errors that do not depend on the schema.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct Mapped {
+pub(super) struct Mapped {
     /// The rows, with their values in the positions of the view's schema.
     pub rows: Vec<IncomingRow>,
     /// The error of each invalid row, by row number.

@@ -17,7 +17,7 @@ pub(crate) const COMMAND_BYTES_MAX: usize = 1 << 20;
 
 /// Rows for one group in one command.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Part {
+pub(super) struct Part {
     /// The group.
     pub group: GroupId,
     /// The number of the part within the request.
@@ -57,7 +57,7 @@ pub(crate) fn row_sizes(table: &TableRows) -> Vec<usize> {
 /// Splits rows into parts: group by group in ascending order, with the rows of each group in the order of the request.
 ///
 /// A row whose key is invalid belongs to no group; the group `keyless` stores it as a dead letter.
-pub fn cut(
+pub(super) fn cut(
     rows: Vec<IncomingRow>,
     sizes: &[usize],
     group_of: impl Fn(&IncomingRow) -> Option<GroupId>,

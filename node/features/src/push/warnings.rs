@@ -16,7 +16,7 @@ pub struct AffectedRows {
 }
 
 /// Warnings by message. Messages contain no row values, so they can be merged and logged.
-pub type Warnings = BTreeMap<String, AffectedRows>;
+pub(super) type Warnings = BTreeMap<String, AffectedRows>;
 
 /// One warning for each join key with padded values. `rejected` lists the rows to ignore, sorted by position.
 pub(super) fn padded_keys(keys: &[JoinKey], rows: &TableRows, rejected: &[(u64, String)]) -> Warnings {

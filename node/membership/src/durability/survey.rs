@@ -26,6 +26,7 @@ type Gaps = BTreeMap<NodeId, BTreeSet<Digest>>;
 /// The result of a survey.
 #[derive(Debug, Default)]
 pub struct Findings {
+    /// The missing copies and lost files.
     pub health: v1::ArtifactHealth,
     /// Files that are lost or still lack a copy.
     pub(crate) problems: Vec<v1::ArtifactProblem>,

@@ -32,7 +32,10 @@ pub struct Folder {
 
 fn private_directory(prefix: &str, parent: &Path) -> io::Result<TempDir> {
     let owner_only = std::fs::Permissions::from_mode(0o700);
-    tempfile::Builder::new().prefix(prefix).permissions(owner_only).tempdir_in(parent)
+    tempfile::Builder::new()
+        .prefix(prefix)
+        .permissions(owner_only)
+        .tempdir_in(parent)
 }
 
 impl Folder {

@@ -17,7 +17,9 @@ pub const FILE: &str = "report.json";
 /// What the file holds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ModelReport {
+    /// The training inputs.
     pub trained_on: TrainedOn,
+    /// The evaluation results.
     #[serde(flatten)]
     pub report: Report,
 }
@@ -27,14 +29,21 @@ pub struct ModelReport {
 pub struct TrainedOn {
     /// The name and the version of the training set.
     pub dataset: (String, u64),
+    /// The number of rows in the training set.
     pub rows: u64,
+    /// The label column, if any.
     pub label: Option<String>,
+    /// The input features, in order.
     pub features: Vec<String>,
+    /// The algorithm name.
     pub algorithm: String,
     /// As the job was given them, or as its search has chosen them.
     pub parameters: BTreeMap<String, f64>,
+    /// The hyperparameters with string values.
     pub text_parameters: BTreeMap<String, String>,
+    /// The random seed.
     pub seed: u64,
+    /// The ID of the training job.
     pub job: String,
     /// The mean metrics of the chosen settings on the parts of the rows that judged them, if there was a search.
     pub search_metrics: BTreeMap<String, f64>,

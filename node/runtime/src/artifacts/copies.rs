@@ -36,7 +36,9 @@ impl Check {
 /// Why a chunk is written. An upload protects the chunk from a pending erasure of the same content; a repair does not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteKind {
+    /// A client or a job stores the chunk.
     Upload,
+    /// A missing copy is restored.
     Repair,
 }
 

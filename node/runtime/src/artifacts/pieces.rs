@@ -22,6 +22,7 @@ pub struct Piece {
 /// The finished pieces by their numbers. Releases may add fields with new numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Finished {
+    /// The completed chunks by index.
     #[n(0)]
     pub pieces: BTreeMap<u64, Piece>,
     /// How many attempts to go on have ended since the last piece was finished.

@@ -17,7 +17,7 @@ use crate::error::{Failure, chain};
 const LIST_RECORDS_MAX: usize = 100_000;
 
 /// Whether the second key still belongs to a scan that began at the first.
-pub type Same = fn(&Key, &Key) -> bool;
+pub(super) type Same = fn(&Key, &Key) -> bool;
 
 /// Whether two keys are of the same kind.
 pub fn same_kind(from: &Key, key: &Key) -> bool {

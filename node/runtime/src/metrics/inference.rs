@@ -21,7 +21,7 @@ const LABELS: [&str; 2] = ["model", "version"];
 
 /// Why a request has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reason {
+pub(super) enum Reason {
     /// The queues were full.
     Rejected,
     /// The time was up.

@@ -20,7 +20,7 @@ pub struct Met {
 
 /// The nodes that were met, by id.
 #[derive(Debug, Default)]
-pub struct Acquaintances(BTreeMap<NodeId, Known>);
+pub(super) struct Acquaintances(BTreeMap<NodeId, Known>);
 
 #[derive(Debug)]
 struct Known {
@@ -31,7 +31,7 @@ struct Known {
 
 impl Acquaintances {
     /// Records where a node was met. False if a later start of it was met before.
-    pub fn note(&mut self, met: Met) -> bool {
+    pub(super) fn note(&mut self, met: Met) -> bool {
         let before = self.0.get(&met.peer.node);
         if before.is_some_and(|before| before.met.incarnation > met.incarnation) {
             return false;
@@ -41,7 +41,7 @@ impl Acquaintances {
     }
 
     /// The current addresses of a node, given those in the catalog.
-    pub fn whereabouts(&mut self, catalog: Peer) -> Peer {
+    pub(super) fn whereabouts(&mut self, catalog: Peer) -> Peer {
         let Some(known) = self.0.get_mut(&catalog.node) else {
             return catalog;
         };
@@ -53,7 +53,7 @@ impl Acquaintances {
     }
 
     /// The peer addresses of all nodes that were met.
-    pub fn addresses(&self) -> Vec<String> {
+    pub(super) fn addresses(&self) -> Vec<String> {
         let met = self.0.values().map(|known| &known.met.peer);
         met.map(|peer| peer.peer_addr.clone()).collect()
     }

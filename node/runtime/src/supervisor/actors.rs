@@ -15,7 +15,7 @@ use crate::error::Failure;
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts an actor under a supervisor; it can be called any number of times.
-pub type Start = Box<dyn Fn(ActorCell) -> BoxFuture<'static, Result<ActorId, SpawnErr>> + Send + Sync>;
+pub(super) type Start = Box<dyn Fn(ActorCell) -> BoxFuture<'static, Result<ActorId, SpawnErr>> + Send + Sync>;
 
 /// A function that starts `actor` with the same name and arguments each time.
 pub fn start<A, C>(name: String, make: fn() -> A, arguments: C) -> Start

@@ -32,7 +32,7 @@ struct Cached {
 
 /// The answer to a request.
 #[derive(Debug, Default)]
-pub struct Scored {
+pub(crate) struct Scored {
     /// The answers for each row.
     pub answers: Answers,
     /// If any row has no answer, the reason for each row, which is empty for the others.

@@ -57,7 +57,7 @@ struct Answered {
 }
 
 /// Answers on this node, or fails as a single replica would.
-pub async fn answer(
+pub(crate) async fn answer(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,

@@ -16,7 +16,7 @@ use super::team::{Meaning, check_meanings, fitted};
 use crate::pinned::{Pinned, resolve};
 
 /// Refuses an ensemble whose models do not fit together. The error names the field.
-pub async fn check(context: &Context, caller: &Caller, spec: &Deployment) -> Result<(), Failure> {
+pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment) -> Result<(), Failure> {
     let Some(ensemble) = &spec.ensemble else {
         return Ok(());
     };
@@ -122,7 +122,7 @@ fn needs(context: &Context, version: &ModelVersion) -> Result<Vec<String>, Failu
 }
 
 /// The version that a deployment shows to clients: what all of its models read together. `own` is the version of its own model.
-pub async fn described(
+pub(crate) async fn described(
     context: &Context,
     caller: &Caller,
     spec: &Deployment,

@@ -21,7 +21,7 @@ pub(super) fn entry(spec: &Deployment, member: &Member) -> String {
 }
 
 /// The entry of a model beside this deployment.
-pub fn beside(deployment: &str, member: &Member) -> String {
+pub(crate) fn beside(deployment: &str, member: &Member) -> String {
     format!("{deployment}/{member}")
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn deployment_of(entry: &str) -> &str {
 }
 
 /// The declared deployment to which an entry belongs; `None` if there is no such entry.
-pub fn declared<'a>(catalog: &'a ControlState, name: &str) -> Option<&'a DeploymentRecord> {
+pub(crate) fn declared<'a>(catalog: &'a ControlState, name: &str) -> Option<&'a DeploymentRecord> {
     let record = catalog.deployments.get(deployment_of(name))?;
     let is_there = name == record.spec.name || others(&record.spec).any(|(entry, _)| entry == name);
     is_there.then_some(record)
@@ -39,7 +39,10 @@ pub fn declared<'a>(catalog: &'a ControlState, name: &str) -> Option<&'a Deploym
 
 /// The entries that this node should have besides the deployments, each as a deployment of its model. Those of a team or a new version
 /// that still answers are among them.
-pub fn records(catalog: &ControlState, replica_table: &ReplicaTable) -> BTreeMap<String, DeploymentRecord> {
+pub(crate) fn records(
+    catalog: &ControlState,
+    replica_table: &ReplicaTable,
+) -> BTreeMap<String, DeploymentRecord> {
     let mut records = BTreeMap::new();
     for record in catalog.deployments.values() {
         let local = replica_table.local(&record.spec.name);

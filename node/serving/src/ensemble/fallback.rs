@@ -26,7 +26,7 @@ const KEPT_PART: u32 = 4;
 const KEPT_MAX: Duration = Duration::from_millis(100);
 
 /// Predicts with a replica on any node, or with the fallback of the deployment.
-pub async fn predict(
+pub(crate) async fn predict(
     context: &Context,
     replica_table: &ReplicaTable,
     caller: &Caller,

@@ -20,7 +20,7 @@ use crate::rollout::Split;
 
 /// Models that are loaded and fit together.
 #[derive(Debug)]
-pub struct Team {
+pub(crate) struct Team {
     /// The declaration that they fulfil.
     pub(super) spec: Deployment,
     /// The deployment's own model first, then the members in the order of the ensemble.
@@ -42,7 +42,7 @@ pub(super) struct Part {
 
 /// Who answers the requests of a deployment on this node.
 #[derive(Debug, Clone)]
-pub enum Who {
+pub(crate) enum Who {
     /// Its own model.
     Own,
     /// This version of its own model, until the models of a new declaration can answer.
@@ -57,7 +57,7 @@ pub enum Who {
 
 /// Who answers, and since which declaration.
 #[derive(Debug)]
-pub struct Lineup(Mutex<State>);
+pub(crate) struct Lineup(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
@@ -70,7 +70,7 @@ struct State {
 
 impl Lineup {
     /// The lineup of a deployment that is new on this node.
-    pub fn new(spec: &Deployment) -> Self {
+    pub(crate) fn new(spec: &Deployment) -> Self {
         let who = match wanted(spec) {
             Some(_) => Who::Nobody(String::new()),
             None => Who::Own,
@@ -96,7 +96,7 @@ impl Lineup {
     }
 
     /// How a rollout divides the requests, if there is one.
-    pub fn split(&self) -> Option<Arc<Split>> {
+    pub(crate) fn split(&self) -> Option<Arc<Split>> {
         match &self.state().who {
             Who::Rollout(split) => Some(Arc::clone(split)),
             Who::Own | Who::Before(_) | Who::Nobody(_) | Who::Team(_) => None,
@@ -124,7 +124,7 @@ impl Lineup {
     }
 
     /// The revision that is fulfilled, whether anybody answers, and what the present declaration lacks.
-    pub fn report(&self) -> (u64, bool, String) {
+    pub(crate) fn report(&self) -> (u64, bool, String) {
         let state = self.state();
         let is_answering = !matches!(state.who, Who::Nobody(_));
         (state.revision, is_answering, state.lacking.clone())
@@ -164,7 +164,7 @@ fn wanted(spec: &Deployment) -> Option<&Ensemble> {
 }
 
 /// Lets the models of the present declaration answer, if all are loaded and fit together.
-pub fn renew(
+pub(crate) fn renew(
     catalog: &ControlState,
     replica_table: &ReplicaTable,
     (local, record): (&ServedDeployment, &DeploymentRecord),
@@ -254,14 +254,14 @@ pub(super) fn fitted(
 
 /// What the answers of a model mean.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Meaning {
+pub(crate) struct Meaning {
     pub(super) output: Output,
     pub(super) outputs: Vec<String>,
     pub(super) classes: bool,
 }
 
 impl Meaning {
-    pub fn of(model: &Scorer) -> Self {
+    pub(crate) fn of(model: &Scorer) -> Self {
         Self {
             output: model.output(),
             outputs: model.outputs().to_vec(),
@@ -270,7 +270,7 @@ impl Meaning {
     }
 
     /// The meaning for people.
-    pub fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let output = match (self.classes, self.output) {
             (true, _) => "the probabilities of classes",
             (false, Output::Probability) => "a probability",

@@ -23,10 +23,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const LOOK_WITHIN: Duration = Duration::from_secs(5);
 
 /// The actor type.
-pub struct Driver;
+pub(crate) struct Driver;
 
 /// The message that triggers a look at all rollouts.
-pub struct Look;
+pub(crate) struct Look;
 
 impl Actor for Driver {
     type Msg = Look;

@@ -15,7 +15,7 @@ use crate::Reports;
 const FAULT_BYTES_MAX: usize = 1_000;
 
 /// How the rollouts of a deployment stand; `None` if it has none.
-pub async fn status(
+pub(crate) async fn status(
     context: &Context,
     caller: &Caller,
     record: &DeploymentRecord,

@@ -29,7 +29,7 @@ const PAIR_PAUSE: Duration = Duration::from_millis(2);
 const PAIRS_MAX: u32 = 16;
 
 /// Two versions, and the rows that each of them answers.
-pub struct Split {
+pub(crate) struct Split {
     /// The new version.
     pub member: Member,
     /// Its entry in the replica table.
@@ -55,7 +55,7 @@ impl fmt::Debug for Split {
 }
 
 /// Brings the division of a deployment's requests to what the log says.
-pub fn renew(
+pub(crate) fn renew(
     context: &Context,
     replica_table: &ReplicaTable,
     (local, record): (&ServedDeployment, &DeploymentRecord),
@@ -195,7 +195,7 @@ impl Split {
     }
 
     /// What this node knows of the new version. `own` is the deployment itself.
-    pub fn report(&self, own: &ServedDeployment) -> Tried {
+    pub(crate) fn report(&self, own: &ServedDeployment) -> Tried {
         let (rollout, step) = self.at;
         Tried {
             rollout,

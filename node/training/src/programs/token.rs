@@ -50,7 +50,7 @@ pub(super) async fn create(
 }
 
 /// Revokes the tokens of a job's attempts up to the present one.
-pub(crate) async fn revoke_all(context: &Context, job: &Job) -> Result<(), Failure> {
+pub async fn revoke_all(context: &Context, job: &Job) -> Result<(), Failure> {
     let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
     let keys = (1..=job.epoch)
         .map(|epoch| Key::Token(name(&job.id, epoch)))
