@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use covey_state::Digest;
-use covey_tls::Website;
+use covey_tls::HttpsResource;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -136,7 +136,7 @@ impl Issuer {
         }
     }
 
-    async fn fetch(&self, website: &Website) -> bool {
+    async fn fetch(&self, website: &HttpsResource) -> bool {
         let fetched = website.read(FETCHED_BYTES_MAX, FETCH_WITHIN).await;
         let fetched = fetched.map_err(|error| chain(&error));
         match fetched.and_then(|text| Keys::parse(&text, &website.to_string())) {

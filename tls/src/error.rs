@@ -59,7 +59,7 @@ pub enum Error {
     },
     /// A document cannot be read from its address.
     #[error("`{address}` cannot be read: {reason}")]
-    Website {
+    Http {
         /// The address.
         address: String,
         /// Why not.
@@ -71,9 +71,9 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn website(address: &str, reason: String) -> Self {
+    pub(crate) fn http(address: &str, reason: String) -> Self {
         let address = address.escape_debug().to_string();
-        Self::Website { address, reason }
+        Self::Http { address, reason }
     }
 
     pub(crate) fn unfit(source: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Self {

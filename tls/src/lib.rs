@@ -8,19 +8,19 @@
 mod authority;
 mod connector;
 mod error;
+mod http_client;
 mod identity;
 mod invitation;
 mod listener;
 pub mod outside;
 mod pem_file;
 mod subject;
-mod website;
 
 pub use authority::{Authority, Signed};
 pub use connector::Connector;
 pub use error::Error;
+pub use http_client::{HttpsResource, Webhook};
 pub use identity::{Files, Identity, Oldest};
 pub use invitation::Invitation;
 pub use listener::{Accepted, Arrived, Callers, TlsStream, accept};
 pub use subject::{Holder, Subject};
-pub use website::{Webhook, Website};

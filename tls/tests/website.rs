@@ -9,7 +9,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use covey_tls::{Authority, Callers, Files, Holder, Identity, Website, accept};
+use covey_tls::{Authority, Callers, Files, Holder, HttpsResource, Identity, accept};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -62,7 +62,7 @@ impl Server {
 
     async fn read(&self, ca: PathBuf) -> Result<Vec<u8>, String> {
         let address = format!("https://127.0.0.1:{}/keys?v=1", self.port);
-        let website = Website::new(&address, Some(ca)).unwrap();
+        let website = HttpsResource::new(&address, Some(ca)).unwrap();
         let read = website.read(BYTES_MAX, Duration::from_secs(2)).await;
         read.map_err(|error| error.to_string())
     }
@@ -112,10 +112,10 @@ fn only_https_addresses_of_a_host_are_taken() {
         "/keys",
         "",
     ] {
-        let refused = Website::new(address, None).unwrap_err().to_string();
+        let refused = HttpsResource::new(address, None).unwrap_err().to_string();
         assert!(refused.contains(address), "{refused}");
     }
-    let refused = Website::new("https://ada:secret@id.example.org/keys", None).unwrap_err();
+    let refused = HttpsResource::new("https://ada:secret@id.example.org/keys", None).unwrap_err();
     assert!(!refused.to_string().contains("secret"), "{refused}");
-    assert!(Website::new("https://id.example.org/keys", None).is_ok());
+    assert!(HttpsResource::new("https://id.example.org/keys", None).is_ok());
 }

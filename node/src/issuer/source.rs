@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use covey_tls::Website;
+use covey_tls::HttpsResource;
 
 use crate::error::{Failure, chain};
 
@@ -13,7 +13,7 @@ pub enum Source {
     /// A file, which is read again when it changes.
     File(PathBuf),
     /// An https address, which is asked from time to time.
-    Web(Website),
+    Web(HttpsResource),
 }
 
 impl fmt::Display for Source {
@@ -30,7 +30,7 @@ impl Source {
     pub fn given(keys: &Path, ca: Option<PathBuf>) -> Result<Self, Failure> {
         let address = keys.to_str().filter(|text| text.contains("://"));
         match (address, ca) {
-            (Some(address), ca) => Website::new(address, ca)
+            (Some(address), ca) => HttpsResource::new(address, ca)
                 .map(Self::Web)
                 .map_err(|error| Failure::invalid("jwt-keys", chain(&error))),
             (None, None) => Ok(Self::File(keys.to_owned())),
