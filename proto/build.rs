@@ -12,8 +12,11 @@ const ROOT: &str = "proto";
 /// The package of another project's interface.
 const FOREIGN: &str = "etcdserverpb";
 
+/// Included in the descriptor set only: the `arrow-flight` crate provides its Rust code.
+const FLIGHT: &str = "arrow.flight.protocol";
+
 /// The packages of the services for clients.
-const PUBLIC: [&str; 3] = ["covey.v1", "inference", "arrow.flight.protocol"];
+const PUBLIC: [&str; 3] = ["covey.v1", "inference", FLIGHT];
 
 /// The values that are messages: in a box, so that a table of numbers takes no more memory because of them.
 const LONG_VALUES: [&str; 11] = [
@@ -35,7 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut files = Vec::new();
     collect(Path::new(ROOT), &mut files)?;
     files.sort();
-    let descriptors = protox::compile(files, [ROOT])?;
+    let mut descriptors = protox::compile(files, [ROOT])?;
     // Reflection shows what Covey serves, not what its benchmark speaks.
     let mut served = descriptors.clone();
     served.file.retain(|file| file.package() != FOREIGN);
@@ -44,6 +47,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out.join("covey_descriptor.bin"), bytes)?;
     let lists = services(&served) + &streams(&served) + &boxed();
     fs::write(out.join("services.rs"), lists)?;
+    descriptors.file.retain(|file| file.package() != FLIGHT);
     let boxed = LONG_VALUES
         .iter()
         .map(|field| format!(".covey.v1.Value.kind.{field}"));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use covey_proto::flight::flight_service_client::FlightServiceClient;
+use arrow_flight::flight_service_client::FlightServiceClient;
 use covey_proto::v1::access_client::AccessClient;
 use covey_proto::v1::admin_client::AdminClient;
 use covey_proto::v1::alerting_client::AlertingClient;

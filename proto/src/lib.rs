@@ -7,6 +7,7 @@ pub mod access;
 pub mod connect;
 pub mod convert;
 pub mod details;
+pub mod flight;
 pub mod json;
 pub mod metadata;
 pub mod openapi;
@@ -24,12 +25,6 @@ pub mod v1 {
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
 pub mod inference {
     tonic::include_proto!("inference");
-}
-
-/// The part of Arrow Flight that is served.
-#[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
-pub mod flight {
-    tonic::include_proto!("arrow.flight.protocol");
 }
 
 /// Calls between nodes for everything but consensus.

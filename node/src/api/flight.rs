@@ -1,13 +1,15 @@
 //! Arrow Flight: the rows of views go out and come in as record batches. Behind the door they are a scan and pushes like any other.
 
 mod messages;
+mod method_filter;
 
 use std::pin::Pin;
 use std::sync::Arc;
 
+use arrow_flight::flight_service_server::{FlightService, FlightServiceServer};
+use arrow_flight::{self as flight, FlightData, FlightDescriptor, FlightInfo};
 use bytes::Bytes;
-use covey_proto::flight::flight_service_server::{FlightService, FlightServiceServer};
-use covey_proto::flight::{self, FlightData, FlightDescriptor, FlightInfo, ticket};
+use covey_proto::flight::TicketRows;
 use covey_proto::v1;
 use covey_state::catalog::InstalledView;
 use covey_state::{DataType, Value};
@@ -16,6 +18,7 @@ use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
 
+use self::method_filter::MethodFilter;
 use super::arrow_table;
 use super::features::pushes::{broken_stream, push_of, push_reply};
 use super::features::{REQUEST_BYTES_MAX, scan};
@@ -26,8 +29,6 @@ use crate::error::Failure;
 use crate::features::push::{self, Pushed};
 use crate::features::{catalog, scan::columns, schema};
 
-/// The type of a descriptor that is a path.
-const PATH: i32 = 1;
 const HISTORY: &str = "history";
 /// The refused rows that the result of a put names; all of them are dead letters.
 const REFUSED_MAX: usize = 100;
@@ -41,8 +42,8 @@ pub(crate) struct FlightApi {
 
 impl FlightApi {
     /// The gRPC service of a running node.
-    pub(crate) fn server(ctx: Context) -> FlightServiceServer<Self> {
-        FlightServiceServer::new(Self { ctx }).max_decoding_message_size(REQUEST_BYTES_MAX)
+    pub(crate) fn server(ctx: Context) -> MethodFilter<FlightServiceServer<Self>> {
+        MethodFilter(FlightServiceServer::new(Self { ctx }).max_decoding_message_size(REQUEST_BYTES_MAX))
     }
 
     async fn info(&self, request: Request<FlightDescriptor>) -> Result<FlightInfo, Failure> {
@@ -77,7 +78,7 @@ impl FlightApi {
         };
         schema::usable(&self.ctx, &caller, &view).await?;
         let naming = FlightData {
-            flight_descriptor: Some(descriptor),
+            flight_descriptor: Some(FlightDescriptor::new_path(descriptor.path)),
             ..FlightData::default()
         };
         let all = stream::iter([Ok(first)]).chain(messages);
@@ -110,6 +111,10 @@ impl FlightService for FlightApi {
     type ListFlightsStream = Replies<FlightInfo>;
     type DoGetStream = Replies<FlightData>;
     type DoPutStream = Replies<flight::PutResult>;
+    type HandshakeStream = Replies<flight::HandshakeResponse>;
+    type DoExchangeStream = Replies<FlightData>;
+    type DoActionStream = Replies<flight::Result>;
+    type ListActionsStream = Replies<flight::ActionType>;
 
     async fn list_flights(
         &self,
@@ -142,7 +147,9 @@ impl FlightService for FlightApi {
         request: Request<flight::Ticket>,
     ) -> Result<Response<Replies<FlightData>>, Status> {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
-        let ticket::Rows { view, history } = request.into_inner().ticket.unwrap_or_default();
+        // gRPC reports undecodable requests as INTERNAL.
+        let TicketRows { view, history } = TicketRows::decode(request.into_inner().ticket)
+            .map_err(|error| Status::internal(error.to_string()))?;
         let asked = v1::ReadRowsRequest {
             view,
             history,
@@ -167,6 +174,40 @@ impl FlightService for FlightApi {
             app_metadata,
         })]))))
     }
+
+    // The trait requires the remaining methods, but `MethodFilter` rejects them first.
+
+    async fn handshake(
+        &self,
+        _: Request<Streaming<flight::HandshakeRequest>>,
+    ) -> Result<Response<Self::HandshakeStream>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn poll_flight_info(
+        &self,
+        _: Request<FlightDescriptor>,
+    ) -> Result<Response<flight::PollInfo>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn do_exchange(
+        &self,
+        _: Request<Streaming<FlightData>>,
+    ) -> Result<Response<Self::DoExchangeStream>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn do_action(&self, _: Request<flight::Action>) -> Result<Response<Self::DoActionStream>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn list_actions(
+        &self,
+        _: Request<flight::Empty>,
+    ) -> Result<Response<Self::ListActionsStream>, Status> {
+        Err(Status::unimplemented(""))
+    }
 }
 
 /// A table as a stream of Arrow.
@@ -182,21 +223,19 @@ fn info(view: &InstalledView, history: bool) -> Result<FlightInfo, Failure> {
     let path = [name.clone()]
         .into_iter()
         .chain(history.then(|| HISTORY.to_owned()));
-    let ticket = Some(ticket::Rows {
+    let ticket = TicketRows {
         view: name.clone(),
         history,
-    });
+    };
     Ok(FlightInfo {
         schema: messages::joined(empty.first()),
-        flight_descriptor: Some(FlightDescriptor {
-            r#type: PATH,
-            path: path.collect(),
-        }),
-        endpoint: vec![flight::FlightEndpoint {
-            ticket: Some(flight::Ticket { ticket }),
-        }],
+        flight_descriptor: Some(FlightDescriptor::new_path(path.collect())),
+        endpoint: vec![
+            flight::FlightEndpoint::new().with_ticket(flight::Ticket::new(ticket.encode_to_vec())),
+        ],
         total_records: -1,
         total_bytes: -1,
+        ..FlightInfo::default()
     })
 }
 

@@ -142,13 +142,14 @@ async fn learns_from_rows(who: &Client) -> bool {
 
 /// The same, from the bytes of their record batches, in which somebody's trade would stand.
 async fn learns_from_flights(who: &Client) -> bool {
-    let ticket = Some(flight::ticket::Rows {
+    let ticket = flight::TicketRows {
         view: "people".to_owned(),
         history: true,
-    });
+    };
+    let ticket = prost::Message::encode_to_vec(&ticket).into();
     let mut messages = who
         .flight()
-        .do_get(flight::Ticket { ticket })
+        .do_get(arrow_flight::Ticket { ticket })
         .await
         .unwrap()
         .into_inner();

@@ -1,7 +1,7 @@
 //! Flight sends the messages of an Arrow stream one by one, each as its description and its body.
 
+use arrow_flight::FlightData;
 use bytes::{BufMut as _, Bytes};
-use covey_proto::flight::FlightData;
 
 use crate::api::arrow_table::stream::{MARK, next};
 use crate::error::Failure;
