@@ -3,14 +3,11 @@
 use std::io::{self, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Headers and contents begin at multiples of this.
-const BLOCK_BYTES: usize = 512;
-/// The longest name without a prefix.
-const NAME_BYTES: usize = 100;
+use tar::{Builder, EntryType, Header};
 
 /// A tar file that is being written.
-pub(super) struct Archive<W> {
-    target: W,
+pub(super) struct Archive<W: Write> {
+    builder: Builder<W>,
     /// Seconds since 1970, for all files.
     made_at: u64,
 }
@@ -20,50 +17,29 @@ impl<W: Write> Archive<W> {
     pub(super) fn new(target: W) -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
-            target,
+            builder: Builder::new(target),
             made_at: since.as_secs(),
         }
     }
 
     /// Adds a file that only its owner may read.
     pub(super) fn add(&mut self, name: &str, content: &[u8]) -> io::Result<()> {
-        self.target
-            .write_all(&header(name, content.len(), self.made_at)?)?;
-        self.target.write_all(content)?;
-        let padding = content.len().next_multiple_of(BLOCK_BYTES) - content.len();
-        self.target.write_all(&[0; BLOCK_BYTES][..padding])
+        let mut header = Header::new_ustar();
+        header.set_path(name)?;
+        header.set_entry_type(EntryType::Regular);
+        header.set_mode(0o600);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_size(content.len() as u64);
+        header.set_mtime(self.made_at);
+        header.set_cksum();
+        self.builder.append(&header, content)
     }
 
     /// Ends the file.
-    pub(super) fn finish(mut self) -> io::Result<()> {
-        self.target.write_all(&[0; 2 * BLOCK_BYTES])?;
-        self.target.flush()
+    pub(super) fn finish(self) -> io::Result<()> {
+        self.builder.into_inner()?.flush()
     }
-}
-
-fn header(name: &str, bytes: usize, made_at: u64) -> io::Result<[u8; BLOCK_BYTES]> {
-    if name.len() > NAME_BYTES {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidInput,
-            format!("the name `{name}` is too long"),
-        ));
-    }
-    let mut header = [0; BLOCK_BYTES];
-    let mut put =
-        |place: usize, text: &str| header[place..place + text.len()].copy_from_slice(text.as_bytes());
-    put(0, name);
-    // Numbers are octal. Mode, owner, group, size, time.
-    put(100, "0000600\0");
-    put(108, "0000000\0");
-    put(116, "0000000\0");
-    put(124, &format!("{bytes:011o}\0"));
-    put(136, &format!("{made_at:011o}\0"));
-    // While the checksum is computed, spaces stand in its place; `0` is an ordinary file.
-    put(148, "        0");
-    put(257, "ustar\x0000");
-    let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
-    header[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-    Ok(header)
 }
 
 #[cfg(test)]
@@ -77,7 +53,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("bundle.tar");
         let mut archive = Archive::new(std::fs::File::create(&path).unwrap());
-        let long = "x".repeat(BLOCK_BYTES);
+        let long = "x".repeat(512);
         for (name, content) in [("a.txt", "first"), ("nodes/n1/b.txt", &long), ("empty", "")] {
             archive.add(name, content.as_bytes()).unwrap();
         }
