@@ -3,19 +3,22 @@
 use std::fmt;
 use std::str::FromStr;
 
+use bytesize::Unit;
 use serde::Deserialize;
 
 /// The units, the largest first within each kind. Decimal units are parsed but never printed.
-const UNITS: [(&str, u64); 9] = [
-    ("TiB", 1 << 40),
-    ("GiB", 1 << 30),
-    ("MiB", 1 << 20),
-    ("KiB", 1 << 10),
-    ("TB", 1_000_000_000_000),
-    ("GB", 1_000_000_000),
-    ("MB", 1_000_000),
-    ("KB", 1_000),
-    ("B", 1),
+///
+/// `ByteSize`'s own parser would change released behavior: it accepts `4` and `4 Gi`, rejects `1e3MB` and saturates on overflow.
+const UNITS: [Unit; 9] = [
+    Unit::TebiByte,
+    Unit::GibiByte,
+    Unit::MebiByte,
+    Unit::KibiByte,
+    Unit::TeraByte,
+    Unit::GigaByte,
+    Unit::MegaByte,
+    Unit::KiloByte,
+    Unit::Byte,
 ];
 
 /// A number of bytes.
@@ -36,13 +39,15 @@ impl FromStr for ByteCount {
         let wrong = || format!("`{text}` is not a number of bytes such as 512MiB or 4GiB");
         let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
         let unit = &text[digits.len()..];
-        let known = UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit));
-        let (_, size) = known.ok_or_else(wrong)?;
+        let known = UNITS
+            .iter()
+            .find(|known| known.symbol().eq_ignore_ascii_case(unit));
+        let size = known.ok_or_else(wrong)?.bytes();
         if let Ok(number) = digits.parse::<u64>() {
-            return number.checked_mul(*size).map(Self).ok_or_else(wrong);
+            return number.checked_mul(size).map(Self).ok_or_else(wrong);
         }
         let number: f64 = digits.parse().map_err(|_| wrong())?;
-        let bytes = number * *size as f64;
+        let bytes = number * size as f64;
         if !(0.0..=1e18).contains(&bytes) {
             return Err(wrong());
         }
@@ -62,13 +67,13 @@ impl fmt::Display for ByteCount {
     /// Prints the number in the largest binary unit that it reaches, with one decimal place if needed.
     #[allow(clippy::cast_precision_loss, reason = "it is rounded to a tenth anyway")]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let unit = UNITS[..4].iter().find(|(_, size)| self.0 >= *size);
-        let Some((name, size)) = unit else {
+        let unit = UNITS[..4].iter().find(|unit| self.0 >= unit.bytes());
+        let Some((name, size)) = unit.map(|unit| (unit.symbol(), unit.bytes())) else {
             return write!(f, "{}B", self.0);
         };
         match self.0 % size {
             0 => write!(f, "{}{name}", self.0 / size),
-            _ => write!(f, "{:.1}{name}", self.0 as f64 / *size as f64),
+            _ => write!(f, "{:.1}{name}", self.0 as f64 / size as f64),
         }
     }
 }
@@ -84,6 +89,8 @@ mod tests {
             ("1.5gib", 3 << 29, "1.5GiB"),
             ("512MiB", 512 << 20, "512MiB"),
             ("2GB", 2_000_000_000, "1.9GiB"),
+            ("1KB", 1_000, "1000B"),
+            ("+1e3MiB", 1_000 << 20, "1000MiB"),
             ("100B", 100, "100B"),
         ] {
             let count: ByteCount = text.parse().unwrap();
@@ -100,6 +107,8 @@ mod tests {
             "-1GiB",
             "4 GiB",
             "4Gi",
+            "4G",
+            "1PiB",
             "inf GiB",
             "99999999999TiB",
         ] {
