@@ -16,7 +16,9 @@ mod encoder;
 mod function;
 mod fusion;
 mod indexing;
+#[cfg_attr(not(feature = "neural"), path = "onnx/layer_disabled.rs")]
 mod layer;
+mod layer_table;
 mod layout;
 mod linear;
 mod message;
@@ -112,7 +114,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let plan = checked(Plan::read((graph, false), &versions, &names, &meter), "the graph")?;
 
     let meter = Meter::new(CELLS_MAX, WORK_MAX, true);
-    let fixed = feeds.iter().any(|feed| feed.alone) || graph.nodes.iter().any(layer::is_layer);
+    let fixed = feeds.iter().any(|feed| feed.alone) || graph.nodes.iter().any(layer_table::is_layer);
     let rows = if fixed { 1 } else { TRIAL_ROWS };
     let inputs: Vec<Tensor> = feeds.iter().map(|feed| feed.invent(rows)).collect();
     let trial = checked(plan.run(&inputs, &meter), "the graph")?;

@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 
 use crate::records;
 use crate::store::{FILES_MAX, Store};
-use crate::table::DataFile;
+use crate::table::{DataFile, require_lake};
 
 const LOG: &str = "_delta_log";
 /// What is read of a checkpoint.
@@ -74,6 +74,7 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault>
     if log.is_empty() {
         return Ok(None);
     }
+    require_lake(store, "Delta")?;
     let log = Log::of(log.iter().map(|entry| entry.path.as_str()));
     let mut snapshot = Snapshot::default();
     let mut checkpoints = log.checkpoints.iter().rev();

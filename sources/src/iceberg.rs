@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::records;
 use crate::store::{FILES_MAX, Store};
-use crate::table::DataFile;
+use crate::table::{DataFile, require_lake};
 
 /// The status of a manifest's entry whose file is not in the snapshot any more.
 const DELETED: i32 = 2;
@@ -85,6 +85,7 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault>
     let Some((_, newest)) = numbered.max() else {
         return Ok(None);
     };
+    require_lake(store, "Iceberg")?;
     let metadata =
         Metadata::read(&store.bytes(newest).await?).map_err(|error| store.damaged(newest, &error))?;
     let refused = |obstacle: String| {

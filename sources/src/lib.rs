@@ -8,12 +8,15 @@ mod address;
 mod bucket;
 mod delta;
 mod iceberg;
+mod message;
 mod records;
 mod store;
 mod table;
+#[cfg_attr(not(feature = "kafka"), path = "topic_disabled.rs")]
 mod topic;
 
 pub use address::{Address, Folder, TopicName};
 pub use bucket::{Bucket, ObjectReader, ObjectWriter};
+pub use message::Message;
 pub use table::{DataFile, Table};
-pub use topic::{Message, Partition, Topic};
+pub use topic::{Partition, Topic};

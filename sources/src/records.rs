@@ -5,7 +5,9 @@ use std::error::Error;
 use arrow_array::cast::AsArray as _;
 use arrow_array::types::{Int32Type, Int64Type};
 use arrow_array::{Array, RecordBatch, StructArray};
+#[cfg(feature = "lake")]
 use arrow_avro::reader::ReaderBuilder;
+#[cfg(feature = "lake")]
 use arrow_avro::schema::{AvroSchema, SCHEMA_METADATA_KEY};
 use arrow_schema::ArrowError;
 use arrow_schema::DataType;
@@ -30,6 +32,7 @@ pub(crate) async fn of_parquet<T: DeserializeOwned + Send + 'static>(
 }
 
 /// The records of an Avro file, of which only the fields with these names are read, at any depth.
+#[cfg(feature = "lake")]
 pub(crate) async fn of_avro<T: DeserializeOwned + Send + 'static>(
     bytes: Vec<u8>,
     fields: &'static [&str],
@@ -46,6 +49,7 @@ pub(crate) async fn of_avro<T: DeserializeOwned + Send + 'static>(
 }
 
 /// Takes all other fields out of the schema of a record. Arrow could not hold some of them, such as a record without fields.
+#[cfg(feature = "lake")]
 fn keep(record: &mut Json, names: &[&str]) {
     if let Some(Json::Array(fields)) = record.get_mut("fields") {
         fields.retain(|field| field["name"].as_str().is_some_and(|name| names.contains(&name)));
@@ -53,6 +57,11 @@ fn keep(record: &mut Json, names: &[&str]) {
             .iter_mut()
             .for_each(|field| keep(&mut field["type"], names));
     }
+}
+
+#[cfg(not(feature = "lake"))]
+pub(crate) async fn of_avro<T>(_bytes: Vec<u8>, _fields: &'static [&str]) -> Records<T> {
+    Err("Avro needs the Cargo feature `lake`".into())
 }
 
 fn records<T: DeserializeOwned>(

@@ -88,6 +88,18 @@ impl Table {
     }
 }
 
+/// Fails without the `lake` feature. Tables are still detected, because reading one as plain files would return deleted rows.
+pub(crate) fn require_lake(store: &Store, format: &str) -> Result<(), Fault> {
+    if cfg!(feature = "lake") {
+        return Ok(());
+    }
+    let what = format!(
+        "the {format} table `{}` needs the Cargo feature `lake`",
+        store.folder
+    );
+    Err(Fault::new(what, "rebuild Covey with `--features lake`"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

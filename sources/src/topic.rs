@@ -15,6 +15,7 @@ use rskafka::client::partition::{OffsetAt, PartitionClient, UnknownTopicHandling
 use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
 
 use crate::address::TopicName;
+use crate::message::Message;
 
 /// For how long a request is repeated, and how long one may take in all.
 const REPEATED_FOR: Duration = Duration::from_secs(5);
@@ -32,17 +33,6 @@ pub struct Topic {
 /// One partition.
 #[derive(Debug)]
 pub struct Partition(PartitionClient);
-
-/// A message.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Message {
-    /// Its place in the partition.
-    pub offset: i64,
-    /// The time that its producer has given it.
-    pub at: Timestamp,
-    /// `None` for a tombstone.
-    pub value: Option<Vec<u8>>,
-}
 
 impl Topic {
     /// Connects to one of the brokers.

@@ -18,11 +18,10 @@ use tract_onnx::prelude::{
     TractResult, TypedRunnableModel,
 };
 
+use super::layer_table::is_layer;
 use super::message::Node;
 use super::operator::{Compute, Inputs, Place, unsupported};
 use super::tensor::{Done, Fault, Meter, Tensor, Values, wrong};
-
-pub(super) use allowed::is_layer;
 
 /// The largest whole number among the inputs of a layer, such as what to pad or how often to repeat.
 const WHOLE_MAX: u64 = 1 << 16;

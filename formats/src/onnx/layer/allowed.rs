@@ -6,6 +6,7 @@
 use tract_onnx::pb::attribute_proto::AttributeType;
 use tract_onnx::pb::{AttributeProto, NodeProto};
 
+use crate::onnx::layer_table::attributes_of;
 use crate::onnx::message::Node;
 use crate::onnx::operator::unsupported;
 use crate::onnx::tensor::{Done, RANK_MAX, wrong};
@@ -16,93 +17,6 @@ const SIZE_MAX: i64 = 1 << 12;
 const INPUTS_MAX: usize = 8;
 /// The longest text of an attribute, in bytes.
 const TEXT_MAX: usize = 64;
-
-const RECURRENT: &[&str] = &[
-    "hidden_size",
-    "direction",
-    "activations",
-    "input_forget",
-    "linear_before_reset",
-];
-const CONVOLUTION: &[&str] = &[
-    "kernel_shape",
-    "strides",
-    "pads",
-    "auto_pad",
-    "dilations",
-    "group",
-];
-
-/// The operators with their attributes.
-const LAYERS: [(&str, &[&str]); 24] = [
-    ("Conv", CONVOLUTION),
-    (
-        "ConvTranspose",
-        &[
-            "kernel_shape",
-            "strides",
-            "pads",
-            "dilations",
-            "group",
-            "output_padding",
-        ],
-    ),
-    (
-        "MaxPool",
-        &[
-            "kernel_shape",
-            "strides",
-            "pads",
-            "auto_pad",
-            "dilations",
-            "ceil_mode",
-            "storage_order",
-        ],
-    ),
-    (
-        "AveragePool",
-        &[
-            "kernel_shape",
-            "strides",
-            "pads",
-            "auto_pad",
-            "ceil_mode",
-            "count_include_pad",
-        ],
-    ),
-    ("GlobalAveragePool", &[]),
-    ("GlobalMaxPool", &[]),
-    ("LSTM", RECURRENT),
-    ("GRU", RECURRENT),
-    ("RNN", RECURRENT),
-    ("LayerNormalization", &["axis", "epsilon", "stash_type"]),
-    ("InstanceNormalization", &["epsilon"]),
-    ("Einsum", &["equation"]),
-    ("Pad", &["mode"]),
-    ("Tile", &[]),
-    ("Trilu", &["upper"]),
-    ("LogSoftmax", &["axis"]),
-    ("Gelu", &["approximate"]),
-    ("PRelu", &[]),
-    ("Mish", &[]),
-    ("Erf", &[]),
-    ("Sin", &[]),
-    ("Cos", &[]),
-    ("Round", &[]),
-    ("Mean", &[]),
-];
-
-fn attributes_of(node: &Node<'_>) -> Option<&'static [&'static str]> {
-    let layer = LAYERS.iter().find(|(operator, _)| *operator == node.operator);
-    layer
-        .filter(|_| matches!(node.domain, "" | "ai.onnx"))
-        .map(|(_, attributes)| *attributes)
-}
-
-/// Whether `tract` computes this operator.
-pub(in crate::onnx) fn is_layer(node: &Node<'_>) -> bool {
-    attributes_of(node).is_some()
-}
 
 /// The functions of a recurrent layer, for one direction, that `tract` computes whatever the file says; none for other operators.
 fn activations(operator: &str) -> &'static [&'static str] {
