@@ -32,7 +32,7 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
         "Where" => one(choose),
         "Neg" => each(|x| -x, |x| -x, |x| x.checked_neg()),
         "Abs" => each(f32::abs, f64::abs, |x| x.checked_abs()),
-        "Sign" => each(sign_f32, |x| f64::from(sign_f32(x as f32)), |x| Some(x.signum())),
+        "Sign" => each(|x| sign(f64::from(x)) as f32, sign, |x| Some(x.signum())),
         "Sqrt" => floating(f32::sqrt, f64::sqrt),
         "Reciprocal" => floating(|x| 1.0 / x, |x| 1.0 / x),
         "Floor" => floating(f32::floor, f64::floor),
@@ -61,7 +61,7 @@ fn greater_f64(left: f64, right: f64) -> f64 {
     }
 }
 
-fn sign_f32(x: f32) -> f32 {
+fn sign(x: f64) -> f64 {
     if x > 0.0 {
         1.0
     } else if x < 0.0 {
@@ -167,17 +167,20 @@ fn power(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
     let (base, exponent) = (inputs.get(0)?, inputs.get(1)?);
     let pair = Pair::of(base, exponent, meter)?;
     let alone = exponent.values.len() == 1;
-    let exponents = exponent.to_floats()?;
+    let exponents: Vec<f64> = match &exponent.values {
+Values::Double(exponents) => exponents.clone(),
+_ => exponent.to_floats()?.into_iter().map(f64::from).collect(),
+};
     let values = match &base.values {
         Values::Float(base) => Values::Float(pair.map(base, &exponents, |base, exponent| match exponent {
             2.0 if alone => base * base,
             3.0 if alone => base * base * base,
-            _ => base.powf(*exponent),
+            _ => base.powf(*exponent as f32),
         })),
         Values::Double(base) => Values::Double(pair.map(base, &exponents, |base, exponent| match exponent {
             2.0 if alone => base * base,
             3.0 if alone => base * base * base,
-            _ => base.powf(f64::from(*exponent)),
+            _ => base.powf(*exponent),
         })),
         other => return wrong(format!("it takes no {}", other.kind())),
     };
@@ -311,4 +314,18 @@ pub(super) fn floating(
     double: impl Fn(f64) -> f64 + Send + Sync + 'static,
 ) -> Done<Compute> {
     each(single, double, |_| None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sign_and_power_keep_double_precision() {
+        assert_eq!([sign(1e-60), sign(-1e-60)], [1.0, -1.0]);
+        let [base, exponent] = [1024.0, 0.1].map(|value| Tensor::new(vec![1], Values::Double(vec![value])));
+        let inputs = Inputs(vec![Some(&base), Some(&exponent)]);
+        let result = power(&inputs, &Meter::new(100, 100, false)).unwrap();
+        assert!(matches!(&result.values, Values::Double(values) if (values[0] - 2.0).abs() < 1e-14));
+    }
 }
