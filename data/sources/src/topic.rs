@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use covey_files::Fault;
+use covey_files::address::TopicName;
 use covey_state::Timestamp;
 use rskafka::BackoffConfig;
 use rskafka::client::error::{Error, ProtocolError};
 use rskafka::client::partition::{OffsetAt, PartitionClient, UnknownTopicHandling};
 use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
-use covey_files::address::TopicName;
 
 use crate::message::Message;
 

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 
 use covey_files::Fault;
 
-use covey_files::address::TopicName;
 use crate::message::Message;
+use covey_files::address::TopicName;
 
 /// A connection to a topic's brokers.
 #[derive(Debug)]

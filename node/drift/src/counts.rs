@@ -118,14 +118,14 @@ pub(super) mod tests {
     use super::*;
 
     /// A profile over one number and one category.
-    pub fn profile() -> ReferenceProfile {
+    pub(crate) fn profile() -> ReferenceProfile {
         let features = [FeatureSpec::numeric("wind"), FeatureSpec::categorical("origin")];
         let predictions: Vec<f64> = (0..100).map(|row| f64::from(row) / 100.0).collect();
         ReferenceProfile::build(&features, &rows(100, "EWR"), Output::Probability, &predictions).unwrap()
     }
 
     /// Rows of which every other one comes from `origin`.
-    pub fn rows(count: u32, origin: &str) -> Frame {
+    pub(crate) fn rows(count: u32, origin: &str) -> Frame {
         let wind = (0..count)
             .map(|row| if row % 10 == 9 { f64::NAN } else { f64::from(row) })
             .collect();

@@ -41,7 +41,9 @@ const PACKING_FACTOR: u64 = 9;
 /// The form of the tables of a request and its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
+    /// Protobuf columns.
     Columns,
+    /// An Arrow IPC stream.
     Arrow,
 }
 

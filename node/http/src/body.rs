@@ -172,7 +172,7 @@ pub fn refused(status: &Status, code: StatusCode, body: &Json) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use crate::*;
+    use super::*;
 
     #[test]
     fn a_large_answer_is_compressed_as_the_client_asks() {

@@ -10,14 +10,14 @@ const STEP_BYTES: usize = 64 << 10;
 
 /// A compression that clients may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Encoding {
+pub(crate) enum Encoding {
     Gzip,
     Deflate,
 }
 
 impl Encoding {
     /// The compression of that name; `None` if the data is not compressed.
-    pub fn named(name: &str) -> Result<Option<Self>, Failure> {
+    pub(crate) fn named(name: &str) -> Result<Option<Self>, Failure> {
         match name {
             "" | "identity" => Ok(None),
             "gzip" => Ok(Some(Self::Gzip)),

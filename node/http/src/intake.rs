@@ -42,7 +42,7 @@ const RECEIVING: Purpose = Purpose {
 
 /// Receives the first message and reserves memory for it. Returns a body with this message and the following ones. `caller` holds
 /// the reserved memory. A message that the guard refuses is not passed on.
-pub async fn receive(
+pub(crate) async fn receive(
     budget: &Budget,
     (caller, guard): (&Caller, Option<Arc<Guard>>),
     (method, encoding): (&str, Option<Encoding>),

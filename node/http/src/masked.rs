@@ -167,6 +167,7 @@ pub async fn served_model(
 /// Which part of a job has PII that the caller may not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HiddenInJob {
+    /// No part is hidden.
     Nothing,
     /// The input and output of a batch prediction over a training set.
     Files,

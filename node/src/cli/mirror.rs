@@ -56,7 +56,10 @@ impl MirrorVerb {
             Self::Follow { options } => {
                 follow(Config::resolve(options).map_err(tonic::Status::from)?, access).await
             }
-            Self::Status { options } => status(&options.with_file()?.data_dir(), access.output),
+            Self::Status { options } => status(
+                &options.with_file().map_err(tonic::Status::from)?.data_dir(),
+                access.output,
+            ),
             Self::Promote { accept_loss, options } => {
                 promote(
                     Config::resolve(options).map_err(tonic::Status::from)?,

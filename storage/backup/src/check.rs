@@ -106,7 +106,12 @@ mod tests {
     fn a_folder_gives_its_newest_complete_backup() {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
-        assert!(Backup::open(root).unwrap_err().what().contains("holds no backup"));
+        assert!(
+            Backup::open(root)
+                .unwrap_err()
+                .message
+                .contains("holds no backup")
+        );
         for name in ["2026-01-02", "2026-01-01"] {
             let manifest = written(root, name);
             Store::Disk.complete(&root.join(name), &manifest).unwrap();

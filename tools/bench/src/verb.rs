@@ -47,6 +47,7 @@ pub struct Bench {
 }
 
 impl Bench {
+    /// Runs the selected benchmarks.
     pub async fn run(self) -> Result<(), CliError> {
         let options = BenchOptions {
             name: self.name,

@@ -2,7 +2,7 @@
 
 use arrow_array::types::Float32Type;
 use arrow_array::{Decimal128Array, Decimal256Array, TimestampSecondArray, UInt64Array};
-use arrow_schema::i256;
+use arrow_buffer::i256;
 use covey_state::value::list::List;
 use covey_state::value::vector::Vector;
 

@@ -168,9 +168,9 @@ fn power(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
     let pair = Pair::of(base, exponent, meter)?;
     let alone = exponent.values.len() == 1;
     let exponents: Vec<f64> = match &exponent.values {
-Values::Double(exponents) => exponents.clone(),
-_ => exponent.to_floats()?.into_iter().map(f64::from).collect(),
-};
+        Values::Double(exponents) => exponents.clone(),
+        _ => exponent.to_floats()?.into_iter().map(f64::from).collect(),
+    };
     let values = match &base.values {
         Values::Float(base) => Values::Float(pair.map(base, &exponents, |base, exponent| match exponent {
             2.0 if alone => base * base,

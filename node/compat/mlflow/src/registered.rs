@@ -27,7 +27,7 @@ const PROMPT_TAG: &str = "mlflow.prompt.is_prompt";
 /// The names of notes. Those of tags and aliases go on with the name of the tag or the alias.
 pub(super) mod note {
     /// The name of a model, if Covey has another one for it.
-    pub const NAME: &str = "name";
+    pub(crate) const NAME: &str = "name";
     pub(crate) const DESCRIPTION: &str = "description";
     pub(crate) const TAG: &str = "tag.";
     /// The name of an alias, if Covey has another one for it.
@@ -49,7 +49,7 @@ pub(super) mod note {
     /// Where the files of a version are, if they are not here.
     pub(crate) const ELSEWHERE: &str = "elsewhere";
     /// Why a version cannot be served.
-    pub const KEPT: &str = "status_message";
+    pub(crate) const KEPT: &str = "status_message";
 }
 
 /// A model and everything that is known of it.

@@ -10,7 +10,7 @@ use covey_state::{
 };
 
 /// A group with a single view.
-pub struct Replay {
+pub(super) struct Replay {
     /// The state of the group.
     pub group: MemoryState,
     view: InstalledView,
@@ -19,7 +19,7 @@ pub struct Replay {
 
 impl Replay {
     /// A group that has installed the view's schema at log index 1.
-    pub fn of(view: InstalledView) -> Self {
+    pub(super) fn of(view: InstalledView) -> Self {
         let mut replay = Self {
             group: MemoryState::default(),
             view: view.clone(),
@@ -30,7 +30,7 @@ impl Replay {
     }
 
     /// Pushes one row in a separate log entry, and returns the index of the entry.
-    pub fn push(&mut self, entity: Value, at: i64, values: Vec<Value>) -> u64 {
+    pub(super) fn push(&mut self, entity: Value, at: i64, values: Vec<Value>) -> u64 {
         let event_time = Timestamp::from_micros(at);
         let row = IncomingRow {
             key: vec![entity],

@@ -20,7 +20,7 @@ pub(crate) const UNREAD_MAX: Duration = Duration::from_secs(300);
 
 /// How far the answer to one request is. Clones share it, and the last one goes when the request is over.
 #[derive(Debug, Clone, Default)]
-pub struct Delivery(Arc<Progress>);
+pub(crate) struct Delivery(Arc<Progress>);
 
 #[derive(Debug, Default)]
 struct Progress {
@@ -32,7 +32,7 @@ struct Progress {
 
 impl Delivery {
     /// The library asks for a part, so it has sent those before, or has room for them.
-    pub fn asked(&self) {
+    pub(crate) fn asked(&self) {
         if self.is_waiting() {
             self.0.parts.fetch_add(1, Ordering::Relaxed);
         }

@@ -35,7 +35,7 @@ pub struct Guard {
 
 /// Who uses a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Entrance {
+pub(super) enum Entrance {
     Clients,
     Peers,
 }

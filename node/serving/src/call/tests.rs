@@ -21,7 +21,7 @@ const CLASSES: &[u8] = include_bytes!("../../../../data/formats/tests/data/light
 const LINEAR: &[u8] = include_bytes!("../../../../data/formats/tests/data/onnx/linear_regression.onnx");
 
 /// A model as a deployment serves it.
-pub fn loaded(file: &[u8]) -> Loaded {
+pub(crate) fn loaded(file: &[u8]) -> Loaded {
     let loaded = untried(file);
     trial::run(&loaded).unwrap();
     loaded

@@ -7,7 +7,7 @@ use super::*;
 use crate::call::tests::{REGRESSION, loaded};
 
 /// A deployment of version 3 of the model `m`.
-pub fn live() -> Deployment {
+pub(crate) fn live() -> Deployment {
     Deployment {
         name: "live".to_owned(),
         model: "m".to_owned(),

@@ -30,7 +30,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs the benchmark and returns the results by name.
-pub async fn measure() -> Result<Vec<(&'static str, f64)>> {
+pub(crate) async fn measure() -> Result<Vec<(&'static str, f64)>> {
     let folder = tempfile::tempdir()?;
     let slow = ["--sync-takes-ms".to_owned(), SYNC.as_millis().to_string()];
     let mut servers = Servers::start_with(System::Covey { groups: 8 }, folder.path(), &slow)?;

@@ -79,7 +79,7 @@ pub(crate) fn falls_into(key: &str, group: u64, groups: u64) -> bool {
 }
 
 /// A request that writes one row per key, all with the same value.
-pub fn rows(keys: &[String], value: &str) -> v1::PushRequest {
+pub(crate) fn rows(keys: &[String], value: &str) -> v1::PushRequest {
     let now = micros_now();
     let table = TableBuilder::default()
         .texts("item", keys.iter().map(String::as_str))

@@ -22,14 +22,14 @@ const WARM_UP_CONNECTIONS: usize = 64;
 const WARM_UP_ROUNDS: usize = 5;
 
 /// A running feature server and its online store.
-pub struct FeastServer {
+pub(crate) struct FeastServer {
     server: Peer,
     redis: Peer,
 }
 
 impl FeastServer {
     /// Stores `rows` (CSV, key first) and warms the server up with `request`. Returns `None` if Feast or Redis is not installed.
-    pub async fn start(root: &Path, rows: &str, request: &str) -> Result<Option<Self>> {
+    pub(crate) async fn start(root: &Path, rows: &str, request: &str) -> Result<Option<Self>> {
         let Some(programs) = programs("feast") else {
             return Ok(None);
         };
@@ -63,7 +63,7 @@ impl FeastServer {
     }
 
     /// The HTTP address of the feature server.
-    pub fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.server.address
     }
 
@@ -73,7 +73,7 @@ impl FeastServer {
     }
 
     /// Stops the server and Redis.
-    pub async fn stop(self) -> Result<()> {
+    pub(crate) async fn stop(self) -> Result<()> {
         self.server.stop().await?;
         self.redis.stop().await
     }

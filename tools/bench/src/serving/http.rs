@@ -8,14 +8,14 @@ use tokio::time::timeout;
 use super::target::ANSWERS_WITHIN;
 
 /// A connection.
-pub struct Http {
+pub(crate) struct Http {
     address: String,
     stream: BufReader<TcpStream>,
 }
 
 impl Http {
     /// Connects to an address such as `127.0.0.1:6566`.
-    pub async fn connect(address: &str) -> Result<Self> {
+    pub(crate) async fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Self {

@@ -24,7 +24,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The programs of a peer, or `None`, after saying so, if it is not installed.
-pub fn programs(name: &str) -> Option<PathBuf> {
+pub(crate) fn programs(name: &str) -> Option<PathBuf> {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let cache = cache.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")))?;
     let programs = cache.join("covey/peers").join(name).join("bin");
@@ -38,7 +38,7 @@ pub fn programs(name: &str) -> Option<PathBuf> {
 }
 
 /// A running server.
-pub struct Peer {
+pub(crate) struct Peer {
     /// Where it listens.
     pub address: String,
     child: Child,
@@ -97,7 +97,7 @@ impl Peer {
         Ok(Some(peer))
     }
 
-    pub fn spawn(mut command: Command, folder: &Path, port: u16) -> Result<Self> {
+    pub(crate) fn spawn(mut command: Command, folder: &Path, port: u16) -> Result<Self> {
         let log = File::create(folder.join("log"))?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.kill_on_drop(true).spawn();
@@ -124,7 +124,7 @@ impl Peer {
     }
 
     /// Ends the process, which has nothing to keep.
-    pub async fn stop(mut self) -> Result<()> {
+    pub(crate) async fn stop(mut self) -> Result<()> {
         let id = self.id()?.to_string();
         Command::new("kill").args(["-TERM", &id]).status().await?;
         if tokio::time::timeout(STOP_WITHIN, self.child.wait())
@@ -137,7 +137,7 @@ impl Peer {
     }
 
     /// The process id.
-    pub fn id(&self) -> Result<u32> {
+    pub(crate) fn id(&self) -> Result<u32> {
         self.child.id().context("a server has ended by itself")
     }
 

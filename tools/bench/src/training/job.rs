@@ -37,7 +37,7 @@ struct Job {
 }
 
 /// Runs the benchmark with this many training rows. Ratios are Covey's time divided by LightGBM's.
-pub async fn measure(rows: usize) -> Result<Vec<(String, f64)>> {
+pub(crate) async fn measure(rows: usize) -> Result<Vec<(String, f64)>> {
     ensure!(
         rows >= ROWS_MIN,
         "--training-rows must be at least {ROWS_MIN}, but is {rows}"
