@@ -5,7 +5,7 @@ mod driver;
 mod encryption;
 mod founding;
 mod invitation;
-pub mod mirror;
+pub(crate) mod mirror;
 mod node;
 mod rebuild;
 mod recover;
@@ -21,9 +21,9 @@ use anyhow::bail;
 use covey_runtime::config::Config;
 use covey_runtime::identity::{DataDir, Founding, Identity};
 use covey_state::{ClusterVersion, NodeId};
-pub use invitation::claim_certificate;
-pub use recover::{Survey, recover, survey};
-pub use restore::restore;
+pub(crate) use invitation::claim_certificate;
+pub(crate) use recover::{Survey, recover, survey};
+pub(crate) use restore::restore;
 pub use server::Server;
 use tokio::signal::unix::{SignalKind, signal};
 use uuid::Uuid;
@@ -60,7 +60,7 @@ pub enum Beginning {
 }
 
 /// Writes the identity of a new cluster's first node. The cluster is created when this node starts for the first time.
-pub fn init(data_dir: &Path, new: NewCluster) -> anyhow::Result<Identity> {
+pub(crate) fn init(data_dir: &Path, new: NewCluster) -> anyhow::Result<Identity> {
     new.validate()?;
     let data = DataDir::lock(data_dir)?;
     data.check_complete()?;
@@ -108,7 +108,7 @@ impl Beginning {
 
 /// Runs the node until it receives a signal to stop. An existing identity in the data directory takes precedence over
 /// `beginning`.
-pub async fn start(config: Config, beginning: Beginning) -> anyhow::Result<()> {
+pub(crate) async fn start(config: Config, beginning: Beginning) -> anyhow::Result<()> {
     telemetry::install(&config)?;
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),

@@ -21,7 +21,11 @@ const CLAIMED: &str = "token.sha256";
 
 /// Asks the nodes at `addresses`, separated by commas, for the certificate that waits for this invitation, and keeps it in the data
 /// directory. Does nothing if the node has it already, is given one by its options, or belongs to a cluster.
-pub async fn claim_certificate(options: Options, addresses: &str, invitation: &str) -> anyhow::Result<()> {
+pub(crate) async fn claim_certificate(
+    options: Options,
+    addresses: &str,
+    invitation: &str,
+) -> anyhow::Result<()> {
     let options = options.with_file()?;
     if options.tls_cert.is_some() {
         return Ok(());

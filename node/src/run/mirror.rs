@@ -24,7 +24,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::node::Opened;
 use super::{encryption, restore, telemetry};
-pub use standing::Standing;
+pub(crate) use standing::Standing;
 
 /// How often a mirror that has caught up asks for more.
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ const GROUPS_AT_ONCE: usize = 16;
 const EXPIRE_EVERY: u64 = 600;
 
 /// The open directory of a mirror.
-pub struct Mirror {
+pub(crate) struct Mirror {
     config: Config,
     data: DataDir,
     stores: Opened,
@@ -46,7 +46,7 @@ type Pages = BTreeMap<GroupId, v1::LogPage>;
 
 impl Mirror {
     /// Opens the directory of a mirror, or begins one in an empty directory.
-    pub async fn open(config: Config) -> anyhow::Result<Self> {
+    pub(crate) async fn open(config: Config) -> anyhow::Result<Self> {
         telemetry::install(&config)?;
         let data = DataDir::lock(&config.data_dir)?;
         let standing = match Standing::read(&config.data_dir)? {
@@ -75,7 +75,7 @@ impl Mirror {
     }
 
     /// Follows a cluster until the future is dropped. What fails is logged, and tried again.
-    pub async fn follow(&mut self, source: &Client) -> anyhow::Result<()> {
+    pub(crate) async fn follow(&mut self, source: &Client) -> anyhow::Result<()> {
         if self.standing.is_promoted {
             bail!("its promotion has begun: repeat `covey mirror promote`");
         }
@@ -99,7 +99,7 @@ impl Mirror {
     }
 
     /// Fences the cluster that is followed, and takes everything that it has acknowledged.
-    pub async fn catch_up(&mut self, source: &Client) -> anyhow::Result<()> {
+    pub(crate) async fn catch_up(&mut self, source: &Client) -> anyhow::Result<()> {
         if self.standing.is_promoted {
             bail!("an earlier promotion was interrupted, and nothing more can be taken from the cluster");
         }
@@ -123,7 +123,7 @@ impl Mirror {
     }
 
     /// Makes the directory that of the only node of a new cluster. Returns its identity, and as of when it has everything.
-    pub fn promote(mut self) -> anyhow::Result<(Identity, Timestamp)> {
+    pub(crate) fn promote(mut self) -> anyhow::Result<(Identity, Timestamp)> {
         let as_of = self.check_whole()?;
         self.standing.is_promoted = true;
         self.standing.write(&self.config.data_dir)?;

@@ -22,7 +22,7 @@ use super::{encryption, restore};
 
 /// What a node has of its cluster.
 #[derive(Debug)]
-pub struct Survey {
+pub(crate) struct Survey {
     /// Its replicas, each with the time of the last entry in its state.
     pub groups: Vec<(Remains, Timestamp)>,
     /// Groups of the cluster that it has no replica of.
@@ -32,13 +32,13 @@ pub struct Survey {
 }
 
 /// Says what the node of this data directory has. Changes nothing.
-pub async fn survey(config: &Config) -> anyhow::Result<Survey> {
+pub(crate) async fn survey(config: &Config) -> anyhow::Result<Survey> {
     let (_data, stores, _) = open(config).await?;
     tokio::task::spawn_blocking(move || look(&stores)).await?
 }
 
 /// Makes a cluster of what the node of this data directory has, and returns the identity of its node.
-pub async fn recover(config: &Config) -> anyhow::Result<Identity> {
+pub(crate) async fn recover(config: &Config) -> anyhow::Result<Identity> {
     let (data, stores, encryption) = open(config).await?;
     let config = config.clone();
     let recovering = tokio::task::spawn_blocking(move || {

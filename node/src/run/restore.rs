@@ -39,7 +39,7 @@ pub(super) const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"]
 pub(super) const STAGING: &str = "snapshots/restored";
 
 /// Restores a backup into the data directory of `config`, and returns the identity of its node.
-pub async fn restore(config: &Config, moment: &Moment) -> anyhow::Result<Identity> {
+pub(crate) async fn restore(config: &Config, moment: &Moment) -> anyhow::Result<Identity> {
     let version = ClusterVersion::new(moment.base.manifest.cluster_version);
     if version > ClusterVersion::CURRENT {
         bail!(

@@ -13,7 +13,7 @@ use tracing_subscriber::{EnvFilter, fmt, registry};
 use lines::Lines;
 
 /// Writes log lines to standard error as configured, and keeps the last ones. A subscriber that is installed already stays.
-pub fn install(config: &Config) -> anyhow::Result<()> {
+pub(super) fn install(config: &Config) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&config.log_filter)
         .map_err(|error| anyhow!("log-filter `{}` is invalid: {error}", config.log_filter))?;
     let kept = registry().with(filter).with(RecentLog);

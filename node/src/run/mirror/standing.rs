@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// Whom a mirror follows, and how far it has come.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct Standing {
+pub(crate) struct Standing {
     /// The id of the cluster; empty until that has answered.
     pub cluster_id: String,
     /// Everything that the cluster has acknowledged before this time is here; `None` until the mirror has caught up once.
@@ -20,7 +20,7 @@ pub struct Standing {
 
 impl Standing {
     /// That of a directory; `None` if it is no mirror.
-    pub fn read(data_dir: &Path) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn read(data_dir: &Path) -> anyhow::Result<Option<Self>> {
         let path = data_dir.join(MIRROR);
         let text = match std::fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
