@@ -33,15 +33,15 @@ class PackageHook(BuildHookInterface[Any]):
         """Makes what is not in the source tree."""
         root = Path(self.root)
         write_wire_code(root.parent / "proto" / "proto", root / "src")
-        program = os.environ.get("COVEY_BINARY")
+        executable = os.environ.get("COVEY_BINARY")
         build_data["force_include"][str(root.parent / "LICENSE")] = "covey/LICENSE"
-        if not program or version == "editable":
+        if not executable or version == "editable":
             return
-        if not Path(program).is_file():
-            raise FileNotFoundError(f"COVEY_BINARY names `{program}`, which is no file")
+        if not Path(executable).is_file():
+            raise FileNotFoundError(f"COVEY_BINARY names `{executable}`, which is no file")
         build_data["tag"] = f"py3-none-{platform()}"
         build_data["pure_python"] = False
-        build_data["shared_scripts"][program] = "covey"
+        build_data["shared_scripts"][executable] = "covey"
 
 
 def platform() -> str:

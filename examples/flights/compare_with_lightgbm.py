@@ -30,8 +30,8 @@ PARAMETERS = {
 
 def auc_by_month(binary: str) -> pd.Series:
     """Trains LightGBM on January to March, and scores the features of each later month as they were served."""
-    with tempfile.TemporaryDirectory() as folder:
-        learned, after = fetched(binary, f"{SERVICE}@1", folder), served(binary, SERVICE, folder)
+    with tempfile.TemporaryDirectory() as directory:
+        learned, after = fetched(binary, f"{SERVICE}@1", directory), served(binary, SERVICE, directory)
     names = features(binary, SERVICE)
 
     def inputs(rows: pd.DataFrame) -> pd.DataFrame:

@@ -58,13 +58,13 @@ def served(binary, service, folder):
 
 def features(binary, service):
     """The names of a service's features, in its order: what a model of it reads."""
-    shown = subprocess.run(
+    process = subprocess.run(
         [binary, "feature", "service", "show", service, "--output", "json"],
         check=True,
         capture_output=True,
         text=True,
     )
-    return [feature["feature"] for feature in json.loads(shown.stdout)]
+    return [feature["feature"] for feature in json.loads(process.stdout)]
 
 
 def model(frame, names):
@@ -110,8 +110,8 @@ def main():
     options.add_argument("--within", type=float, default=0.01, help="the largest difference that passes")
     options = options.parse_args()
     report = json.loads(pathlib.Path(options.report).read_text(encoding="utf-8"))
-    with tempfile.TemporaryDirectory() as folder:
-        worst = max(compare(name, report, options.covey, folder) for name in MODELS)
+    with tempfile.TemporaryDirectory() as directory:
+        worst = max(compare(name, report, options.covey, directory) for name in MODELS)
     print(f"\nlargest difference of a month's AUC: {worst:.6f}")
     if worst > options.within:
         sys.exit(f"that is more than {options.within}")

@@ -17,7 +17,7 @@ import xgboost
 
 LABEL = "late"
 # Columns of the training set that say which flight a row is about, and no feature of it.
-ABOUT = ["flight_id", "scheduled_departure"]
+ID_COLUMNS = ["flight_id", "scheduled_departure"]
 ROUNDS = 60
 LEAVES = 8
 LEARNING_RATE = 0.1
@@ -26,7 +26,7 @@ SEED = 2013
 
 def features(rows: pd.DataFrame) -> pd.DataFrame:
     """What the service `flight_delay` yields; texts are categories, whose names the models keep."""
-    columns = rows.drop(columns=[LABEL, *ABOUT])
+    columns = rows.drop(columns=[LABEL, *ID_COLUMNS])
     texts = [name for name in columns if not pd.api.types.is_numeric_dtype(columns[name])]
     return columns.astype({name: "category" if name in texts else "float64" for name in columns})
 

@@ -10,19 +10,19 @@ DAYS = 30
 
 def payments() -> list[tuple[datetime, str, float, bool]]:
     """Each card has amounts of its own; a thief pays often, and more than the owner ever does."""
-    dice = random.Random(7)
-    made = []
+    rng = random.Random(7)
+    rows = []
     for number in range(1, 41):
-        card, usual = f"card-{number}", dice.uniform(10, 80)
-        for _ in range(dice.randint(40, 70)):
-            at = BEGIN + timedelta(seconds=dice.randrange(DAYS * 86_400))
-            made.append((at, card, usual * dice.uniform(0.4, 1.8), False))
-        for _ in range(dice.randint(0, 2)):
-            stolen = BEGIN + timedelta(seconds=dice.randrange(7 * 86_400, DAYS * 86_400 - 1_800))
-            for _ in range(dice.randint(3, 7)):
-                at = stolen + timedelta(seconds=dice.randrange(1_800))
-                made.append((at, card, usual * dice.uniform(3, 12), True))
-    return sorted(made)
+        card, usual = f"card-{number}", rng.uniform(10, 80)
+        for _ in range(rng.randint(40, 70)):
+            at = BEGIN + timedelta(seconds=rng.randrange(DAYS * 86_400))
+            rows.append((at, card, usual * rng.uniform(0.4, 1.8), False))
+        for _ in range(rng.randint(0, 2)):
+            stolen = BEGIN + timedelta(seconds=rng.randrange(7 * 86_400, DAYS * 86_400 - 1_800))
+            for _ in range(rng.randint(3, 7)):
+                at = stolen + timedelta(seconds=rng.randrange(1_800))
+                rows.append((at, card, usual * rng.uniform(3, 12), True))
+    return sorted(rows)
 
 
 def text() -> str:

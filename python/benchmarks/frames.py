@@ -34,36 +34,36 @@ def main() -> None:
     parser.add_argument("system", choices=["covey", "feast", "parquet"])
     parser.add_argument("--rows", type=int, default=1_000_000)
     parser.add_argument("--vectors", type=int, default=100_000)
-    given = parser.parse_args()
-    system = {"covey": covey_store, "feast": feast_store, "parquet": parquet_files}[given.system]
-    with tempfile.TemporaryDirectory() as folder, system(Path(folder)) as (write, read):
-        rows = frame(given.rows, NARROW)
+    arguments = parser.parse_args()
+    system = {"covey": covey_store, "feast": feast_store, "parquet": parquet_files}[arguments.system]
+    with tempfile.TemporaryDirectory() as directory, system(Path(directory)) as (write, read):
+        rows = frame(arguments.rows, NARROW)
         written = seconds(lambda: write(rows, NARROW))
-        vectors = frame(given.vectors, WIDE)
+        vectors = frame(arguments.vectors, WIDE)
         write(vectors, WIDE)
         keys = vectors[["key"]]
         found = read(keys)
         if not np.array_equal(np.sort(found.filter(like="n0").iloc[:, 0]), np.sort(vectors["n0"])):
             raise SystemExit("what was read is not what was written")
         reading = min(seconds(lambda: read(keys)) for _ in range(3))
-    result = {"written_per_second": given.rows / written, "read_per_second": given.vectors / reading}
+    result = {"written_per_second": arguments.rows / written, "read_per_second": arguments.vectors / reading}
     rounded = {name: round(value) for name, value in result.items()}
-    print(json.dumps({"system": given.system, **rounded}))
+    print(json.dumps({"system": arguments.system, **rounded}))
 
 
 def frame(rows: int, numbers: int) -> pd.DataFrame:
     """A frame with a key, a time and so many numbers."""
     random = np.random.default_rng(1)
-    columns = {f"n{place}": random.random(rows) for place in range(numbers)}
+    columns = {f"n{index}": random.random(rows) for index in range(numbers)}
     now = pd.Timestamp.now("UTC").floor("s") - pd.Timedelta("1min")
     return pd.DataFrame({"key": np.arange(rows), "event_time": now, **columns})
 
 
 def seconds(work: Callable[[], object]) -> float:
     """How long some work takes."""
-    begun = time.perf_counter()
+    start_time = time.perf_counter()
     work()
-    return time.perf_counter() - begun
+    return time.perf_counter() - start_time
 
 
 @contextmanager
@@ -74,7 +74,7 @@ def covey_store(folder: Path) -> Iterator[tuple[Write, Read]]:
     with covey.start(folder / "node", timeout="5m") as client:
         client.apply(covey.Entity(name="key", join_keys={"key": "int64"}))
         for numbers in (NARROW, WIDE):
-            columns = [covey.Column(f"n{place}", "float64") for place in range(numbers)]
+            columns = [covey.Column(f"n{index}", "float64") for index in range(numbers)]
             client.apply(covey.FeatureView(name=f"v{numbers}", entity="key", columns=columns))
         client.apply(covey.FeatureService(name="wide", views=[covey.Selection(f"v{WIDE}")]))
         yield (
@@ -125,12 +125,12 @@ def feast_client(folder: Path, redis: str) -> tuple[Write, Read]:
                 name=f"v{numbers}",
                 entities=[key],
                 ttl=timedelta(0),
-                schema=[Field(name=f"n{place}", dtype=Float64) for place in range(numbers)],
+                schema=[Field(name=f"n{index}", dtype=Float64) for index in range(numbers)],
                 source=FileSource(path=str(path), timestamp_field="event_time"),
             )
         )
     store.apply(objects)
-    features = [f"v{WIDE}:n{place}" for place in range(WIDE)]
+    features = [f"v{WIDE}:n{index}" for index in range(WIDE)]
     return (
         lambda rows, numbers: store.write_to_online_store(f"v{numbers}", rows),
         lambda keys: store.get_online_features(features, keys.to_dict("records")).to_df(),

@@ -23,18 +23,18 @@ class Browser:
 
     def __init__(self, folder: Path) -> None:
         commands, self._commands = os.pipe()
-        self._answers, answers = os.pipe()
+        self._answers, responses = os.pipe()
         # Chromium reads commands from descriptor 3 and answers on 4.
         options = "--headless --no-sandbox --disable-gpu --window-size=1200,900 --remote-debugging-pipe"
         options += " --disable-background-networking --disable-component-update"
-        start = f'exec "$0" {options} --user-data-dir="$1" about:blank 3<&{commands} 4>&{answers}'
+        start = f'exec "$0" {options} --user-data-dir="$1" about:blank 3<&{commands} 4>&{responses}'
         self._process = subprocess.Popen(
             ["bash", "-c", start, str(CHROMIUM), str(folder)],
-            pass_fds=(commands, answers),
+            pass_fds=(commands, responses),
             stderr=subprocess.DEVNULL,
         )
         os.close(commands)
-        os.close(answers)
+        os.close(responses)
         self._rest, self._number, self._session = b"", 0, ""
         self.problems: list[str] = []
         pages = self.call("Target.getTargets")["targetInfos"]
@@ -55,8 +55,8 @@ class Browser:
                 read = os.read(self._answers, 1 << 20)
                 assert read, "Chromium has ended"
                 self._rest += read
-            answer, self._rest = self._rest.split(b"\0", 1)
-            found = json.loads(answer)
+            response, self._rest = self._rest.split(b"\0", 1)
+            found = json.loads(response)
             if found.get("id") == self._number:
                 assert "error" not in found, found
                 return dict(found["result"])
@@ -72,19 +72,19 @@ class Browser:
 
     def run(self, script: str) -> Any:
         """The value of an expression in the page."""
-        answer = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
-        assert "exceptionDetails" not in answer, answer
-        return answer["result"].get("value")
+        response = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
+        assert "exceptionDetails" not in response, response
+        return response["result"].get("value")
 
-    def open(self, address: str, shows: str) -> str:
+    def open(self, address: str, expected_text: str) -> str:
         """Goes to an address, and returns the page's text as soon as it has this one."""
         self.call("Page.navigate", url=address)
-        return self.until(shows)
+        return self.until(expected_text)
 
-    def until(self, shows: str) -> str:
+    def until(self, expected_text: str) -> str:
         """The text of the page as soon as it has this one."""
         text = "document.getElementById('content')?.innerText ?? ''"
-        return wait(lambda: found if shows in (found := str(self.run(text))) else None, shows)
+        return wait(lambda: found if expected_text in (found := str(self.run(text))) else None, expected_text)
 
     def close(self) -> None:
         """Ends the browser."""
@@ -94,11 +94,11 @@ class Browser:
         os.close(self._answers)
 
 
-def wait(look: Callable[[], str | None], what: str) -> str:
+def wait(probe: Callable[[], str | None], description: str) -> str:
     """What `look` finds, as soon as it finds something."""
     deadline = time.monotonic() + 30
-    while (found := look()) is None:
-        assert time.monotonic() < deadline, f"the page does not show {what!r}"
+    while (found := probe()) is None:
+        assert time.monotonic() < deadline, f"the page does not show {description!r}"
     return found
 
 
@@ -107,8 +107,8 @@ def ask(address: str, method: str, request: object) -> dict[str, Any]:
     connection = http.client.HTTPConnection(address.split("/")[2])
     headers = {"content-type": "application/json"}
     connection.request("POST", f"/covey.v1.{method}", json.dumps(request), headers)
-    answer = connection.getresponse()
-    found = dict(json.load(answer))
+    response = connection.getresponse()
+    found = dict(json.load(response))
     connection.close()
-    assert answer.status == 200, found
+    assert response.status == 200, found
     return found

@@ -13,11 +13,11 @@ INSTALL = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--
 
 def kept(name: str, requirements: Sequence[str]) -> Path:
     """The Python of an environment with these requirements, which is kept for later runs."""
-    folder = Path(sys.prefix).parent / name
-    python, installed = folder / "environment" / "bin" / "python", folder / "installed.txt"
-    wanted = "\n".join(requirements)
-    if not installed.exists() or installed.read_text() != wanted:
-        venv.create(folder / "environment", clear=True, with_pip=True)
+    directory = Path(sys.prefix).parent / name
+    python, installed = directory / "environment" / "bin" / "python", directory / "installed.txt"
+    requested = "\n".join(requirements)
+    if not installed.exists() or installed.read_text() != requested:
+        venv.create(directory / "environment", clear=True, with_pip=True)
         subprocess.run([str(python), *INSTALL, *requirements], check=True)
-        installed.write_text(wanted)
+        installed.write_text(requested)
     return python

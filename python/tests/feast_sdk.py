@@ -91,20 +91,20 @@ def definitions(folder: Path) -> list[Any]:
     ]
 
 
-def read(feasts: FeatureStore, features: Any, drivers: list[int]) -> dict[str, Any]:
+def read(feature_store: FeatureStore, features: Any, drivers: list[int]) -> dict[str, Any]:
     """The answer to a request, with its event times if Feast gives them."""
-    answer = feasts.get_online_features(features, [{"driver_id": driver} for driver in drivers])
-    found: dict[str, Any] = answer.to_dict(include_event_timestamps=True)
+    response = feature_store.get_online_features(features, [{"driver_id": driver} for driver in drivers])
+    found: dict[str, Any] = response.to_dict(include_event_timestamps=True)
     return found
 
 
 def plug_in(endpoint: str, folder: Path) -> dict[str, Any]:
     """Applies, materializes, writes and reads through the online store of the package."""
-    feasts = store(folder, {"type": "covey.feast.CoveyOnlineStore", "endpoint": endpoint})
-    feasts.apply(definitions(folder))
-    feasts.apply(definitions(folder))
+    feature_store = store(folder, {"type": "covey.feast.CoveyOnlineStore", "endpoint": endpoint})
+    feature_store.apply(definitions(folder))
+    feature_store.apply(definitions(folder))
     for _ in range(2):
-        feasts.materialize(AT - timedelta(days=1), AT + timedelta(days=1), feature_views=["driver_stats"])
+        feature_store.materialize(AT - timedelta(days=1), AT + timedelta(days=1), feature_views=["driver_stats"])
     fares = pd.DataFrame(
         {
             "driver_id": [1001, 1001],
@@ -114,30 +114,30 @@ def plug_in(endpoint: str, folder: Path) -> dict[str, Any]:
             "created": AT,
         }
     )
-    feasts.write_to_online_store("fares", df=fares)
+    feature_store.write_to_online_store("fares", df=fares)
     pairs = [
         {"driver_id": 1001, "zone_id": "b"},
         {"driver_id": 1001, "zone_id": "a"},
         {"driver_id": 7, "zone_id": "a"},
     ]
     return {
-        "all": read(feasts, [f"driver_stats:{name}" for name in TYPES], [1002, 1001, 1003]),
-        "service": read(feasts, feasts.get_feature_service("driver_scores"), [1001]),
-        "pairs": feasts.get_online_features(["fares:fare"], pairs).to_dict(),
+        "all": read(feature_store, [f"driver_stats:{name}" for name in TYPES], [1002, 1001, 1003]),
+        "service": read(feature_store, feature_store.get_feature_service("driver_scores"), [1001]),
+        "pairs": feature_store.get_online_features(["fares:fare"], pairs).to_dict(),
     }
 
 
 def remote(endpoint: str, folder: Path) -> dict[str, Any]:
     """Writes and reads through Feast's own client of its feature server; the views are there already."""
-    feasts = store(folder, {"type": "remote", "path": f"http://{endpoint}"})
-    feasts.apply(definitions(folder))
+    feature_store = store(folder, {"type": "remote", "path": f"http://{endpoint}"})
+    feature_store.apply(definitions(folder))
     newer = rows().tail(1).assign(trips=5, event_timestamp=AT + timedelta(minutes=1))
     for _ in range(2):
-        feasts.write_to_online_store("driver_stats", df=newer)
+        feature_store.write_to_online_store("driver_stats", df=newer)
     return {
-        "read": read(feasts, ["driver_stats:trips", "driver_stats:city"], [1001, 1003]),
-        "materialize": refusal(lambda: feasts.materialize(AT, AT + timedelta(days=1))),
-        "unknown": refusal(lambda: read(feasts, ["made_up:trips"], [1001])),
+        "read": read(feature_store, ["driver_stats:trips", "driver_stats:city"], [1001, 1003]),
+        "materialize": refusal(lambda: feature_store.materialize(AT, AT + timedelta(days=1))),
+        "unknown": refusal(lambda: read(feature_store, ["made_up:trips"], [1001])),
     }
 
 

@@ -70,6 +70,6 @@ def test_contexts_that_others_can_read_are_not_used(contexts: Path) -> None:
     ],
 )
 def test_what_makes_no_sense_is_refused_by_name(given: dict[str, Any], named: str) -> None:
-    with pytest.raises(InvalidError) as refused:
+    with pytest.raises(InvalidError) as rejected:
         access(**given)
-    assert named in refused.value.reason
+    assert named in rejected.value.reason

@@ -13,19 +13,19 @@ from test_sources import VIEW, lake, start
 from test_sources import bucket as bucket
 
 pytestmark = pytest.mark.usefixtures("bucket")
-PLACE = "s3://lake/backups/cards"
+LOCATION = "s3://lake/backups/cards"
 KEY = "--backup-key-file backup.key"
 
 
 def keys(reader: Reader) -> list[str]:
     """Those of all objects in the bucket."""
     url = f"{reader.environment['AWS_ENDPOINT_URL']}/lake?list-type=2"
-    with urllib.request.urlopen(url, timeout=30) as answer:  # noqa: S310
-        return re.findall(r"<Key>(.*?)</Key>", answer.read().decode())
+    with urllib.request.urlopen(url, timeout=30) as response:  # noqa: S310
+        return re.findall(r"<Key>(.*?)</Key>", response.read().decode())
 
 
-def listed(reader: Reader, place: str = PLACE) -> list[str]:
-    return [each["backup"] for each in reader.json(f"covey backup list {place}")]
+def listed(reader: Reader, location: str = LOCATION) -> list[str]:
+    return [each["backup"] for each in reader.json(f"covey backup list {location}")]
 
 
 def after(reader: Reader, backup: str) -> None:
@@ -58,37 +58,37 @@ def test_a_cluster_comes_back_from_encrypted_backups_that_share_their_files(read
     fill(reader)
     before = prediction(reader)
     reader.type("openssl rand -hex 32 > backup.key")
-    first = reader.json(f"covey backup create {PLACE} {KEY}")
+    first = reader.json(f"covey backup create {LOCATION} {KEY}")
     after(reader, first["backup"])
-    second = reader.json(f"covey backup create {PLACE}/ {KEY}")
+    second = reader.json(f"covey backup create {LOCATION}/ {KEY}")
     assert second["bytes_added"] < 1 << 20 < first["bytes_added"]
     assert listed(reader) == [first["backup"], second["backup"]]
-    assert reader.json(f"covey backup verify {PLACE}/{first['backup']} {KEY}")["intact"]
-    assert "--backup-key-file" in reader.type(f"covey backup verify {PLACE}", code=1)
+    assert reader.json(f"covey backup verify {LOCATION}/{first['backup']} {KEY}")["intact"]
+    assert "--backup-key-file" in reader.type(f"covey backup verify {LOCATION}", code=1)
 
     lake(reader, "spoil put backups/cards/files-of-bob/ab/notes.txt")
     after(reader, second["backup"])
     erase = f"covey feature erase --entity card_id=c2 {KEY} --replace-backups"
-    assert "holds no backup" in reader.type(f"{erase} {PLACE}-misspelled", code=1)
-    reader.type(f"{erase} {PLACE}")
+    assert "holds no backup" in reader.type(f"{erase} {LOCATION}-misspelled", code=1)
+    reader.type(f"{erase} {LOCATION}")
     (last,) = listed(reader)
     assert last > second["backup"]
     assert "backups/cards/files-of-bob/ab/notes.txt" in keys(reader)
 
     reader.kill(1)
-    reader.type(f"rm -r n0 && covey restore {PLACE} --data-dir n0 {KEY}")
+    reader.type(f"rm -r n0 && covey restore {LOCATION} --data-dir n0 {KEY}")
     start(reader, 0, "")
     assert reader.json("covey sql 'select card_id, amount from payments'") == [{"card_id": "c1", "amount": 5}]
     reader.until("covey deploy show large", "ready")
     assert prediction(reader) == before
 
-    piece = next(key for key in keys(reader) if re.search("[0-9a-f]{64}$", key))
-    lake(reader, f"spoil delete {piece}")
-    assert piece in reader.type(f"covey backup verify {PLACE} {KEY}", code=1)
-    lake(reader, f"spoil put {piece}")
-    assert "is damaged" in reader.type(f"covey backup verify {PLACE} {KEY}", code=1)
-    reader.type(f"covey restore {PLACE} --data-dir n1 {KEY}", code=1)
-    reader.type(f"covey backup remove {PLACE}/{last}")
+    chunk = next(key for key in keys(reader) if re.search("[0-9a-f]{64}$", key))
+    lake(reader, f"spoil delete {chunk}")
+    assert chunk in reader.type(f"covey backup verify {LOCATION} {KEY}", code=1)
+    lake(reader, f"spoil put {chunk}")
+    assert "is damaged" in reader.type(f"covey backup verify {LOCATION} {KEY}", code=1)
+    reader.type(f"covey restore {LOCATION} --data-dir n1 {KEY}", code=1)
+    reader.type(f"covey backup remove {LOCATION}/{last}")
     assert keys(reader) == ["backups/cards/files-of-bob/ab/notes.txt"]
 
 
@@ -107,7 +107,7 @@ def test_a_backup_that_breaks_off_is_none_and_keeps_others_from_being_removed(re
     assert reader.json("covey backup verify s3://lake")["backup"] == whole
     assert "was not completed" in reader.type(f"covey backup remove s3://lake/{whole}", code=1)
 
-    (begun,) = (key for key in keys(reader) if ".unfinished/" in key)
-    lake(reader, f"spoil delete {begun}")
+    (unfinished,) = (key for key in keys(reader) if ".unfinished/" in key)
+    lake(reader, f"spoil delete {unfinished}")
     reader.type(f"covey backup remove s3://lake/{whole}")
     assert keys(reader) == []

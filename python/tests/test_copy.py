@@ -44,11 +44,11 @@ def test_a_copy_is_made_once_and_answers_with_the_same_bits(reader: Reader) -> N
     imported = reader.json("covey model copy delays@2 --to prod --set-alias imported")
     copy = reader.json("covey model copy delays@champion --to prod --set-alias champion")
     again = reader.json("covey model copy delays@1 --to prod")
-    made = [(each["version"], each["new"]) for each in (imported, copy, again)]
-    assert made == [(1, True), (2, True), (2, False)]
+    created = [(each["version"], each["new"]) for each in (imported, copy, again)]
+    assert created == [(1, True), (2, True), (2, False)]
     assert len(reader.json("covey model versions delays --context prod")) == 2
-    back = reader.json("covey model copy delays@2 --context prod --to staging")
-    assert (back["version"], back["new"]) == (1, False)
+    copied_back = reader.json("covey model copy delays@2 --context prod --to staging")
+    assert (copied_back["version"], copied_back["new"]) == (1, False)
 
     original = reader.json("covey model show delays@1")
     assert {"profile.json", "report.json"} < set(original["files"])

@@ -110,9 +110,9 @@ def test_the_manual_says_unchanged_of_what_python_has_declared(client: covey.Cli
     (tmp_path / "all.yaml").write_text("---\n".join(written))
     command = [find_program(), "apply", "-f", str(tmp_path), "--dry-run", "--output", "json"]
     command += ["--endpoint", f"http://{client.node.endpoint}"]
-    told = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
-    assert {each["name"]: each["change"] for each in told} == {each["name"]: "unchanged" for each in told}
-    assert len(told) == len(PAYMENTS)
+    output = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
+    assert {each["name"]: each["change"] for each in output} == {each["name"]: "unchanged" for each in output}
+    assert len(output) == len(PAYMENTS)
 
 
 def test_several_models_become_one_message() -> None:
@@ -146,9 +146,9 @@ def test_several_models_become_one_message() -> None:
 )
 def test_what_makes_no_sense_is_refused_by_name(wrong: object, named: str) -> None:
     assert callable(wrong)
-    with pytest.raises(covey.InvalidError) as refused:
+    with pytest.raises(covey.InvalidError) as rejected:
         wrong()
-    assert named in refused.value.reason
+    assert named in rejected.value.reason
 
 
 def test_cpu_and_processor_are_the_same_scaling_target() -> None:

@@ -31,10 +31,10 @@ def test_the_debian_package_has_the_program_its_unit_and_settings_that_an_upgrad
     assert "libstdc++6" in reader.type(f"dpkg-deb --field {package} Depends")
     reader.type(f"dpkg-deb --raw-extract {package} root")
     unit = (reader.folder / "root/lib/systemd/system/covey.service").read_text()
-    program, settings = (
+    executable, settings = (
         re.findall(rf"^{key}=(\S+)", unit, re.M)[0] for key in ("ExecStart", "EnvironmentFile")
     )
-    assert covey.__version__ in reader.type(f"root{program} --version")
+    assert covey.__version__ in reader.type(f"root{executable} --version")
     assert (reader.folder / "root/DEBIAN/conffiles").read_text().split() == [settings]
     assert (reader.folder / f"root{settings}").stat().st_mode & 0o007 == 0, "it may hold a token"
 

@@ -32,12 +32,12 @@ def _commands(page: str) -> list[str]:
 
 def _answers(text: str) -> list[dict[str, Any]]:
     """The JSON objects in a text."""
-    answers, decoder, start = [], json.JSONDecoder(), text.find("{")
+    responses, decoder, start = [], json.JSONDecoder(), text.find("{")
     while start >= 0:
-        answer, end = decoder.raw_decode(text, start)
-        answers.append(answer)
+        response, end = decoder.raw_decode(text, start)
+        responses.append(response)
         start = text.find("{", end)
-    return answers
+    return responses
 
 
 def test_every_block_of_the_page_about_python_runs(tmp_path: Path) -> None:
@@ -76,8 +76,8 @@ def test_the_first_prediction_and_the_calls_without_a_client_run_as_they_stand(t
     short, full, models, description, *counts = _answers(run.stdout)
     payments = len((EXAMPLE / "payments.csv").read_text().splitlines()) - 1
     assert counts == [{"stored": payments}] * 2
-    for answer in (short, full):
-        assert answer["predictions"][0] > 0.5, answer
+    for response in (short, full):
+        assert response["predictions"][0] > 0.5, response
     assert models["models"][0]["aliases"] == {"champion": "1"}
     assert "/covey.v1.Serving/Predict" in description["paths"]
 
@@ -91,5 +91,5 @@ def test_every_make_target_of_the_manual_exists() -> None:
 
 
 def test_the_payments_of_the_example_are_those_that_its_script_makes() -> None:
-    made = runpy.run_path(str(EXAMPLE / "make_payments.py"))
-    assert made["text"]() == (EXAMPLE / "payments.csv").read_text()
+    created = runpy.run_path(str(EXAMPLE / "make_payments.py"))
+    assert created["text"]() == (EXAMPLE / "payments.csv").read_text()

@@ -19,18 +19,18 @@ def post(client: covey.Client, path: str, request: object) -> Any:
     """What the answer holds; `None` if it is empty."""
     assert client.node
     url = f"http://{client.node.endpoint}/{path}"
-    asked = urllib.request.Request(url, json.dumps(request).encode(), {"Content-Type": "application/json"})
-    with urllib.request.urlopen(asked, timeout=30) as answer:  # noqa: S310 (the node is ours)
-        return json.loads(answer.read() or b"null")
+    query = urllib.request.Request(url, json.dumps(request).encode(), {"Content-Type": "application/json"})
+    with urllib.request.urlopen(query, timeout=30) as response:  # noqa: S310 (the node is ours)
+        return json.loads(response.read() or b"null")
 
 
 def refusal(client: covey.Client, path: str, request: object) -> tuple[int, dict[str, str]]:
     """The status and what Feast's client makes an exception of."""
-    with pytest.raises(urllib.error.HTTPError) as refused:
+    with pytest.raises(urllib.error.HTTPError) as rejected:
         post(client, path, request)
-    detail = json.loads(json.loads(refused.value.read()))
+    detail = json.loads(json.loads(rejected.value.read()))
     assert detail["module"] == "feast.errors"
-    return refused.value.code, detail
+    return rejected.value.code, detail
 
 
 @pytest.fixture(scope="module")
@@ -72,9 +72,9 @@ def test_vectors_come_column_by_column_with_their_statuses_and_times(rides: cove
     assert post(rides, "write-to-online-store", written) is None
     old = {"rider_id": [1], "fare": ["low"], "event_timestamp": ["2026-03-01"]}
     post(rides, "push", {"push_source_name": "riders", "df": old, "to": "online_and_offline"})
-    wanted = ["rides:fare", "rides:paid", "riders:fare"]
-    asked = {"entities": {"rider_id": [2, 1, 3], "note": ["a", "b", "c"]}, "features": wanted}
-    found = post(rides, "get-online-features", asked | {"full_feature_names": True, "feature_service": None})
+    requested = ["rides:fare", "rides:paid", "riders:fare"]
+    request = {"entities": {"rider_id": [2, 1, 3], "note": ["a", "b", "c"]}, "features": requested}
+    found = post(rides, "get-online-features", request | {"full_feature_names": True, "feature_service": None})
     assert found["metadata"] == {"feature_names": ["rider_id", "rides__fare", "rides__paid", "riders__fare"]}
     key, fare, paid, old_fare = found["results"]
     assert key == {"values": [2, 1, 3], "statuses": ["PRESENT"] * 3, "event_timestamps": [NEVER] * 3}
@@ -85,20 +85,20 @@ def test_vectors_come_column_by_column_with_their_statuses_and_times(rides: cove
     }
     assert (paid["values"], paid["statuses"][0]) == ([None, 1_772_366_400, None], "NULL_VALUE")
     assert old_fare["statuses"] == ["NOT_FOUND", "OUTSIDE_MAX_AGE", "NOT_FOUND"]
-    asked = {"entities": {"rider_id": [1], "hour": [7]}, "feature_service": "rides"}
-    found = post(rides, "get-online-features", asked)
+    request = {"entities": {"rider_id": [1], "hour": [7]}, "feature_service": "rides"}
+    found = post(rides, "get-online-features", request)
     assert found["metadata"]["feature_names"] == ["rider_id", "fare", "hour"]
     assert [vector["values"] for vector in found["results"]] == [[1], [3.0], [7]]
 
 
 def test_a_write_that_is_sent_again_counts_once(rides: covey.Client) -> None:
     # Two equal rides are two rides, however often a client sends them.
-    lately = datetime.now(timezone.utc) - timedelta(minutes=1)
-    frame = {"rider_id": [9, 9], "fare": [5, 5], "event_timestamp": [lately.isoformat()] * 2}
+    recent = datetime.now(timezone.utc) - timedelta(minutes=1)
+    frame = {"rider_id": [9, 9], "fare": [5, 5], "event_timestamp": [recent.isoformat()] * 2}
     for _ in range(3):
         post(rides, "push", {"push_source_name": "rides", "df": frame})
-    asked = {"entities": {"rider_id": [9]}, "features": ["rides:fare_count_90d"]}
-    assert post(rides, "get-online-features", asked)["results"][1]["values"] == [2]
+    request = {"entities": {"rider_id": [9]}, "features": ["rides:fare_count_90d"]}
+    assert post(rides, "get-online-features", request)["results"][1]["values"] == [2]
 
 
 def test_refusals_name_what_is_wrong_and_feasts_exception(rides: covey.Client) -> None:
@@ -180,5 +180,5 @@ def test_refusals_name_what_is_wrong_and_feasts_exception(rides: covey.Client) -
 
 def test_the_probe_answers(rides: covey.Client) -> None:
     assert rides.node
-    with urllib.request.urlopen(f"http://{rides.node.endpoint}/health", timeout=30) as answer:
-        assert answer.status == 200
+    with urllib.request.urlopen(f"http://{rides.node.endpoint}/health", timeout=30) as response:
+        assert response.status == 200

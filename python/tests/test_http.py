@@ -17,24 +17,24 @@ from covey.v1 import features_pb2 as features
 from covey.v1.common_pb2 import Table, TableColumn, Value
 
 
-def _ask(client: covey.Client, path: str, content_type: str = "", body: bytes | None = None) -> bytes:
+def _request(client: covey.Client, path: str, content_type: str = "", body: bytes | None = None) -> bytes:
     assert client.node is not None
     headers = {"Content-Type": content_type} if content_type else {}
     request = urllib.request.Request(f"http://{client.node.endpoint}{path}", body, headers)
-    with urllib.request.urlopen(request, timeout=30) as answer:  # noqa: S310 (the node is ours)
-        return bytes(answer.read())
+    with urllib.request.urlopen(request, timeout=30) as response:  # noqa: S310 (the node is ours)
+        return bytes(response.read())
 
 
 def _both(client: covey.Client, call: str, request: Message, reply: type[Message]) -> tuple[Any, Any]:
     """The answer as JSON, read by protobuf, and as a message."""
     sent = json_format.MessageToJson(request).encode()
-    read = json_format.Parse(_ask(client, call, "application/json", sent), reply())
-    encoded = _ask(client, call, "application/proto", request.SerializeToString())
+    read = json_format.Parse(_request(client, call, "application/json", sent), reply())
+    encoded = _request(client, call, "application/proto", request.SerializeToString())
     return read, reply.FromString(encoded)
 
 
 def test_the_description_of_the_api_is_valid(client: covey.Client) -> None:
-    description = json.loads(_ask(client, "/openapi.json"))
+    description = json.loads(_request(client, "/openapi.json"))
     errors = [str(error) for error in OpenAPIV31SpecValidator(description).iter_errors()]
     assert not errors, errors[:3]
 
@@ -70,16 +70,16 @@ def test_messages_are_those_of_protobufs_own_json(client: covey.Client) -> None:
     read, encoded = _both(client, "/covey.v1.Features/Push", push, features.PushReply)
     assert (read.accepted, len(read.positions)) == (encoded.accepted, len(encoded.positions))
     assert (read.accepted, list(read.refused)) == (2, [])
-    asked = features.GetOnlineFeaturesRequest(service="tills", entities=Table(columns=rows[:1]))
-    asked.consistency.at_least.positions.extend(read.positions)
+    request = features.GetOnlineFeaturesRequest(service="tills", entities=Table(columns=rows[:1]))
+    request.consistency.at_least.positions.extend(read.positions)
     call = "/covey.v1.Features/GetOnlineFeatures"
-    read, encoded = _both(client, call, asked, features.GetOnlineFeaturesReply)
+    read, encoded = _both(client, call, request, features.GetOnlineFeaturesReply)
     assert (read.features, read.statuses) == (encoded.features, encoded.statuses)
     assert read.features.columns[0].values[1].float64_value == 1e200
 
 
 def test_a_refusal_is_an_error_of_http_with_its_reason(client: covey.Client) -> None:
-    with pytest.raises(urllib.error.HTTPError) as refused:
-        _ask(client, "/covey.v1.Features/Push", "application/json", b'{"view": "nothing"}')
-    assert refused.value.code == 404
-    assert json.loads(refused.value.read())["code"] == "not_found"
+    with pytest.raises(urllib.error.HTTPError) as rejected:
+        _request(client, "/covey.v1.Features/Push", "application/json", b'{"view": "nothing"}')
+    assert rejected.value.code == 404
+    assert json.loads(rejected.value.read())["code"] == "not_found"

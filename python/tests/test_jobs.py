@@ -27,8 +27,8 @@ def test_a_script_logs_its_run_and_its_model_with_the_token_of_its_job(reader: R
     reader.environment["PATH"] = f"{environments.kept('job', LIBRARIES).parent}:{reader.environment['PATH']}"
     ports = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
     reader.type(f"covey start {ports} --init jobs --allow-job-commands &")
-    made = reader.type("covey token create root --role admin --expires 1d")
-    reader.environment["COVEY_TOKEN"] = re.findall(r"covey_\S+", made)[0]
+    output = reader.type("covey token create root --role admin --expires 1d")
+    reader.environment["COVEY_TOKEN"] = re.findall(r"covey_\S+", output)[0]
     reader.type("covey auth enable")
     reader.write("train.py", SCRIPT)
     reader.write("job.yaml", block("docs/guides/custom-jobs.md", "yaml", "kind: Job"))

@@ -73,15 +73,15 @@ class Page:
     def __init__(self, reader: Reader, *pages: str) -> None:
         self.reader, self.left = reader, [command for page in pages for command in typed(page)]
 
-    def take(self, beginning: str) -> str:
+    def take(self, prefix: str) -> str:
         """The next command that begins with this."""
-        command = next(each for each in self.left if each.removeprefix("covey ").startswith(beginning))
+        command = next(each for each in self.left if each.removeprefix("covey ").startswith(prefix))
         self.left.remove(command)
         return command
 
-    def type(self, *beginnings: str) -> str:
+    def type(self, *prefixes: str) -> str:
         """Types the next command with each of these beginnings. Returns what the last one prints."""
-        printed = [self.reader.type(self.take(beginning)) for beginning in beginnings]
+        printed = [self.reader.type(self.take(prefix)) for prefix in prefixes]
         return printed[-1]
 
 
@@ -118,8 +118,8 @@ def test_the_tour_and_a_client_of_triton_after_it(reader: Reader) -> None:
     assert "`eu`" in printed["covey namespace set default --home eu --survive zone"]
     assert "dep_delay_mean_3h" in printed["covey predict boosted --row origin=JFK --explain"]
     assert pd.read_parquet(reader.folder / "scores.parquet")["prediction"].between(0, 1).all()
-    asking = block("docs/integrations/triton-kserve.md", "python", "triton")
-    reader.write("ask.py", reader.here(asking) + "print(answer.as_numpy('prediction').shape)")
+    snippet = block("docs/integrations/triton-kserve.md", "python", "triton")
+    reader.write("ask.py", reader.here(snippet) + "print(answer.as_numpy('prediction').shape)")
     assert reader.type(f"{environments.kept('triton', [TRITON])} ask.py") == "(2,)\n"
 
 
@@ -184,8 +184,8 @@ def test_operations_from_three_nodes_to_three_regions_and_back_to_one_node(reade
     page.type("group list", "group show", "group move", "group transfer-leader")
     page.type("rebalance --dry-run", "rebalance", "node decommission", "node remove")
 
-    for number, place in enumerate([("us", "a"), ("us", "b"), ("ap", "a")], 5):
-        join(number, *place)
+    for number, location in enumerate([("us", "a"), ("us", "b"), ("ap", "a")], 5):
+        join(number, *location)
     page.type("replication-factor 5", "replication-factor 3")
     assert "region" in page.type("namespace create", "namespace set", "namespace show")
 

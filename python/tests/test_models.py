@@ -67,17 +67,17 @@ def test_a_model_goes_to_a_served_prediction(
     logged = client.log_model(model, name=name, alias="champion", example=rows)
     assert logged.inputs == list(rows.columns)
     client.apply(covey.Deployment(name=name, model=name, alias="champion"))
-    answers = client.predict(name, rows)
+    responses = client.predict(name, rows)
     expected = model.predict_proba(rows)[:, 1] if hasattr(model, "predict_proba") else model.predict(rows)
     # scikit-learn is served as ONNX, whose sums are in another order.
-    assert np.allclose(answers["prediction"].to_numpy(), expected, rtol=1e-5, atol=1e-6)
-    assert (answers.model, answers.version) == (name, logged.version)
+    assert np.allclose(responses["prediction"].to_numpy(), expected, rtol=1e-5, atol=1e-6)
+    assert (responses.model, responses.version) == (name, logged.version)
 
 
 def test_a_pipeline_that_names_columns_needs_their_types(client: covey.Client) -> None:
-    with pytest.raises(covey.InvalidError, match="channel") as refused:
+    with pytest.raises(covey.InvalidError, match="channel") as rejected:
         client.log_model(mixed().fit(ROWS, FRAUD), name="untyped")
-    assert "example" in refused.value.next_step
+    assert "example" in rejected.value.next_step
 
 
 def test_a_model_trained_on_an_array_answers_an_array(client: covey.Client) -> None:
@@ -85,8 +85,8 @@ def test_a_model_trained_on_an_array_answers_an_array(client: covey.Client) -> N
     model = LogisticRegression().fit(numbers, FRAUD)
     assert client.log_model(model, name="array", alias="champion").inputs == ["x0", "x1"]
     client.apply(covey.Deployment(name="array", model="array", alias="champion"))
-    answers = client.predict("array", numbers)
-    assert np.allclose(answers["prediction"].to_numpy(), model.predict_proba(numbers)[:, 1], atol=1e-5)
+    responses = client.predict("array", numbers)
+    assert np.allclose(responses["prediction"].to_numpy(), model.predict_proba(numbers)[:, 1], atol=1e-5)
     assert client.predict("array", numbers[:0])["prediction"].to_pylist() == []
     with pytest.raises(covey.InvalidError, match="x0, x1"):
         client.predict("array", numbers[:, :1])
@@ -137,26 +137,26 @@ def test_a_training_set_is_built_once_and_comes_as_a_frame(shop: covey.Client) -
 
 
 def test_training_tells_its_progress_and_serves_what_it_made(shop: covey.Client) -> None:
-    told: list[str] = []
+    labels: list[str] = []
     trained = shop.train(
         "returns",
         algorithm="logistic_regression",
         model="returns",
         alias="champion",
-        progress=lambda what, done, total: told.append(what),  # noqa: ARG005 (a function that is told takes all)
+        progress=lambda label, done, total: labels.append(label),  # noqa: ARG005 (a function that is told takes all)
     )
     assert trained.version == 1
     assert trained.metrics["accuracy"] > 0.95
-    assert any(trained.job in what for what in told)
+    assert any(trained.job in label for label in labels)
     shop.apply(
         covey.Deployment(name="returns", model="returns", alias="champion", log_predictions=True),
         covey.Monitor(name="returns", deployment="returns", window="1d"),
     )
     rows = pd.DataFrame({"price": [10.0, 95.0] * 200, "order": [f"o{number}" for number in range(400)]})
-    answers = shop.predict("returns", rows, ids="order", features=True, explain=True)
-    assert answers["prediction"].to_pylist()[0] < 0.5 < answers["prediction"].to_pylist()[1]
-    assert answers["price"].to_pylist() == rows["price"].to_list()
-    assert answers.explanations.columns == ["price", "expected"]
+    responses = shop.predict("returns", rows, ids="order", features=True, explain=True)
+    assert responses["prediction"].to_pylist()[0] < 0.5 < responses["prediction"].to_pylist()[1]
+    assert responses["price"].to_pylist() == rows["price"].to_list()
+    assert responses.explanations.columns == ["price", "expected"]
     drift = shop.drift("returns", flush=True).to_pandas()
     assert drift["rows"].max() == 400
     assert "price" in set(drift["feature"])
@@ -190,8 +190,8 @@ def test_classes_have_their_names_in_answers_and_labels_and_a_report(shop: covey
     assert report.importance["feature"].to_pylist() == ["weight"]
     assert (report.dataset, report.metrics["accuracy"] > 0.9) == ("parcels@1", True)
     shop.apply(covey.Deployment(name="parcels", model="parcels", alias="champion", log_predictions=True))
-    answers = shop.predict("parcels", {"weight": [1.0, 15.0, 29.0]}, ids=["a", "b", "c"])
-    assert answers["label"].to_pylist() == ["small", "medium", "large"]
+    responses = shop.predict("parcels", {"weight": [1.0, 15.0, 29.0]}, ids=["a", "b", "c"])
+    assert responses["label"].to_pylist() == ["small", "medium", "large"]
     # A node writes predictions down some at a time.
     shop.drift("parcels", flush=True)
     assert shop.label("parcels", ["a", "b"], ["small", "large"]).joined == 2
@@ -238,9 +238,9 @@ def test_each_row_names_its_model_where_they_differ(shop: covey.Client) -> None:
     seven = covey.Case(7.0, covey.Member("seven", version=1))
     switch = covey.Switch("price", [seven])
     shop.apply(covey.Deployment(name="switched", model="returns", version=1, switch=switch))
-    answers = shop.predict("switched", {"price": [7.0, 8.0]})
-    assert answers["answered_by"].to_pylist() == ["seven/1", "returns/1"]
-    assert not answers.fallback
+    responses = shop.predict("switched", {"price": [7.0, 8.0]})
+    assert responses["answered_by"].to_pylist() == ["seven/1", "returns/1"]
+    assert not responses.fallback
 
 
 def test_a_training_that_fails_says_why(shop: covey.Client) -> None:
@@ -254,9 +254,9 @@ def test_a_row_that_cannot_be_scored_is_refused_or_gets_its_reason(shop: covey.C
     rows = pd.DataFrame({"price": ["1", "a"]})
     with pytest.raises(covey.InvalidError, match="price"):
         shop.predict("returns", rows)
-    answers = shop.predict("returns", rows, row_by_row=True)
-    assert answers["prediction"].null_count == 2
-    assert all("price" in reason for reason in answers["reason"].to_pylist())
+    responses = shop.predict("returns", rows, row_by_row=True)
+    assert responses["prediction"].null_count == 2
+    assert all("price" in reason for reason in responses["reason"].to_pylist())
 
 
 def test_a_reference_file_is_what_drift_is_judged_by_and_scores_go_into_a_view(

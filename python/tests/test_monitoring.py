@@ -26,16 +26,16 @@ def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder with the programs of both packages. They are unpacked, because installing starts them."""
     if not shutil.which("apt-get"):
         pytest.skip("the packages are Debian's")
-    folder = tmp_path_factory.mktemp("debian")
-    (folder / "lists" / "partial").mkdir(parents=True)
-    apt = f"apt-get -qq -o Dir::State::Lists={folder}/lists -o Dir::Cache={folder} -o APT::Sandbox::User=root"
+    directory = tmp_path_factory.mktemp("debian")
+    (directory / "lists" / "partial").mkdir(parents=True)
+    apt = f"apt-get -qq -o Dir::State::Lists={directory}/lists -o Dir::Cache={directory} -o APT::Sandbox::User=root"
     fetch = f"{apt} update; {apt} download prometheus prometheus-alertmanager"
     unpack = "for package in *.deb; do dpkg -x $package .; done"
-    subprocess.run(["bash", "-c", f"{fetch} && {unpack}"], cwd=folder, check=True)
+    subprocess.run(["bash", "-c", f"{fetch} && {unpack}"], cwd=directory, check=True)
     # No option says where Alertmanager's templates are, so it is made to look below its working directory.
-    manager, templates = folder / "usr/bin/prometheus-alertmanager", b"usr/share/prometheus/alertmanager"
+    manager, templates = directory / "usr/bin/prometheus-alertmanager", b"usr/share/prometheus/alertmanager"
     manager.write_bytes(manager.read_bytes().replace(b"/" + templates, templates + b"/"))
-    return folder / "usr" / "bin"
+    return directory / "usr" / "bin"
 
 
 def test_prometheus_answers_every_query_and_sees_a_node_go(reader: Reader, programs: Path) -> None:
@@ -52,15 +52,15 @@ def test_prometheus_answers_every_query_and_sees_a_node_go(reader: Reader, progr
 
     def query(expression: str) -> str:
         expression = expression.replace("$instance", ".*").replace("$__rate_interval", "1m")
-        asked = shlex.quote(f"query={expression}")
-        return f"curl -s --noproxy '*' {address}/api/v1/query --data-urlencode {asked} || true"
+        parameter = shlex.quote(f"query={expression}")
+        return f"curl -s --noproxy '*' {address}/api/v1/query --data-urlencode {parameter} || true"
 
     reader.until(query("rate(covey_raft_beats_total[5m])"), '"value"')
     panels = json.loads((ROOT / "deploy" / "grafana-dashboard.json").read_text())["panels"]
     expressions = [target["expr"] for panel in panels for target in panel.get("targets", [])]
-    answers = [json.loads(reader.type(query(expression))) for expression in expressions]
-    assert [answer for answer in answers if answer["status"] != "success"] == []
-    assert sum(bool(answer["data"]["result"]) for answer in answers) >= len(answers) / 3
+    responses = [json.loads(reader.type(query(expression))) for expression in expressions]
+    assert [response for response in responses if response["status"] != "success"] == []
+    assert sum(bool(response["data"]["result"]) for response in responses) >= len(responses) / 3
     assert '"value"' not in reader.type(query('ALERTS{alertstate="firing"}'))
     reader.kill(0)
     reader.until(query("ALERTS"), "CoveyNodeDown")

@@ -23,7 +23,7 @@ import covey
 pytestmark = needs_chromium
 
 # Runs before the page: `answers` has what each call was answered, and `step` goes on to the next refresh.
-STEERING = """{
+TEST_HOOKS = """{
   const ask = fetch;
   let [now, timer] = [Date.now(), null];
   Date.now = () => now;
@@ -116,9 +116,9 @@ def replay(cluster: Cluster) -> None:
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     reader = Reader(tmp_path_factory.mktemp("cluster"))
     try:
-        for number, how in enumerate(["--init shown", "--join 127.0.0.1:7400"]):
+        for number, flags in enumerate(["--init shown", "--join 127.0.0.1:7400"]):
             ports = f"--api-listen 127.0.0.1:74{number}0 --peer-listen 127.0.0.1:74{number}1"
-            reader.type(f"covey start --data-dir {number} {ports} {how} &")
+            reader.type(f"covey start --data-dir {number} {ports} {flags} &")
         first, second = (reader.here(f"127.0.0.1:74{number}0") for number in range(2))
         with covey.connect(first, timeout=60) as one, covey.connect(second, timeout=60) as other:
             cluster = Cluster(f"http://{first}/", [one, other])
@@ -136,12 +136,12 @@ class Page:
 
     def __init__(self, browser: Browser, address: str) -> None:
         self.browser, self._address = browser, address
-        browser.call("Page.addScriptToEvaluateOnNewDocument", source=STEERING)
+        browser.call("Page.addScriptToEvaluateOnNewDocument", source=TEST_HOOKS)
 
-    def open(self, section: str, shows: str) -> None:
+    def open(self, section: str, expected_text: str) -> None:
         """Loads the page anew, so that it knows no earlier answers."""
         self.browser.open("about:blank", "")
-        self.browser.open(f"{self._address}#/{section}", shows)
+        self.browser.open(f"{self._address}#/{section}", expected_text)
 
     def step(self) -> float:
         """Lets the page refresh, and returns the seconds that have passed for it."""
@@ -172,10 +172,10 @@ class Page:
         head, *rows = dict(self.each(".card", f"[each.querySelector('h2').textContent, {cells}]"))[title]
         return {row[0].strip(): dict(zip(head, row, strict=True)) for row in rows}
 
-    def point(self, selector: str, place: int = 0) -> None:
+    def point(self, selector: str, index: int = 0) -> None:
         """Moves the pointer to the middle of an element."""
         self.each(selector, "each.closest('.plot').scrollIntoView({ block: 'center' })")
-        box = self.each(selector, "each.getBoundingClientRect().toJSON()")[place]
+        box = self.each(selector, "each.getBoundingClientRect().toJSON()")[index]
         middle = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
         self.browser.call("Input.dispatchMouseEvent", type="mouseMoved", **middle)
 
@@ -188,7 +188,7 @@ def page(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     assert not browser.problems
 
 
-def says(text: str, value: float) -> bool:
+def displays(text: str, value: float) -> bool:
     """Whether a text is this number: a count in full, sizes and minutes rounded, the rest to three digits."""
     digits, _, unit = text.replace(",", "").partition(" ")
     factor = {**SECONDS, **BYTES, "%": 0.01, "": 1}[unit]
@@ -200,7 +200,7 @@ def says(text: str, value: float) -> bool:
 
 
 def assert_says(texts: Mapping[str, str], numbers: Mapping[str, float]) -> None:
-    wrong = {name: (texts[name], value) for name, value in numbers.items() if not says(texts[name], value)}
+    wrong = {name: (texts[name], value) for name, value in numbers.items() if not displays(texts[name], value)}
     assert not wrong
 
 
@@ -254,19 +254,19 @@ def test_each_cell_of_the_heat_map_has_the_colour_and_the_numbers_of_its_window(
     tops, lefts = (sorted({each[axis] for each in cells}) for axis in range(2))
     assert len(cells) == sum(len(report["scores"]) for report in reports)
     assert {has_dot for *_, has_dot in cells} == {True, False}
-    for place, (top, left, opacity, has_dot) in enumerate(cells):
+    for index, (top, left, opacity, has_dot) in enumerate(cells):
         feature, report = features[tops.index(top)], reports[lefts.index(left)]
         (score,) = (each for each in report["scores"] if each["feature"] == feature)
         assert opacity == pytest.approx(min(2 * score.get("js", 0), 1), abs=0.001)
         assert has_dot == score.get("drifted", False)
-        page.point("rect.heat", place)
+        page.point("rect.heat", index)
         text = page.browser.until(f"{feature}, {minute(report['windowStartMicros'])}: ")
-        told = re.search(
+        match = re.search(
             r"Shannon (?P<js>\S+), PSI (?P<psi>\S+), (?P<rows>\S+) rows of version (?P<version>\d)", text
         )
-        assert told
+        assert match
         both = [{**report, **score}]
-        assert_says(told.groupdict(), {name: total(both, name) for name in told.groupdict()})
+        assert_says(match.groupdict(), {name: total(both, name) for name in match.groupdict()})
 
 
 def test_verdicts_alerts_and_quality_are_those_of_the_api(page: Page, cluster: Cluster) -> None:
@@ -308,8 +308,8 @@ def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, c
     seconds = page.step()
     before, now = (counted(each, "deployment", "live") for each in page.answers("Cluster/GetActivity"))
     assert len(now) == 2
-    ever = {f"Latency, {name}": value for name, value in latencies(ranges(now)).items()}
-    assert_says(page.tiles(), {"Requests": total(before, "requests") + 30, "Failed": 0, **ever})
+    cumulative = {f"Latency, {name}": value for name, value in latencies(ranges(now)).items()}
+    assert_says(page.tiles(), {"Requests": total(before, "requests") + 30, "Failed": 0, **cumulative})
     page.browser.until("p99\n")
     assert_says(page.legend("Requests per second"), {"requests": 30 / seconds})
     assert_says(page.legend("Latency"), latencies(ranges(now) - ranges(before)))
@@ -318,8 +318,8 @@ def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, c
     cluster.predict(20)
     seconds = page.step()
     before, now = (counted(each, "deployment", "live") for each in page.answers("Cluster/GetActivity"))
-    rows, lately = page.table("Deployments"), latencies(ranges(now) - ranges(before))
-    assert_says(rows["live"], {"requests per second": 20 / seconds, **lately})
+    rows, recent = page.table("Deployments"), latencies(ranges(now) - ranges(before))
+    assert_says(rows["live"], {"requests per second": 20 / seconds, **recent})
     assert_says(rows["past"], {"requests per second": 0})
 
 
@@ -331,10 +331,10 @@ def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page,
     before, now = (
         counted(each, "call", "covey.v1.Serving/Predict") for each in page.answers("Cluster/GetActivity")[-2:]
     )
-    lately = latencies(ranges(now) - ranges(before))
-    numbers = {"Reachable nodes": 2, "Requests per second": 24 / seconds, "Latency, p99": lately["p99"]}
+    recent = latencies(ranges(now) - ranges(before))
+    numbers = {"Reachable nodes": 2, "Requests per second": 24 / seconds, "Latency, p99": recent["p99"]}
     assert_says(page.tiles(), numbers)
-    assert_says(page.legend("Latency"), lately)
+    assert_says(page.legend("Latency"), recent)
     assert_says(page.table("Deployments")["live"], {"requests per second": 24 / seconds})
     # Some of its calls are made only now and then.
     while len(page.answers("Training/ListJobs")) < 3:

@@ -21,9 +21,9 @@ Answer = Callable[[grpc.ServicerContext], bytes]
 class Server(grpc.GenericRpcHandler):
     """A server of this process that answers every call as it is told, one answer after the other."""
 
-    def __init__(self, *answers: Answer) -> None:
+    def __init__(self, *responses: Answer) -> None:
         self.ids: list[str] = []
-        self._answers = iter(answers)
+        self._answers = iter(responses)
         self._server = grpc.server(ThreadPoolExecutor(2))
         self._server.add_generic_rpc_handlers([self])
         self.endpoint = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
@@ -45,19 +45,19 @@ def fine(_context: grpc.ServicerContext) -> bytes:
 
 
 def refusing(code: grpc.StatusCode, *trailers: tuple[str, str]) -> Answer:
-    def answer(context: grpc.ServicerContext) -> bytes:
+    def response(context: grpc.ServicerContext) -> bytes:
         context.set_trailing_metadata(trailers)
         context.abort(code, "told so")
 
-    return answer
+    return response
 
 
 @pytest.fixture
 def serve() -> Iterator[Callable[..., Server]]:
     servers: list[Server] = []
 
-    def start(*answers: Answer) -> Server:
-        servers.append(Server(*answers))
+    def start(*responses: Answer) -> Server:
+        servers.append(Server(*responses))
         return servers[-1]
 
     yield start
@@ -100,25 +100,25 @@ def test_a_busy_node_is_asked_again(serve: Callable[..., Server], is_async: bool
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_refusal_is_final_and_has_its_reason(serve: Callable[..., Server], is_async: bool) -> None:
     node = serve(refusing(grpc.StatusCode.NOT_FOUND, ("covey-code", "not_found")), fine)
-    with pytest.raises(covey.NotFoundError) as refused:
+    with pytest.raises(covey.NotFoundError) as rejected:
         who_am_i(node, is_async=is_async)
-    assert (refused.value.reason, refused.value.code) == ("told so", "not_found")
-    assert "next: " in str(refused.value)
+    assert (rejected.value.reason, rejected.value.code) == ("told so", "not_found")
+    assert "next: " in str(rejected.value)
     assert len(node.ids) == 1
 
 
 def test_nobody_there_is_told_with_the_endpoint(serve: Callable[..., Server]) -> None:
     server = serve()
     server.stop()
-    begun = time.monotonic()
+    start_time = time.monotonic()
     with pytest.raises(covey.UnavailableError, match=server.endpoint):
         covey.connect(server.endpoint, timeout=60)
-    assert time.monotonic() - begun < 30, "it is told at once"
+    assert time.monotonic() - start_time < 30, "it is told at once"
 
 
 def test_an_older_release_need_not_know_who_asks(serve: Callable[..., Server]) -> None:
-    answer = refusing(grpc.StatusCode.UNIMPLEMENTED)
-    client = covey.connect(serve(answer, answer).endpoint)
+    response = refusing(grpc.StatusCode.UNIMPLEMENTED)
+    client = covey.connect(serve(response, response).endpoint)
     with pytest.raises(covey.UnsupportedError, match="told so"):
         client.drift("fraud")
     client.close()

@@ -44,12 +44,12 @@ def declare(reader: Reader, address: object, *, code: int = 0) -> str:
 
 
 def test_the_page_as_it_stands(reader: Reader) -> None:
-    folder = start(reader) / "payments"
-    (folder / "first.csv").write_text(PAYMENTS)
-    declare(reader, folder)
+    directory = start(reader) / "payments"
+    (directory / "first.csv").write_text(PAYMENTS)
+    declare(reader, directory)
     reader.until("covey source list --output json", '"rows": 2')
     _, listed, newest, days, letters = map(reader.json, commands(PAGE) + commands(SQL_PAGE))
-    assert (listed[0]["refused"], listed[0]["last_unreadable"]) == (2, f"line 5 of {folder}/first.csv")
+    assert (listed[0]["refused"], listed[0]["last_unreadable"]) == (2, f"line 5 of {directory}/first.csv")
     assert newest == [{"card_id": "c1", "amount": 7}]
     assert [list(day.values()) for day in days] == [["2026-01-01", 5], ["2026-01-02", 7]]
     assert [letter["card"] for letter in letters] == ["c2"]
@@ -75,8 +75,8 @@ def test_a_broken_file_holds_up_no_other_and_a_changed_one_adds_what_is_new(read
     reader.write("cards.yaml", "kind: FeatureService\nname: cards\nviews: [{view: card_payments}]")
     reader.type("covey apply -f cards.yaml")
     with covey.connect(reader.environment["COVEY_ENDPOINT"]) as client:
-        asked = {"card_id": ["c1", "c4"], "at": ["2026-01-02T12:00:00Z", "2026-01-03T12:00:00Z"]}
-        sums = client.features("cards", asked, as_of="at")["card_payments__amount_sum_1d"]
+        request = {"card_id": ["c1", "c4"], "at": ["2026-01-02T12:00:00Z", "2026-01-03T12:00:00Z"]}
+        sums = client.features("cards", request, as_of="at")["card_payments__amount_sum_1d"]
         assert sums.to_pylist() == [7, 18]
     reader.type("covey source remove payments")
     assert reader.json("covey source list") == []

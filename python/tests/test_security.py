@@ -25,14 +25,14 @@ def run(*words: str | Path, folder: Path) -> str:
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, str]]:
     """The folder of the certificates and the endpoint of a node that speaks TLS alone."""
-    folder = tmp_path_factory.mktemp("guarded")
-    run("cert", "create-ca", "--cluster", "shop", folder=folder)
-    run("cert", "create-node", "n1", "--host", "127.0.0.1", folder=folder)
-    run("cert", "create-client", "alice", folder=folder)
-    certificates = folder / "covey-certs"
+    directory = tmp_path_factory.mktemp("guarded")
+    run("cert", "create-ca", "--cluster", "shop", folder=directory)
+    run("cert", "create-node", "n1", "--host", "127.0.0.1", folder=directory)
+    run("cert", "create-client", "alice", folder=directory)
+    certificates = directory / "covey-certs"
     options = ["--tls-ca", certificates / "ca.crt", "--tls-cert", certificates / "n1.crt"]
     options += ["--tls-key", certificates / "n1.key"]
-    running = node.run(folder / "node", port=None, stays=False, options=list(map(str, options)))
+    running = node.run(directory / "node", port=None, stays=False, options=list(map(str, options)))
     yield certificates, running.endpoint
     running.stop()
 
@@ -51,8 +51,8 @@ def guard(endpoint: str, roles: dict[str, str], folder: Path) -> dict[str, str]:
     reach = ("--endpoint", f"http://{endpoint}", "--output", "json")
     tokens = {}
     for name, role in {"root": "admin", **roles}.items():
-        told = run("token", "create", name, "--role", role, *reach, folder=folder)
-        tokens[name] = next(word for word in told.replace('"', " ").split() if word.startswith("covey_"))
+        output = run("token", "create", name, "--role", role, *reach, folder=folder)
+        tokens[name] = next(word for word in output.replace('"', " ").split() if word.startswith("covey_"))
     run("auth", "enable", "--token", tokens["root"], *reach, folder=folder)
     return tokens
 
@@ -68,9 +68,9 @@ def test_a_token_may_do_what_its_role_says(tmp_path: Path) -> None:
         )
         open_to_all.push("cards", {"card": "a", "limit": 7}, event_time="2026-01-01")
         tokens = guard(endpoint, {"shop": "service"}, tmp_path)
-        with pytest.raises(covey.UnauthenticatedError) as refused:
+        with pytest.raises(covey.UnauthenticatedError) as rejected:
             covey.connect(endpoint)
-        assert "token" in refused.value.next_step
+        assert "token" in rejected.value.next_step
         with covey.connect(endpoint, token=tokens["shop"]) as service:
             # This role does not see definitions, so the columns go as they are given.
             assert service.features("cards", {"card": ["a"]})["cards__limit"].to_pylist() == [7]
@@ -91,12 +91,12 @@ def test_feasts_clients_see_personal_data_only_with_the_right_to_it(tmp_path: Pa
         tokens = guard(endpoint, {"ann": "scientist", "shop": "service"}, tmp_path)
 
         def read(name: str) -> list[tuple[object, str]]:
-            asked = {"entities": {"rider": [1]}, "features": ["rides:fare", "rides:phone"]}
+            query = {"entities": {"rider": [1]}, "features": ["rides:fare", "rides:phone"]}
             headers = {"Authorization": f"Bearer {tokens[name]}"}
             url = f"http://{endpoint}/get-online-features"
-            request = urllib.request.Request(url, json.dumps(asked).encode(), headers)
-            with urllib.request.urlopen(request, timeout=30) as answer:  # noqa: S310 (the node is ours)
-                results = json.loads(answer.read())["results"][1:]
+            request = urllib.request.Request(url, json.dumps(query).encode(), headers)
+            with urllib.request.urlopen(request, timeout=30) as response:  # noqa: S310 (the node is ours)
+                results = json.loads(response.read())["results"][1:]
             return [(vector["values"][0], vector["statuses"][0]) for vector in results]
 
         assert read("root") == [(2.5, "PRESENT"), ("555", "PRESENT")]
@@ -122,12 +122,12 @@ def test_a_role_or_a_view_that_ends_with_an_underscore_shows_no_personal_data(tm
                 found = client.features("rides", {"rider": [1]})
                 for feature in ("rides___phone", "driver___rides___phone"):
                     assert found[feature].to_pylist() == [seen], feature
-        telling = covey.FeatureService(name="it", views=views, transformations={"n": "length(rides___phone)"})
+        leaking_service = covey.FeatureService(name="it", views=views, transformations={"n": "length(rides___phone)"})
         with (
             covey.connect(open_to_all.node.endpoint, token=tokens["ann"]) as ann,
             pytest.raises(covey.PermissionDeniedError, match="transformation `n`"),
         ):
-            ann.apply(telling)
+            ann.apply(leaking_service)
 
 
 def test_a_training_set_with_pii_is_denied_with_the_names_of_its_columns(tmp_path: Path) -> None:

@@ -50,8 +50,8 @@ def test_a_frame_comes_back_as_it_went_in(store: covey.Client) -> None:
     )
     pushed = store.push("readings", rows)
     assert (pushed.accepted, pushed.present, pushed.refused) == (3, 0, {})
-    wanted = pd.DataFrame({"station": ["c", "b", "a", "nowhere"], "hour": [1, 2, 3, 4], "note": "left out"})
-    found = store.features("weather", wanted, as_of="2026-01-01T12:30:00Z")
+    requested = pd.DataFrame({"station": ["c", "b", "a", "nowhere"], "hour": [1, 2, 3, 4], "note": "left out"})
+    found = store.features("weather", requested, as_of="2026-01-01T12:30:00Z")
     assert found["readings__wind"].to_pylist() == [0.0, None, 1.5, None]
     assert found["readings__gusts"].to_pylist() == [-7, None, 3, None]
     assert found["readings__sky"].to_pylist() == ["cloudy", None, "clear", None]
@@ -66,9 +66,9 @@ def test_a_frame_comes_back_as_it_went_in(store: covey.Client) -> None:
 def test_each_row_may_have_a_moment_of_its_own(store: covey.Client) -> None:
     times = pd.date_range("2026-02-01", periods=3, freq="h", tz="UTC")
     store.push("readings", {"station": ["t"] * 3, "event_time": times, "gusts": [1, 2, 3]})
-    asked = pd.DataFrame({"station": "t", "hour": 0, "at": times + pd.Timedelta("1min")})
-    by_name = store.features("weather", asked, as_of="at")
-    by_value = store.features("weather", asked, as_of=asked["at"])
+    request = pd.DataFrame({"station": "t", "hour": 0, "at": times + pd.Timedelta("1min")})
+    by_name = store.features("weather", request, as_of="at")
+    by_value = store.features("weather", request, as_of=request["at"])
     assert by_name["readings__gusts"].to_pylist() == by_value["readings__gusts"].to_pylist() == [1, 2, 3]
 
 
@@ -146,9 +146,9 @@ def test_refused_rows_are_told_of_by_their_number(store: covey.Client) -> None:
 
 
 def test_columns_that_a_view_does_not_have_are_told_of(store: covey.Client) -> None:
-    with pytest.warns(UserWarning, match="`windy`") as told:
+    with pytest.warns(UserWarning, match="`windy`") as caught:
         store.push("readings", {"station": "a", "event_time": NOON, "windy": 1.0})
-    assert told[0].filename == __file__
+    assert caught[0].filename == __file__
     with pytest.raises(covey.InvalidError, match="event_time"):
         store.push("readings", {"station": "a", "wind": 1.0})
     with warnings.catch_warnings():

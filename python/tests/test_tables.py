@@ -82,10 +82,10 @@ def test_declared_types_are_taken_where_the_values_stay_the_same() -> None:
     ],
 )
 def test_what_are_no_rows_is_refused_by_name(rows: object, named: str) -> None:
-    with pytest.raises(InvalidError) as refused:
+    with pytest.raises(InvalidError) as rejected:
         typed(table_of(rows))
-    assert named in refused.value.reason
-    assert refused.value.next_step
+    assert named in rejected.value.reason
+    assert rejected.value.next_step
 
 
 def test_pages_hold_all_rows_within_their_bounds() -> None:

@@ -47,13 +47,13 @@ def made_rows() -> pa.Table:
     """Values of every type, a seventh of them missing."""
     random = np.random.default_rng(3)
     texts = ["", "a", "Zoë@example.org", "a.b.c", " 12.5", "ÉCOLE", "org", "7"]
-    moments = random.integers(-(10**16), 10**16, ROWS).astype("datetime64[us]")
+    timestamps = random.integers(-(10**16), 10**16, ROWS).astype("datetime64[us]")
     columns = {
         **{name: random.integers(-4, 5, ROWS) for name in "ij"},
         **{name: np.round(random.normal(0, 3, ROWS) * 4) / 4 for name in "xy"},
         **{name: random.choice(texts, ROWS) for name in "st"},
         **{name: random.random(ROWS) < 0.5 for name in "bc"},
-        "m": moments,
+        "m": timestamps,
     }
     return pa.table(
         {name: pa.array(values, mask=random.random(ROWS) < 1 / 7) for name, values in columns.items()}
@@ -65,7 +65,7 @@ def test_every_function_gives_what_duckdb_gives(client: covey.Client, reader: Re
     pq.write_table(rows, reader.folder / "rows.parquet")
     reader.write("expressions.json", json.dumps(EXPRESSIONS))
     reader.write("answer.py", ANSWER)
-    answers = reader.type(f"{environments.kept('duckdb', [DUCKDB])} answer.py").splitlines()
+    responses = reader.type(f"{environments.kept('duckdb', [DUCKDB])} answer.py").splitlines()
     client.apply(
         covey.FeatureService(
             name="calculator",
@@ -84,13 +84,13 @@ def test_every_function_gives_what_duckdb_gives(client: covey.Client, reader: Re
         )
     )
     found = client.features("calculator", rows)
-    for number, (expression, answer) in enumerate(zip(EXPRESSIONS, answers, strict=True)):
-        theirs = [
-            None if isinstance(it, float) and not math.isfinite(it) else it for it in json.loads(answer)
+    for number, (expression, response) in enumerate(zip(EXPRESSIONS, responses, strict=True)):
+        reference = [
+            None if isinstance(it, float) and not math.isfinite(it) else it for it in json.loads(response)
         ]
-        assert any(it is not None for it in theirs), expression
+        assert any(it is not None for it in reference), expression
         # The last bit of a function such as `exp` differs between libraries.
-        near = [pytest.approx(it, rel=1e-15, abs=0) if isinstance(it, float) else it for it in theirs]
+        near = [pytest.approx(it, rel=1e-15, abs=0) if isinstance(it, float) else it for it in reference]
         assert found[f"e{number}"].to_pylist() == near, expression
 
 
@@ -156,8 +156,8 @@ def test_a_training_set_and_a_model_get_the_bits_that_are_read_online(tmp_path: 
             covey.Training(id="first", exclude=inputs, **training),  # type: ignore[arg-type]
             covey.Deployment(name="risk", model="risk", alias="champion"),
         )
-        asked = {"card_id": ["c1", "c1"], "amount": [5.0, 500.0]}
-        low, high = client.predict("risk", asked, as_of="2026-01-03")["prediction"].to_pylist()
+        request = {"card_id": ["c1", "c1"], "amount": [5.0, 500.0]}
+        low, high = client.predict("risk", request, as_of="2026-01-03")["prediction"].to_pylist()
         assert low < 0.5 < high
         unused = [each["feature"] for each in reader.json("covey feature usage --unused")]
         assert unused == ["amount", "fraud"]
@@ -209,7 +209,7 @@ def test_personal_data_does_not_get_out_through_a_transformation(tmp_path: Path,
         ann, root = (covey.connect(client.node.endpoint, token=tokens[name]) for name in ("ann", "root"))
         with ann, root:
             seen = {
-                who: who.features("fraud", payments, as_of="event_time").to_pandas() for who in (ann, root)
+                caller: caller.features("fraud", payments, as_of="event_time").to_pandas() for caller in (ann, root)
             }
             for name, is_shown in [("burst", True), ("unusual", False), ("at_night", False)]:
                 assert (seen[ann][name].count(), seen[root][name].count()) == (3 * is_shown, 3), name

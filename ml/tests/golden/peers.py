@@ -26,15 +26,15 @@ def chance(seeds):
     return (value >> np.uint64(11)).astype(np.float64) / 2.0**53
 
 
-def drawn(rows):
+def random_columns(rows):
     """Four columns, and one of luck."""
     number = np.arange(rows, dtype=np.uint64) << np.uint64(4)
     return [chance(number | np.uint64(column)) for column in range(5)]
 
 
 def ranking():
-    a, b, c, d, luck = drawn(8000)
-    labels = np.minimum(4.0, np.floor(4.0 * a * b + (c > 0.6) + 0.7 * luck))
+    a, b, c, d, noise = random_columns(8000)
+    labels = np.minimum(4.0, np.floor(4.0 * a * b + (c > 0.6) + 0.7 * noise))
     columns, learnt = np.column_stack([a, b, c, d]), 6000
     model = lgb.LGBMRanker(**SETTINGS)
     model.fit(columns[:learnt], labels[:learnt], group=[20] * (learnt // 20))
@@ -44,8 +44,8 @@ def ranking():
 
 
 def classes():
-    a, b, c, d, luck = drawn(8000)
-    labels = np.floor(3.0 * a * b + (c > 0.6) + 0.7 * luck).astype(int)
+    a, b, c, d, noise = random_columns(8000)
+    labels = np.floor(3.0 * a * b + (c > 0.6) + 0.7 * noise).astype(int)
     columns, learnt = np.column_stack([a, b, c, d]), 6000
     model = lgb.LGBMClassifier(**SETTINGS)
     model.fit(columns[:learnt], labels[:learnt])
@@ -54,8 +54,8 @@ def classes():
 
 def calibrated():
     """The Brier scores of overconfident trees, and of what is made of them with the last tenth of the rows."""
-    a, b, c, d, luck = drawn(8000)
-    labels = (2.0 * a * b + 0.4 * (c > 0.6) + 1.2 * luck > 1.2).astype(int)
+    a, b, c, d, noise = random_columns(8000)
+    labels = (2.0 * a * b + 0.4 * (c > 0.6) + 1.2 * noise > 1.2).astype(int)
     columns, learnt, fitted = np.column_stack([a, b, c, d]), 5400, 6000
     model = lgb.LGBMClassifier(**{**SETTINGS, "num_leaves": 63, "n_estimators": 200})
     model.fit(columns[:learnt], labels[:learnt])

@@ -24,8 +24,8 @@ def mapped() -> set[str]:
 def of_system() -> set[str]:
     """Those of the system, and the links to them."""
     own = {path for path in mapped() if not path.startswith((STANDARD, LIBRARIES))}
-    beside = {path for folder in map(os.path.dirname, own) for path in glob.glob(f"{folder}/*.so*")}
-    return own | {path for path in beside if os.path.islink(path) and os.path.realpath(path) in own}
+    siblings = {path for directory in map(os.path.dirname, own) for path in glob.glob(f"{directory}/*.so*")}
+    return own | {path for path in siblings if os.path.islink(path) and os.path.realpath(path) in own}
 
 
 def installed() -> set[str]:
@@ -45,11 +45,11 @@ def main() -> None:
     """Writes the image."""
     with tarfile.open(fileobj=sys.stdout.buffer, mode="w|") as image:
         # Programs name their loader by a path below one of these, which are links on most systems.
-        for folder in ("/lib", "/lib64"):
-            for loader in glob.glob(f"{os.path.realpath(folder)}/ld-*"):
+        for directory in ("/lib", "/lib64"):
+            for loader in glob.glob(f"{os.path.realpath(directory)}/ld-*"):
                 image.add(loader)
-            if os.path.islink(folder):
-                image.add(folder)
+            if os.path.islink(directory):
+                image.add(directory)
         for library in sorted(of_system()):
             image.add(library)
         image.add(os.path.realpath(sys.executable), "usr/bin/python3")

@@ -34,11 +34,11 @@ class Model(services.GRPCInferenceServiceServicer):
         if (wind == ENDS).any():
             print("this wind ends me", flush=True)
             os._exit(3)
-        answer = 3 * wind + np.array([len(text) for text in origin], np.float64)
-        answer[wind == TELLS_ID] = os.getpid()
+        result = 3 * wind + np.array([len(text) for text in origin], np.float64)
+        result[wind == TELLS_ID] = os.getpid()
         response = messages.ModelInferResponse(model_name=request.model_name)
-        response.outputs.add(name="answer", datatype="FP64", shape=[len(answer)])
-        response.raw_output_contents.append(answer.tobytes())
+        response.outputs.add(name="answer", datatype="FP64", shape=[len(result)])
+        response.raw_output_contents.append(result.tobytes())
         return response
 
 

@@ -21,9 +21,9 @@ async def check_grpc(facts: Facts) -> None:
     async with InferenceGRPCClient(facts.address) as client:
         assert await client.is_server_live() and await client.is_server_ready() and await client.is_model_ready("live")
         for as_array in (True, False):
-            answer = await client.infer(request(facts, as_array))
-            output = answer.outputs[0]
-            assert output.name == "prediction" and answer.id == "order-17", answer
+            response = await client.infer(request(facts, as_array))
+            output = response.outputs[0]
+            assert output.name == "prediction" and response.id == "order-17", response
             assert output.as_numpy().tolist() == facts.predictions, as_array
 
 
@@ -33,8 +33,8 @@ async def check_version_2(facts: Facts) -> None:
     assert await client.is_server_live(url) and await client.is_server_ready(url)
     assert await client.is_model_ready(url, "live") and not await client.is_model_ready(url, "nothing")
     for as_array in (True, False):
-        answer = await client.infer(url, request(facts, as_array), model_name="live")
-        assert np.array(answer.outputs[0].data).tolist() == facts.predictions, as_array
+        response = await client.infer(url, request(facts, as_array), model_name="live")
+        assert np.array(response.outputs[0].data).tolist() == facts.predictions, as_array
     await client.close()
 
 
@@ -43,13 +43,13 @@ async def check_version_1(facts: Facts) -> None:
     client, url = InferenceRESTClient(RESTConfig(protocol="v1")), f"http://{facts.address}"
     assert await client.is_server_live(url) and await client.is_model_ready(url, "live")
     for instances in ([[trip] for trip in facts.trips], [{"trip": trip} for trip in facts.trips]):
-        answer = await client.infer(url, {"instances": instances}, model_name="live")
-        assert answer == {"predictions": facts.predictions}, answer
+        response = await client.infer(url, {"instances": instances}, model_name="live")
+        assert response == {"predictions": facts.predictions}, response
     raw = [
         {"trips__wind": wind, "trips__origin": origin} for wind, origin in zip(facts.wind, facts.origin, strict=True)
     ]
-    answer = await client.infer(url, {"instances": raw, "parameters": {"raw": True}}, model_name="live")
-    assert answer == {"predictions": facts.predictions}, answer
+    response = await client.infer(url, {"instances": raw, "parameters": {"raw": True}}, model_name="live")
+    assert response == {"predictions": facts.predictions}, response
     explained = await client.explain(url, "live", {"instances": [[trip] for trip in facts.trips]})
     assert [row["prediction"] for row in explained["explanations"]] == facts.predictions, explained
     for row in explained["explanations"]:

@@ -15,16 +15,16 @@ async def check_grpc(facts: Facts) -> None:
     async with over_grpc.InferenceServerClient(facts.address) as client:
         assert await client.is_server_ready() and await client.is_model_ready("live")
         trip = over_grpc.InferInput("trip", [len(facts.trips), 1], "BYTES").set_data_from_numpy(facts.ids)
-        answer = await client.infer("live", [trip])
-        assert answer.as_numpy("prediction").tolist() == facts.predictions
+        response = await client.infer("live", [trip])
+        assert response.as_numpy("prediction").tolist() == facts.predictions
 
         async def requests() -> AsyncIterator[dict[str, Any]]:
             for model in ["live", "nothing", "live"]:
                 yield {"model_name": model, "inputs": [trip]}
 
-        answers = [answer async for answer in client.stream_infer(requests())]
-        assert [error is None for _, error in answers] == [True, False, True], answers
-        assert answers[2][0].as_numpy("prediction").tolist() == facts.predictions
+        responses = [response async for response in client.stream_infer(requests())]
+        assert [error is None for _, error in responses] == [True, False, True], responses
+        assert responses[2][0].as_numpy("prediction").tolist() == facts.predictions
 
 
 async def check_http(facts: Facts) -> None:
@@ -32,8 +32,8 @@ async def check_http(facts: Facts) -> None:
     async with over_http.InferenceServerClient(facts.address) as client:
         assert await client.is_server_ready() and await client.is_model_ready("live")
         trip = over_http.InferInput("trip", [len(facts.trips), 1], "BYTES").set_data_from_numpy(facts.ids)
-        answer = await client.infer("live", [trip])
-        assert answer.as_numpy("prediction").tolist() == facts.predictions
+        response = await client.infer("live", [trip])
+        assert response.as_numpy("prediction").tolist() == facts.predictions
 
 
 async def main() -> None:

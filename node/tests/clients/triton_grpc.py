@@ -74,8 +74,8 @@ def check_repository(client: triton.InferenceServerClient) -> None:
     config = client.get_model_config("shapes").config
     assert config.max_batch_size == 10_000 and [list(tensor.dims) for tensor in config.input] == [[1], [1]]
     matrix = tensor("input", "FP64", SHAPES)
-    answer = client.infer("shapes", [matrix], model_version="1", priority=1, timeout=10_000_000)
-    check_shapes(*(answer.as_numpy(name) for name in ("prediction", "probabilities", "label")))
+    response = client.infer("shapes", [matrix], model_version="1", priority=1, timeout=10_000_000)
+    check_shapes(*(response.as_numpy(name) for name in ("prediction", "probabilities", "label")))
     columns = [
         tensor("height", "FP32", SHAPES[:, 1:].astype(np.float32)),
         tensor("width", "INT64", SHAPES[:, 0].astype(np.int64)),
@@ -107,36 +107,36 @@ def check_refusals(client: triton.InferenceServerClient, facts: Facts) -> None:
 
 def check_stream(client: triton.InferenceServerClient, facts: Facts) -> None:
     """Answers come in order, and an error does not end the stream."""
-    answers: Queue[Answer] = Queue()
+    responses: Queue[Answer] = Queue()
 
     def take(result: triton.InferResult | None, error: InferenceServerException | None) -> None:
-        answers.put(result or error)
+        responses.put(result or error)
 
     client.start_stream(callback=take)
     one = tensor("trip", "BYTES", facts.ids[:1])
     for number, model in enumerate(["live", "nothing", "live"]):
         client.async_stream_infer(model, [one], request_id=str(number))
-    first, second, third = (answers.get(timeout=30) for _ in range(3))
+    first, second, third = (responses.get(timeout=30) for _ in range(3))
     client.stop_stream()
     assert isinstance(second, InferenceServerException) and "unknown model" in second.message(), second
-    for request_id, answer in [("0", first), ("2", third)]:
-        assert isinstance(answer, triton.InferResult), answer
-        assert answer.get_response().id == request_id
-        assert answer.as_numpy("prediction").tolist() == facts.predictions[:1]
+    for request_id, response in [("0", first), ("2", third)]:
+        assert isinstance(response, triton.InferResult), response
+        assert response.get_response().id == request_id
+        assert response.as_numpy("prediction").tolist() == facts.predictions[:1]
 
 
 def check_callback(client: triton.InferenceServerClient, facts: Facts) -> None:
     """A request that is answered by a callback."""
-    answers: Queue[Answer] = Queue()
+    responses: Queue[Answer] = Queue()
     client.async_infer(
         "live",
         [tensor("trip", "BYTES", facts.ids)],
-        callback=lambda result, error: answers.put(result or error),
+        callback=lambda result, error: responses.put(result or error),
         client_timeout=30,
     )
-    answer = answers.get(timeout=30)
-    assert isinstance(answer, triton.InferResult), answer
-    assert answer.as_numpy("prediction").tolist() == facts.predictions
+    response = responses.get(timeout=30)
+    assert isinstance(response, triton.InferResult), response
+    assert response.as_numpy("prediction").tolist() == facts.predictions
 
 
 def main() -> None:

@@ -43,19 +43,19 @@ def check_features(client: triton.InferenceServerClient, facts: Facts) -> None:
     assert metadata["inputs"] == [{"name": "trip", "datatype": "BYTES", "shape": [-1, 1]}], metadata
     for binary in (True, False):
         outputs = [triton.InferRequestedOutput("prediction", binary_data=binary)]
-        answer = client.infer(
+        response = client.infer(
             "live", [tensor("trip", "BYTES", facts.ids, binary)], outputs=outputs, request_id="order-17"
         )
-        assert answer.as_numpy("prediction").tolist() == facts.predictions
-        assert answer.get_response()["id"] == "order-17"
+        assert response.as_numpy("prediction").tolist() == facts.predictions
+        assert response.get_response()["id"] == "order-17"
     for compression in ("gzip", "deflate"):
-        answer = client.infer(
+        response = client.infer(
             "live",
             [tensor("trip", "BYTES", facts.ids)],
             request_compression_algorithm=compression,
             response_compression_algorithm=compression,
         )
-        assert answer.as_numpy("prediction").tolist() == facts.predictions
+        assert response.as_numpy("prediction").tolist() == facts.predictions
     later = client.async_infer("live", [tensor("trip", "BYTES", facts.ids)])
     assert later.get_result().as_numpy("prediction").tolist() == facts.predictions
 
@@ -68,8 +68,8 @@ def check_repository(client: triton.InferenceServerClient) -> None:
     index = {model["name"]: model["state"] for model in client.get_model_repository_index()}
     assert index == {"live": "READY", "shapes": "READY"}, index
     assert client.get_model_config("shapes")["input"][0] == {"name": "width", "data_type": "TYPE_FP64", "dims": [1]}
-    answer = client.infer("shapes", [tensor("input", "FP64", SHAPES)], model_version="1")
-    check_shapes(*(answer.as_numpy(name) for name in ("prediction", "probabilities", "label")))
+    response = client.infer("shapes", [tensor("input", "FP64", SHAPES)], model_version="1")
+    check_shapes(*(response.as_numpy(name) for name in ("prediction", "probabilities", "label")))
     stats = client.get_inference_statistics("shapes")["model_stats"][0]
     assert stats["inference_stats"]["success"]["count"] >= 1, stats
     client.unload_model("shapes")

@@ -26,7 +26,7 @@ class Constant(mlflow.pyfunc.PythonModel):
         return [0.5] * len(model_input)
 
 
-def place(name):
+def location(name):
     """The path or the name of a model: MLflow 3 has another argument for it."""
     return {"name": name} if RELEASE == "3" else {"artifact_path": name}
 
@@ -40,10 +40,10 @@ def main():
     with mlflow.start_run():
         mlflow.log_metric("auc", 0.75)
         common = {"pip_requirements": []}
-        mlflow.xgboost.log_model(boosted, **place("boosted"), registered_model_name=models["xgboost"], **common)
-        mlflow.lightgbm.log_model(light, **place("light"), registered_model_name=models["lightgbm"], **common)
+        mlflow.xgboost.log_model(boosted, **location("boosted"), registered_model_name=models["xgboost"], **common)
+        mlflow.lightgbm.log_model(light, **location("light"), registered_model_name=models["lightgbm"], **common)
         mlflow.pyfunc.log_model(
-            python_model=Constant(), **place("constant"), registered_model_name=models["python"], **common
+            python_model=Constant(), **location("constant"), registered_model_name=models["python"], **common
         )
     if RELEASE == "3":
         page = Path(__file__).parents[3].joinpath("docs/integrations/mlflow.md").read_text()

@@ -41,9 +41,9 @@ def what_the_importer_sends_is_in_the_cluster_for_everybody() -> None:
     importer.create_model_version(name, f"{run.artifact_uri}//7/old/artifacts/model", run.run_id)
 
     mlflow.set_tracking_uri(NODE)
-    folder = client.get_run(run.run_id).info.artifact_uri
-    assert folder.startswith("mlflow-artifacts:/")
-    assert client.get_model_version(name, "1").source == f"{folder}/model"
+    directory = client.get_run(run.run_id).info.artifact_uri
+    assert directory.startswith("mlflow-artifacts:/")
+    assert client.get_model_version(name, "1").source == f"{directory}/model"
     assert mlflow.artifacts.load_text(f"{client.get_model_version_download_uri(name, '1')}/MLmodel") == "flavors: {}"
 
 

@@ -13,8 +13,8 @@ def names(found):
 
 
 def models_have_notes():
-    made = client.create_registered_model(NAME, tags={"team": "risk"}, description="finds fraud")
-    assert (made.name, made.description, made.tags) == (NAME, "finds fraud", {"team": "risk"})
+    created = client.create_registered_model(NAME, tags={"team": "risk"}, description="finds fraud")
+    assert (created.name, created.description, created.tags) == (NAME, "finds fraud", {"team": "risk"})
     refused(lambda: client.create_registered_model(NAME), "RESOURCE_ALREADY_EXISTS", "already exists")
     client.update_registered_model(NAME, "finds more fraud")
     client.set_registered_model_tag(NAME, "team", "cards")
@@ -66,11 +66,11 @@ def versions_have_stages_and_aliases():
 
 def files_may_be_elsewhere():
     source = "s3://bucket/model"
-    made = client.create_model_version(NAME, source)
-    copied = client.copy_model_version(f"models:/{NAME}/{made.version}", NAME)
-    for version in (made.version, copied.version):
+    created = client.create_model_version(NAME, source)
+    copied = client.copy_model_version(f"models:/{NAME}/{created.version}", NAME)
+    for version in (created.version, copied.version):
         assert client.get_model_version_download_uri(NAME, version) == source
-    assert copied.source == f"models:/{NAME}/{made.version}"
+    assert copied.source == f"models:/{NAME}/{created.version}"
     refused(lambda: client.create_model_version(NAME, "/etc"), "INVALID_PARAMETER_VALUE", "To use a local path")
     refused(lambda: client.get_model_version(NAME, "x"), "INVALID_PARAMETER_VALUE", "must be an integer, got 'x'")
 

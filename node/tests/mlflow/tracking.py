@@ -53,8 +53,8 @@ def repeats_change_nothing(run_id):
 
 
 def keeps_files(run_id):
-    with tempfile.TemporaryDirectory() as folder:
-        large = Path(folder, "large file +1.bin")
+    with tempfile.TemporaryDirectory() as directory:
+        large = Path(directory, "large file +1.bin")
         large.write_bytes(bytes(range(256)) * 20_000)
         client.log_artifact(run_id, large, "data")
         client.log_dict(run_id, {"a": [1, 2]}, "notes/a.json")
@@ -62,9 +62,9 @@ def keeps_files(run_id):
         assert [entry.path for entry in client.list_artifacts(run_id)] == ["data", "empty.txt", "notes"]
         (entry,) = client.list_artifacts(run_id, "data")
         assert (entry.path, entry.file_size) == ("data/large file +1.bin", 5_120_000)
-        back = client.download_artifacts(run_id, "data", folder)
-        assert Path(back, large.name).read_bytes() == large.read_bytes()
-        assert Path(client.download_artifacts(run_id, "empty.txt", folder)).read_bytes() == b""
+        downloaded = client.download_artifacts(run_id, "data", directory)
+        assert Path(downloaded, large.name).read_bytes() == large.read_bytes()
+        assert Path(client.download_artifacts(run_id, "empty.txt", directory)).read_bytes() == b""
     uri = client.get_run(run_id).info.artifact_uri
     assert mlflow.artifacts.load_dict(f"{uri}/notes/a.json") == {"a": [1, 2]}
 

@@ -20,7 +20,7 @@ from .lengths import seconds_of
 
 DEFAULT_ENDPOINT = "http://127.0.0.1:7400"
 DEFAULT_PORT = 7400
-_OF_OTHERS = 0o077
+_GROUP_OTHER_BITS = 0o077
 _SCHEME = re.compile(r"^[a-z]+://")
 
 
@@ -48,16 +48,16 @@ def access(
     timeout: float | str | None = None,
 ) -> Access:
     """Fills in omitted settings with the same precedence as the CLI."""
-    given = endpoint or _variable("COVEY_ENDPOINT")
+    configured = endpoint or _variable("COVEY_ENDPOINT")
     context = context or _variable("COVEY_CONTEXT")
-    named = [given] if isinstance(given, str) else list(given or [])
+    named = [configured] if isinstance(configured, str) else list(configured or [])
     ca = ca or _variable("COVEY_CA")
     secure = ca is not None
     endpoints = [normal(each, is_secure=secure) for each in named]
     known = _context(endpoints, context)
     if not endpoints:
         endpoints = [normal(known.get("endpoint", DEFAULT_ENDPOINT), is_secure=secure)]
-    if _place(known.get("endpoint", "")) not in {_place(each) for each in endpoints}:
+    if _address(known.get("endpoint", "")) not in {_address(each) for each in endpoints}:
         known = {}
     ca = ca or known.get("ca")
     certificate = _pair(cert or _variable("COVEY_CERT"), key or _variable("COVEY_KEY"))
@@ -101,7 +101,7 @@ def normal(endpoint: str, *, is_secure: bool) -> str:
     return f"{parts.scheme}://{host}:{port}"
 
 
-def _place(endpoint: str) -> str:
+def _address(endpoint: str) -> str:
     """Host and port, by which endpoints are compared."""
     return normal(endpoint, is_secure=False).partition("://")[2] if endpoint else ""
 
@@ -139,8 +139,8 @@ def _context(endpoints: list[str], name: str | None) -> dict[str, Any]:
         raise
     contexts: dict[str, dict[str, Any]] = known.get("contexts", {})
     if name is None and endpoints:
-        places = {_place(each) for each in endpoints}
-        return next((each for each in contexts.values() if _place(each["endpoint"]) in places), {})
+        addresses = {_address(each) for each in endpoints}
+        return next((each for each in contexts.values() if _address(each["endpoint"]) in addresses), {})
     name = name or known.get("current")
     if name is None:
         return {}
@@ -155,7 +155,7 @@ def _contexts() -> dict[str, Any]:
     settings = _variable("XDG_CONFIG_HOME") or Path.home() / ".config"
     path = Path(_variable("COVEY_CONTEXTS") or Path(settings) / "covey" / "contexts.json")
     try:
-        if path.stat().st_mode & _OF_OTHERS:
+        if path.stat().st_mode & _GROUP_OTHER_BITS:
             next_step = (
                 f"chmod 600 {path}; if somebody has seen it, make new tokens with `covey token create`"
             )

@@ -79,7 +79,7 @@ def apply(*definitions: Definition, progress: bool | Told = True) -> Plan[list[A
         if type(each) not in _ORDER:
             raise InvalidError(f"`{each!r}` is no definition", "give objects such as covey.Entity(...)")
     ordered = sorted(definitions, key=lambda each: _ORDER.index(type(each)))
-    tell = told(progress)
+    on_progress = told(progress)
     yield from forget()
     done = yield from _namespaces([each for each in ordered if isinstance(each, Namespace)])
     done += yield from _catalog(ordered)
@@ -88,15 +88,15 @@ def apply(*definitions: Definition, progress: bool | Told = True) -> Plan[list[A
             continue
         name = each.id if isinstance(each, Training) else each.name
         try:
-            version = yield from _one(each, tell)
+            version = yield from _apply_one(each, on_progress)
         except Error as error:
-            told_of = f"{type(each).__name__} `{name}`: {error.reason}"
-            raise type(error)(told_of, error.next_step, error.code) from None
+            reason = f"{type(each).__name__} `{name}`: {error.reason}"
+            raise type(error)(reason, error.next_step, error.code) from None
         done.append(Applied(type(each).__name__, name, version))
     return done
 
 
-def _one(each: Definition, tell: Told) -> Plan[int]:
+def _apply_one(each: Definition, on_progress: Told) -> Plan[int]:
     """Applies a non-catalog object and returns its version."""
     match each:
         case Source():
@@ -104,9 +104,9 @@ def _one(each: Definition, tell: Told) -> Plan[int]:
         case Model():
             return (yield from _model(each))
         case Dataset():
-            return (yield from datasets.build(each.wire(), tell))
+            return (yield from datasets.build(each.wire(), on_progress))
         case Training():
-            return (yield from training.submit(each.id, each.wire(), tell)).version
+            return (yield from training.submit(each.id, each.wire(), on_progress)).version
         case Pipeline():
             yield from effects.ask(api.APPLY_PIPELINE, monitoring.ApplyPipelineRequest(pipeline=each.wire()))
         case Deployment():
@@ -123,28 +123,28 @@ def _one(each: Definition, tell: Told) -> Plan[int]:
     return 0
 
 
-def _namespaces(wanted: list[Namespace]) -> Plan[list[Applied]]:
+def _namespaces(desired: list[Namespace]) -> Plan[list[Applied]]:
     """Applies namespaces, which entities may reference, and waits until their groups are created."""
-    for namespace in wanted:
+    for namespace in desired:
         yield from effects.ask(api.PUT_NAMESPACE, namespace.wire())
-    names = {namespace.name for namespace in wanted}
+    names = {namespace.name for namespace in desired}
 
     def are_made() -> Plan[bool]:
         reply = yield from effects.ask(api.LIST_NAMESPACES, cluster.ListNamespacesRequest())
         return names <= {known.name for known in reply.namespaces if known.made}
 
     if names:
-        yield from _until(are_made, "the groups of a namespace are not all made yet")
-    return [Applied("Namespace", namespace.name) for namespace in wanted]
+        yield from _wait_until(are_made, "the groups of a namespace are not all made yet")
+    return [Applied("Namespace", namespace.name) for namespace in desired]
 
 
 def _catalog(ordered: list[Definition]) -> Plan[list[Applied]]:
     """Applies entities, views and services, and waits until the views are active in every group."""
     done = []
     for kind, field in ((Entity, "entities"), (FeatureView, "views"), (FeatureService, "services")):
-        wanted: list[Any] = [each for each in ordered if isinstance(each, kind)]
-        for start in range(0, len(wanted), _OBJECTS_MAX):
-            part = [each.wire() for each in wanted[start : start + _OBJECTS_MAX]]
+        desired: list[Any] = [each for each in ordered if isinstance(each, kind)]
+        for start in range(0, len(desired), _OBJECTS_MAX):
+            part = [each.wire() for each in desired[start : start + _OBJECTS_MAX]]
             reply = yield from effects.ask(api.APPLY_CATALOG, features.ApplyCatalogRequest(**{field: part}))
             versions = [applied.version for applied in reply.applied]
             names = [each.name for each in part]
@@ -158,16 +158,16 @@ def _catalog(ordered: list[Definition]) -> Plan[list[Applied]]:
         return views <= {view.definition.name for view in catalog.views if view.active}
 
     if views:
-        yield from _until(are_active, "not every group knows the views yet")
+        yield from _wait_until(are_active, "not every group knows the views yet")
     return done
 
 
-def _until(is_reached: Callable[[], Plan[bool]], what: str) -> Plan[None]:
+def _wait_until(is_reached: Callable[[], Plan[bool]], reason: str) -> Plan[None]:
     """Polls until the condition holds or the client's timeout expires."""
     until = time.monotonic() + (yield from effects.timeout())
     while not (yield from is_reached()):
         if time.monotonic() > until:
-            raise DeadlineError(what, "apply the same again in a moment")
+            raise DeadlineError(reason, "apply the same again in a moment")
         yield from effects.pause(_PAUSE)
 
 
@@ -175,12 +175,12 @@ def _model(model: Model) -> Plan[int]:
     """Registers a model file. If an identical version exists, only the alias moves."""
     file = yield from _uploaded(Path(model.file))
     known = yield from effects.ask(api.LIST_MODELS, registry.ListModelsRequest())
-    there = next((each for each in known.models if each.name == model.name), None)
-    if there:
+    existing = next((each for each in known.models if each.name == model.name), None)
+    if existing:
         reply = yield from effects.ask(api.LIST_VERSIONS, registry.ListVersionsRequest(model=model.name))
         same = [version.number for version in reply.versions if _is_same(model, file.sha256, version.spec)]
         if same:
-            yield from _point(model, max(same), there.aliases.get(model.alias or "", 0))
+            yield from _point(model, max(same), existing.aliases.get(model.alias or "", 0))
             return max(same)
     reference = (yield from _uploaded(Path(model.reference))) if model.reference else None
     logged = yield from models.register(model.name, file, model.service, model.inputs, reference, model.alias)

@@ -22,7 +22,7 @@ class AsyncConnection:
     def __init__(self, access: Access) -> None:
         self.access = access
         self._node = 0
-        self._kept: dict[str, Any] = {}
+        self._cache: dict[str, Any] = {}
         self._is_closed = False
         secret = retry.credentials(access)
         targets = [retry.target(endpoint) for endpoint in access.endpoints]
@@ -49,19 +49,19 @@ class AsyncConnection:
             try:
                 effect = step(result)
             except StopIteration as done:
-                answer: T = done.value
-                return answer
+                response: T = done.value
+                return response
             try:
-                result, step = await self._do(effect), plan.send
+                result, step = await self._perform(effect), plan.send
             except errors.Error as error:
                 result, step = error, plan.throw
 
-    async def _do(self, effect: object) -> Any:
+    async def _perform(self, effect: object) -> Any:
         match effect:
             case Ask():
-                return await self._ask(effect)
+                return await self._call(effect)
             case AskEach():
-                return await self._ask_each(effect)
+                return await self._call_each(effect)
             case Watch():
                 return await self._watch(effect)
             case Send():
@@ -69,19 +69,19 @@ class AsyncConnection:
             case Pause():
                 return await asyncio.sleep(effect.seconds)
             case Recall():
-                return self._kept
+                return self._cache
             case Timeout():
                 return self.access.timeout
         raise TypeError(f"{effect!r} is no effect")
 
-    async def _ask(self, ask: Ask[T]) -> T:
-        attempts = retry.Attempts(self.access, self._node, ask)
+    async def _call(self, rpc: Ask[T]) -> T:
+        attempts = retry.Attempts(self.access, self._node, rpc)
         while True:
             call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[attempts.node].unary_unary(
-                ask.method.path
+                rpc.method.path
             )
             try:
-                reply = await call(ask.request, timeout=attempts.left(), metadata=attempts.metadata)
+                reply = await call(rpc.request, timeout=attempts.left(), metadata=attempts.metadata)
             except grpc.aio.AioRpcError as error:
                 wait = attempts.pause(error)
                 if wait is None:
@@ -89,15 +89,15 @@ class AsyncConnection:
                 self._node = attempts.node
                 await asyncio.sleep(wait)
             else:
-                return ask.method.read(reply)
+                return rpc.method.read(reply)
 
-    async def _ask_each(self, each: AskEach[T]) -> None:
+    async def _call_each(self, each: AskEach[T]) -> None:
         waiting: deque[asyncio.Task[T]] = deque()
         try:
-            for ask in each.asks:
+            for rpc in each.asks:
                 if len(waiting) == each.in_flight:
                     each.take(await waiting.popleft())
-                waiting.append(asyncio.create_task(self._ask(ask)))
+                waiting.append(asyncio.create_task(self._call(rpc)))
                 # Yield so that this request is sent before the next one is built.
                 await asyncio.sleep(0)
             while waiting:
@@ -111,8 +111,8 @@ class AsyncConnection:
             watch.method.path
         )
         with retry.refusals():
-            answers = call(watch.request, timeout=retry.LONG, metadata=retry.metadata(self.access))
-            async for message in answers:
+            responses = call(watch.request, timeout=retry.LONG, metadata=retry.metadata(self.access))
+            async for message in responses:
                 watch.heard(watch.method.read(message))
 
     async def _send(self, send: Send[T]) -> T:
@@ -120,5 +120,5 @@ class AsyncConnection:
             send.method.path
         )
         with retry.refusals():
-            answer = call(send.messages, timeout=retry.LONG, metadata=retry.metadata(self.access))
-            return send.method.read(await answer)
+            response = call(send.messages, timeout=retry.LONG, metadata=retry.metadata(self.access))
+            return send.method.read(await response)

@@ -32,29 +32,29 @@ T = TypeVar("T")
 
 def _blocking(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[Client, P], T]:
     @functools.wraps(plan)
-    def verb(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def subcommand(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return client._connection.run(plan(*args, **kwargs))  # noqa: SLF001 (becomes a method)
 
-    _describe(verb, plan)
-    return verb
+    _describe(subcommand, plan)
+    return subcommand
 
 
 def _awaited(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[AsyncClient, P], Awaitable[T]]:
     @functools.wraps(plan)
-    async def verb(client: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
+    async def subcommand(client: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await client._connection.run(plan(*args, **kwargs))  # noqa: SLF001 (becomes a method)
 
-    _describe(verb, plan)
-    return verb
+    _describe(subcommand, plan)
+    return subcommand
 
 
-def _describe(verb: Any, plan: Callable[..., object]) -> None:
+def _describe(subcommand: Any, plan: Callable[..., object]) -> None:
     """Sets a method's public signature, with the plan's result as its return type."""
     signature = inspect.signature(plan)
     own = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
-    answer = str(signature.return_annotation).removeprefix("Plan[").removesuffix("]")
-    verb.__signature__ = signature.replace(
-        parameters=[own, *signature.parameters.values()], return_annotation=answer
+    response = str(signature.return_annotation).removeprefix("Plan[").removesuffix("]")
+    subcommand.__signature__ = signature.replace(
+        parameters=[own, *signature.parameters.values()], return_annotation=response
     )
 
 

@@ -23,7 +23,7 @@ class Connection:
     def __init__(self, access: Access) -> None:
         self.access = access
         self._node = 0
-        self._kept: dict[str, Any] = {}
+        self._cache: dict[str, Any] = {}
         self._is_closed = False
         secret = retry.credentials(access)
         targets = [retry.target(endpoint) for endpoint in access.endpoints]
@@ -50,19 +50,19 @@ class Connection:
             try:
                 effect = step(result)
             except StopIteration as done:
-                answer: T = done.value
-                return answer
+                response: T = done.value
+                return response
             try:
-                result, step = self._do(effect), plan.send
+                result, step = self._perform(effect), plan.send
             except errors.Error as error:
                 result, step = error, plan.throw
 
-    def _do(self, effect: object) -> Any:
+    def _perform(self, effect: object) -> Any:
         match effect:
             case Ask():
-                return self._ask(effect)
+                return self._call(effect)
             case AskEach():
-                return self._ask_each(effect)
+                return self._call_each(effect)
             case Watch():
                 return self._watch(effect)
             case Send():
@@ -70,19 +70,19 @@ class Connection:
             case Pause():
                 return time.sleep(effect.seconds)
             case Recall():
-                return self._kept
+                return self._cache
             case Timeout():
                 return self.access.timeout
         raise TypeError(f"{effect!r} is no effect")
 
-    def _ask(self, ask: Ask[T]) -> T:
-        attempts = retry.Attempts(self.access, self._node, ask)
+    def _call(self, rpc: Ask[T]) -> T:
+        attempts = retry.Attempts(self.access, self._node, rpc)
         while True:
             call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[attempts.node].unary_unary(
-                ask.method.path
+                rpc.method.path
             )
             try:
-                reply = call(ask.request, timeout=attempts.left(), metadata=attempts.metadata)
+                reply = call(rpc.request, timeout=attempts.left(), metadata=attempts.metadata)
             except grpc.RpcError as error:
                 wait = attempts.pause(error)
                 if wait is None:
@@ -90,23 +90,23 @@ class Connection:
                 self._node = attempts.node
                 time.sleep(wait)
             else:
-                return ask.method.read(reply)
+                return rpc.method.read(reply)
 
-    def _ask_each(self, each: AskEach[T]) -> None:
-        asks = iter(each.asks)
-        first = list(islice(asks, 2))
+    def _call_each(self, each: AskEach[T]) -> None:
+        rpcs = iter(each.asks)
+        first = list(islice(rpcs, 2))
         if len(first) < 2:
             # One request needs no thread of its own.
-            for ask in first:
-                each.take(self._ask(ask))
+            for rpc in first:
+                each.take(self._call(rpc))
             return
         waiting: deque[Future[T]] = deque()
         with ThreadPoolExecutor(each.in_flight) as threads:
             try:
-                for ask in chain(first, asks):
+                for rpc in chain(first, rpcs):
                     if len(waiting) == each.in_flight:
                         each.take(waiting.popleft().result())
-                    waiting.append(threads.submit(self._ask, ask))
+                    waiting.append(threads.submit(self._call, rpc))
                 while waiting:
                     each.take(waiting.popleft().result())
             finally:

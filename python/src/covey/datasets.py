@@ -50,15 +50,15 @@ def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
         version: The version number, starting at 1.
     """
     manifests = yield from versions(name)
-    wanted = [each for each in manifests if version in (None, each.version)]
-    if not wanted:
-        what = (
+    matching = [each for each in manifests if version in (None, each.version)]
+    if not matching:
+        reason = (
             f"dataset `{name}` does not exist"
             if version is None
             else f"dataset `{name}` has no version {version}"
         )
-        raise NotFoundError(what, "build it with client.apply(covey.Dataset(...))")
-    manifest = max(wanted, key=lambda each: each.version)
+        raise NotFoundError(reason, "build it with client.apply(covey.Dataset(...))")
+    manifest = max(matching, key=lambda each: each.version)
     label = f"dataset `{name}@{manifest.version}`"
     if manifest.personal:
         raise PermissionDeniedError(
@@ -83,13 +83,13 @@ def build(spec: features.DatasetSpec, tell: Told) -> Plan[int]:
         return max(same)
     built: list[features.BuildDatasetProgress] = []
 
-    def heard(progress: features.BuildDatasetProgress) -> None:
+    def on_update(progress: features.BuildDatasetProgress) -> None:
         tell(f"building dataset {spec.name}", progress.rows_done, progress.rows_total)
         if progress.HasField("manifest"):
             built.append(progress)
 
     try:
-        yield from effects.watch(api.BUILD_DATASET, features.BuildDatasetRequest(spec=spec), heard)
+        yield from effects.watch(api.BUILD_DATASET, features.BuildDatasetRequest(spec=spec), on_update)
     finally:
         over(tell)
     if not built:

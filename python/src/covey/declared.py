@@ -46,14 +46,14 @@ class Inputs:
 
     def of(self, table: pa.Table) -> pa.Table:
         """Selects the expected columns of the table, or all columns if none match."""
-        wanted = [name for name in table.column_names if name in self.types]
-        return table.select(wanted) if wanted else table
+        requested = [name for name in table.column_names if name in self.types]
+        return table.select(requested) if requested else table
 
 
 def view_columns(name: str, given: Iterable[str]) -> Plan[dict[str, pa.DataType]]:
     """Returns the columns that a view accepts; empty if its schema is unavailable."""
-    kept = yield from effects.recall()
-    known = kept.get(f"view {name}")
+    cache = yield from effects.recall()
+    known = cache.get(f"view {name}")
     # An unknown column may have been added since the schema was cached.
     if isinstance(known, Inputs) and known.types.keys() >= set(given):
         return known.types
@@ -63,21 +63,21 @@ def view_columns(name: str, given: Iterable[str]) -> Plan[dict[str, pa.DataType]
         return {}
     view = next((each.definition for each in catalog.views if each.definition.name == name), None)
     if view is None:
-        there = ", ".join(f"`{each.definition.name}`" for each in catalog.views) or "none"
-        raise NotFoundError(f"view `{name}` does not exist; known: {there}", "declare it with `Client.apply`")
+        known_names = ", ".join(f"`{each.definition.name}`" for each in catalog.views) or "none"
+        raise NotFoundError(f"view `{name}` does not exist; known: {known_names}", "declare it with `Client.apply`")
     types = _key_types(catalog, {view.entity})
     types |= {column.name: _arrow(column) for column in view.columns}
     types |= {EVENT_TIME: TIMESTAMP, CREATED_TIME: TIMESTAMP}
     if view.event_key:
         types[DELETED] = pa.bool_()
-    kept[f"view {name}"] = Inputs(types)
+    cache[f"view {name}"] = Inputs(types)
     return types
 
 
 def service_inputs(name: str) -> Plan[Inputs]:
     """Returns a feature service's inputs: its views' join keys and its request features."""
-    kept = yield from effects.recall()
-    known = kept.get(f"service {name}")
+    cache = yield from effects.recall()
+    known = cache.get(f"service {name}")
     if isinstance(known, Inputs):
         return known
     try:
@@ -88,7 +88,7 @@ def service_inputs(name: str) -> Plan[Inputs]:
         inputs = Inputs(_service_types(catalog, name))
         if not inputs.types:
             return inputs
-    kept[f"service {name}"] = inputs
+    cache[f"service {name}"] = inputs
     return inputs
 
 
@@ -120,8 +120,8 @@ def _key_types(catalog: features.Catalog, entities: set[str]) -> dict[str, pa.Da
 
 def deployment_inputs(name: str) -> Plan[Inputs]:
     """Returns a deployment's input columns."""
-    kept = yield from effects.recall()
-    known = kept.get(f"deployment {name}")
+    cache = yield from effects.recall()
+    known = cache.get(f"deployment {name}")
     if isinstance(known, Inputs):
         return known
     try:
@@ -129,7 +129,7 @@ def deployment_inputs(name: str) -> Plan[Inputs]:
     except (PermissionDeniedError, NotFoundError):
         # Let the prediction request report the error.
         return Inputs()
-    kept[f"deployment {name}"] = inputs
+    cache[f"deployment {name}"] = inputs
     return inputs
 
 
@@ -140,8 +140,8 @@ def _deployment_inputs(name: str) -> Plan[Inputs]:
     spec = reply.deployments[0].spec
     if spec.ensemble.service:
         return (yield from service_inputs(spec.ensemble.service))
-    which = {"alias": spec.alias} if spec.HasField("alias") else {"number": spec.version}
-    request = registry.GetVersionRequest(model=spec.model, **which)
+    selector = {"alias": spec.alias} if spec.HasField("alias") else {"number": spec.version}
+    request = registry.GetVersionRequest(model=spec.model, **selector)
     version = yield from effects.ask(api.GET_VERSION, request)
     if version.spec.service:
         return (yield from service_inputs(version.spec.service))
@@ -158,6 +158,6 @@ def _signature_types(signature: Iterable[registry.SignatureField]) -> dict[str, 
 
 def forget() -> Plan[None]:
     """Invalidates cached schemas after definitions may have changed."""
-    kept = yield from effects.recall()
-    for name in [name for name, known in kept.items() if isinstance(known, Inputs)]:
-        del kept[name]
+    cache = yield from effects.recall()
+    for name in [name for name, known in cache.items() if isinstance(known, Inputs)]:
+        del cache[name]

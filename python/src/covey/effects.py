@@ -94,8 +94,8 @@ class Timeout:
 
 def ask(method: Method[R], request: Message, *, is_long: bool = False, is_first: bool = False) -> Plan[R]:
     """Sends one request and returns the response."""
-    answer: R = yield Ask(method, encoded(request), is_long, is_first)
-    return answer
+    response: R = yield Ask(method, encoded(request), is_long, is_first)
+    return response
 
 
 def ask_each(
@@ -116,8 +116,8 @@ def watch(method: Method[R], request: Message, heard: Callable[[R], None]) -> Pl
 
 def send(method: Method[R], messages: Iterator[Message]) -> Plan[R]:
     """Sends a stream of messages and returns the response."""
-    answer: R = yield Send(method, (encoded(message) for message in messages))
-    return answer
+    response: R = yield Send(method, (encoded(message) for message in messages))
+    return response
 
 
 def pause(seconds: float) -> Plan[None]:
@@ -127,8 +127,8 @@ def pause(seconds: float) -> Plan[None]:
 
 def recall() -> Plan[dict[str, Any]]:
     """Returns the state that the client keeps between operations."""
-    kept: dict[str, Any] = yield Recall()
-    return kept
+    cache: dict[str, Any] = yield Recall()
+    return cache
 
 
 def timeout() -> Plan[float]:

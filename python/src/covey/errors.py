@@ -64,11 +64,11 @@ class UnsupportedError(Error):
     """The node runs a release that does not support the call."""
 
 
-_LOOK = "see what there is, for instance with `covey status` or the verb's `list`"
+_NOT_FOUND_HINT = "see what there is, for instance with `covey status` or the verb's `list`"
 _KINDS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
     grpc.StatusCode.INVALID_ARGUMENT: (InvalidError, "nothing has changed; correct the value and repeat"),
     grpc.StatusCode.OUT_OF_RANGE: (InvalidError, "nothing has changed; correct the value and repeat"),
-    grpc.StatusCode.NOT_FOUND: (NotFoundError, _LOOK),
+    grpc.StatusCode.NOT_FOUND: (NotFoundError, _NOT_FOUND_HINT),
     grpc.StatusCode.ALREADY_EXISTS: (AlreadyExistsError, "choose another name, or look at what is there"),
     grpc.StatusCode.ABORTED: (ConflictError, "look at what is there and repeat"),
     grpc.StatusCode.FAILED_PRECONDITION: (

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     import polars
 
 # Rows that are printed.
-_SHOWN = 10
+_PREVIEW_ROWS = 10
 
 
 class Frame:
@@ -67,15 +67,15 @@ class Frame:
 
     def _lines(self) -> list[str]:
         """The first rows, in columns of equal width."""
-        rows = self.arrow.slice(0, _SHOWN).to_pylist()
-        shown = [self.columns, *([_text(value) for value in row.values()] for row in rows)]
+        rows = self.arrow.slice(0, _PREVIEW_ROWS).to_pylist()
+        preview = [self.columns, *([_text(value) for value in row.values()] for row in rows)]
         if not self.columns:
             return []
-        widths = [max(map(len, cells)) for cells in zip(*shown, strict=True)]
+        widths = [max(map(len, cells)) for cells in zip(*preview, strict=True)]
         lines = [
-            "  ".join(cell.rjust(width) for cell, width in zip(row, widths, strict=True)) for row in shown
+            "  ".join(cell.rjust(width) for cell, width in zip(row, widths, strict=True)) for row in preview
         ]
-        return [*lines, "..."] if len(self) > _SHOWN else lines
+        return [*lines, "..."] if len(self) > _PREVIEW_ROWS else lines
 
 
 def _text(value: object) -> str:

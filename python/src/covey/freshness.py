@@ -24,8 +24,8 @@ _UNKNOWN = 2**64 - 1
 def consistency(wanted: Consistency) -> Plan[common.Consistency]:
     """Converts a consistency level to its protobuf message."""
     if wanted is None:
-        kept = yield from effects.recall()
-        wanted = kept.get(_POSITIONS) or "local"
+        cache = yield from effects.recall()
+        wanted = cache.get(_POSITIONS) or "local"
     if isinstance(wanted, Mapping):
         positions = [common.LogPosition(group=group, index=index) for group, index in wanted.items()]
         return common.Consistency(at_least=common.Consistency.AtLeast(positions=positions))
@@ -40,8 +40,8 @@ def consistency(wanted: Consistency) -> Plan[common.Consistency]:
 
 def has_written(positions: Mapping[int, int]) -> Plan[None]:
     """Records the log positions of this client's writes."""
-    kept: dict[str, Any] = yield from effects.recall()
-    known = kept.setdefault(_POSITIONS, {})
+    cache: dict[str, Any] = yield from effects.recall()
+    known = cache.setdefault(_POSITIONS, {})
     for group, index in positions.items():
         known[group] = max(index, known.get(group, 0))
 

@@ -56,16 +56,16 @@ class Copying:
     def experiments(self) -> None:
         """Copies all experiments with their runs."""
         for experiment in _all(self._source.search_experiments):
-            there = self._target.get_experiment_by_name(experiment.name)
-            if there is None:
-                made = self._target.create_experiment(experiment.name, tags=experiment.tags)
-                there = self._target.get_experiment(made)
-            self._take_stock(there.experiment_id)
+            existing = self._target.get_experiment_by_name(experiment.name)
+            if existing is None:
+                created = self._target.create_experiment(experiment.name, tags=experiment.tags)
+                existing = self._target.get_experiment(created)
+            self._take_stock(existing.experiment_id)
             # Parent runs start before their children.
             found = _runs(self._source, experiment.experiment_id, order_by=["attributes.start_time ASC"])
             for run in found:
                 if run.info.run_id not in self._copies:
-                    self._run(run, there.experiment_id)
+                    self._run(run, existing.experiment_id)
 
     def _take_stock(self, experiment: str) -> None:
         """Records previously copied runs and deletes incomplete copies."""
@@ -92,8 +92,8 @@ class Copying:
         if run.inputs and run.inputs.dataset_inputs:
             self._target.log_inputs(to, run.inputs.dataset_inputs)
         if self._source.list_artifacts(info.run_id):
-            with tempfile.TemporaryDirectory() as folder:
-                self._target.log_artifacts(to, self._source.download_artifacts(info.run_id, "", folder))
+            with tempfile.TemporaryDirectory() as directory:
+                self._target.log_artifacts(to, self._source.download_artifacts(info.run_id, "", directory))
         if info.end_time:
             self._target.set_terminated(to, info.status, info.end_time)
         self._target.set_tag(to, COMPLETE, "true")
@@ -121,7 +121,7 @@ class Copying:
         _, is_in_run, path = version.source.rpartition(f"/{version.run_id}/artifacts/")
         if run is None or not is_in_run:
             run, path = self._files(version, run), f"{version.name}/{version.version}"
-        made = self._target.create_model_version(
+        created = self._target.create_model_version(
             version.name,
             f"{run.artifact_uri}/{path}",
             run.run_id,
@@ -129,9 +129,9 @@ class Copying:
             description=version.description,
         )
         if version.current_stage not in (None, "None"):
-            self._target.transition_model_version_stage(version.name, made.version, version.current_stage)
+            self._target.transition_model_version_stage(version.name, created.version, version.current_stage)
         self.versions += 1
-        return str(made.version)
+        return str(created.version)
 
     def _files(self, version: Any, run: Any) -> Any:
         """Copies a version's files that belong to no run into the given run or a new one."""
@@ -139,28 +139,28 @@ class Copying:
             name = f"{version.name} {version.version}"
             run = self._target.create_run("0", run_name=name).info
             self._target.set_terminated(run.run_id)
-        place = self._source.get_model_version_download_uri(version.name, version.version)
-        with tempfile.TemporaryDirectory() as folder:
+        uri = self._source.get_model_version_download_uri(version.name, version.version)
+        with tempfile.TemporaryDirectory() as directory:
             files = mlflow.artifacts.download_artifacts(
-                artifact_uri=place, dst_path=folder, tracking_uri=self._source.tracking_uri
+                artifact_uri=uri, dst_path=directory, tracking_uri=self._source.tracking_uri
             )
             self._target.log_artifacts(run.run_id, files, f"{version.name}/{version.version}")
         return run
 
 
-def _all(search: Callable[..., Any], **given: Any) -> Iterator[Any]:
+def _all(search: Callable[..., Any], **kwargs: Any) -> Iterator[Any]:
     """Yields the results of a paginated search."""
     token = None
     while True:
-        page = search(**given, page_token=token)
+        page = search(**kwargs, page_token=token)
         yield from page
         token = page.token
         if not token:
             return
 
 
-def _runs(client: mlflow.MlflowClient, experiment: str, **given: Any) -> Iterator[Any]:
-    return _all(client.search_runs, experiment_ids=[experiment], **given)
+def _runs(client: mlflow.MlflowClient, experiment: str, **kwargs: Any) -> Iterator[Any]:
+    return _all(client.search_runs, experiment_ids=[experiment], **kwargs)
 
 
 def _versions(client: mlflow.MlflowClient, model: str) -> list[Any]:

@@ -105,31 +105,31 @@ def _saved(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Saved:
     )
 
 
-def _of_xgboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _Saved:
+def _save_xgboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _Saved:
     booster = model.get_booster() if hasattr(model, "get_booster") else model
     return _Saved("model.ubj", bytes(booster.save_raw("ubj")), inputs or list(booster.feature_names or ()))
 
 
-def _of_lightgbm(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _Saved:
+def _save_lightgbm(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _Saved:
     booster = getattr(model, "booster_", model)
     return _Saved("model.txt", booster.model_to_string().encode(), inputs)
 
 
-def _of_catboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _Saved:
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / "model.json"
+def _save_catboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _Saved:
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory) / "model.json"
         model.save_model(str(path), format="json")
         return _Saved(path.name, path.read_bytes(), inputs)
 
 
-def _of_sklearn(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Saved:
+def _save_sklearn(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Saved:
     try:
         from skl2onnx import to_onnx
     except ImportError:
         next_step = "pip install skl2onnx, and repeat"
         raise InvalidError("a model of scikit-learn needs the package `skl2onnx`", next_step) from None
     names = inputs or [str(name) for name in getattr(model, "feature_names_in_", ())]
-    names = names or [f"x{place}" for place in range(model.n_features_in_)]
+    names = names or [f"x{index}" for index in range(model.n_features_in_)]
     options = {id(model): {"zipmap": False}} if hasattr(model, "predict_proba") else None
     converted = to_onnx(model, initial_types=_tensors(model, rows, names), options=options)
     return _Saved("model.onnx", converted.SerializeToString(), names)
@@ -161,8 +161,8 @@ def _picks_columns(model: Any) -> bool:
 
 
 _SAVERS: dict[str, Callable[[Any, pa.Table | None, list[str]], _Saved]] = {
-    "xgboost": _of_xgboost,
-    "lightgbm": _of_lightgbm,
-    "catboost": _of_catboost,
-    "sklearn": _of_sklearn,
+    "xgboost": _save_xgboost,
+    "lightgbm": _save_lightgbm,
+    "catboost": _save_catboost,
+    "sklearn": _save_sklearn,
 }

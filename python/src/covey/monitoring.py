@@ -119,19 +119,19 @@ def label(deployment: str, ids: Iterable[object], labels: Iterable[Any]) -> Plan
         ids: The prediction IDs.
         labels: One label per ID: a number, a boolean or a class name.
     """
-    named, told = [str(each) for each in ids], list(labels)
-    classes = (yield from _classes(deployment)) if any(isinstance(each, str) for each in told) else []
-    given = [_number(each, classes) for each in told]
-    if len(named) != len(given):
-        raise InvalidError(f"{len(named)} ids for {len(given)} labels", "give one label for each id")
+    id_strings, raw_labels = [str(each) for each in ids], list(labels)
+    classes = (yield from _classes(deployment)) if any(isinstance(each, str) for each in raw_labels) else []
+    numeric_labels = [_number(each, classes) for each in raw_labels]
+    if len(id_strings) != len(numeric_labels):
+        raise InvalidError(f"{len(id_strings)} ids for {len(numeric_labels)} labels", "give one label for each id")
     replies: list[monitoring.RecordLabelsReply] = []
 
     def requests() -> Iterator[monitoring.RecordLabelsRequest]:
-        for start in range(0, len(named), _LABELS_MAX):
+        for start in range(0, len(id_strings), _LABELS_MAX):
             part = slice(start, start + _LABELS_MAX)
             pairs = [
                 monitoring.Label(id=id_, label=label)
-                for id_, label in zip(named[part], given[part], strict=True)
+                for id_, label in zip(id_strings[part], numeric_labels[part], strict=True)
             ]
             yield monitoring.RecordLabelsRequest(
                 deployment=deployment, labels=pairs, request_id=uuid.uuid4().bytes

@@ -24,7 +24,7 @@ from .errors import Error, InvalidError, UnavailableError
 
 _READY_SECONDS = 60.0
 _PAUSE = 0.05
-_LOG_SHOWN = 2_000
+_LOG_TAIL_CHARS = 2_000
 _PORT = 7400
 # The files that this module adds to the data directory.
 _LOG, _NOTE = "node.log", "node.endpoint"
@@ -76,8 +76,8 @@ class Node:
         """Raises an error if the node has exited unexpectedly."""
         if self._process is not None and self._process.poll() is not None:
             log = self.folder / _LOG
-            told = log.read_text(errors="replace")[-_LOG_SHOWN:].strip()
-            raise Error(f"the node has ended: {told}", f"see {log}")
+            log_tail = log.read_text(errors="replace")[-_LOG_TAIL_CHARS:].strip()
+            raise Error(f"the node has ended: {log_tail}", f"see {log}")
 
     def __repr__(self) -> str:
         return f"Node({self.endpoint}, {str(self.folder)!r})"
@@ -85,17 +85,17 @@ class Node:
 
 def run(folder: Path, *, port: int | None, stays: bool, options: Sequence[str]) -> Node:
     """Starts a directory's node, initializing a single-node cluster if the directory is new."""
-    program = find_program()
+    executable = find_program()
     folder = folder.absolute()
     running = _running(folder)
     if running:
         return running
     if not (folder / "identity.json").exists():
-        _initialise(program, folder)
-    wanted = port or _PORT
-    api = wanted if _is_free(wanted) else _free_port(port)
+        _initialise(executable, folder)
+    requested = port or _PORT
+    api = requested if _is_free(requested) else _free_port(port)
     endpoint = f"127.0.0.1:{api}"
-    command = [program, "start", "--data-dir", str(folder), "--api-listen", endpoint]
+    command = [executable, "start", "--data-dir", str(folder), "--api-listen", endpoint]
     command += ["--peer-listen", f"127.0.0.1:{_free_port(None)}", *options]
     with (folder / _LOG).open("ab") as log:
         process = subprocess.Popen(  # noqa: S603 (own binary)
@@ -119,27 +119,27 @@ def find_program() -> str:
         if not os.access(named, os.X_OK):
             raise InvalidError(f"COVEY_BINARY names `{named}`, which is no program", "correct the variable")
         return str(Path(named).absolute())
-    folders = [
+    directories = [
         sysconfig.get_path("scripts"),
         str(Path(sys.executable).parent),
         str(Path(__file__).parents[4] / "bin"),
     ]
-    found = shutil.which("covey", path=os.pathsep.join(folders)) or shutil.which("covey")
+    found = shutil.which("covey", path=os.pathsep.join(directories)) or shutil.which("covey")
     if not found:
         next_step = "install the wheel for your platform, or name the program with COVEY_BINARY"
         raise InvalidError("the program `covey` is not installed", next_step)
     return found
 
 
-def _initialise(program: str, folder: Path) -> None:
+def _initialise(executable: str, folder: Path) -> None:
     others = {path.name for path in folder.iterdir()} - {"lock", _LOG} if folder.is_dir() else set()
     if others:
         reason = f"`{folder}` has other files, such as `{min(others)}`, and no node"
         raise InvalidError(reason, "name a new folder")
-    command = [program, "init", "--data-dir", str(folder)]
-    made = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 (own binary)
-    if made.returncode:
-        raise Error(f"`{folder}` cannot become a cluster: {made.stderr.strip()}", "name another folder")
+    command = [executable, "init", "--data-dir", str(folder)]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 (own binary)
+    if result.returncode:
+        raise Error(f"`{folder}` cannot become a cluster: {result.stderr.strip()}", "name another folder")
 
 
 def _wait_ready(node: Node) -> None:
@@ -201,9 +201,9 @@ def _is_free(port: int) -> bool:
     return True
 
 
-def _free_port(wanted: int | None) -> int:
-    if wanted:
-        raise InvalidError(f"port {wanted} is in use", "name another one, or none")
+def _free_port(requested: int | None) -> int:
+    if requested:
+        raise InvalidError(f"port {requested} is in use", "name another one, or none")
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])

@@ -16,10 +16,10 @@ def told(wanted: bool | Told) -> Told:
     """Selects the progress callback: the given function, a terminal or notebook display, or a no-op."""
     if callable(wanted):
         return wanted
-    return _line if wanted and (sys.stderr.isatty() or _is_notebook()) else _nobody
+    return _line if wanted and (sys.stderr.isatty() or _is_notebook()) else _ignore
 
 
-def _nobody(_what: str, _done: int, _total: int) -> None:
+def _ignore(_label: str, _done: int, _total: int) -> None:
     pass
 
 
@@ -28,9 +28,9 @@ def _is_notebook() -> bool:
     return bool(shell and "ZMQ" in type(shell.get_ipython()).__name__)
 
 
-def _line(what: str, done: int, total: int) -> None:
+def _line(label: str, done: int, total: int) -> None:
     share = f" {done} of {total}" if total else ""
-    sys.stderr.write(f"\r{what}{share}".ljust(_WIDTH))
+    sys.stderr.write(f"\r{label}{share}".ljust(_WIDTH))
     sys.stderr.flush()
 
 

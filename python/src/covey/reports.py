@@ -58,8 +58,8 @@ def report(model: str, version: int | None = None, *, alias: str | None = None) 
     """
     if (version is None) == (alias is None):
         raise InvalidError("there is a `version` or an `alias` to report on", "give one of them")
-    which: dict[str, Any] = {"alias": alias} if version is None else {"number": version}
-    found = yield from effects.ask(api.GET_REPORT, registry.GetVersionRequest(model=model, **which))
+    selector: dict[str, Any] = {"alias": alias} if version is None else {"number": version}
+    found = yield from effects.ask(api.GET_REPORT, registry.GetVersionRequest(model=model, **selector))
     trained_on = found.trained_on
     return Report(
         model=found.model,

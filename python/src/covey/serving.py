@@ -117,7 +117,7 @@ def predict(
     # The columns of an array are the inputs of the model in their order.
     table = table_of(rows, list(inputs.types) if inputs.raw else ())
 
-    def carried_out(inputs: Inputs) -> Plan[Predictions]:
+    def execute(inputs: Inputs) -> Plan[Predictions]:
         is_raw = inputs.raw if raw is None else raw
         options = _Options(deployment, _ids(ids, table), is_raw, explain, features, row_by_row, fresh)
         own_time = as_of is None and EVENT_TIME in table.column_names and EVENT_TIME not in inputs.types
@@ -130,14 +130,14 @@ def predict(
         # A request must contain at least one row.
         return Predictions(pa.table({_PREDICTION: pa.array([], pa.float64())}), [], pa.table({}))
     try:
-        return (yield from carried_out(inputs))
+        return (yield from execute(inputs))
     except InvalidError:
         # The deployment's model may have changed since its inputs were cached.
         yield from forget()
         renewed = yield from deployment_inputs(deployment)
         if renewed == inputs:
             raise
-    return (yield from carried_out(renewed))
+    return (yield from execute(renewed))
 
 
 def _ids(ids: str | Iterable[object] | None, table: pa.Table) -> pa.ChunkedArray | None:
@@ -156,10 +156,10 @@ def _ids(ids: str | Iterable[object] | None, table: pa.Table) -> pa.ChunkedArray
     return column.cast(pa.string())
 
 
-def _predictions(options: _Options, given: pa.Table, times: Moments) -> Plan[Predictions]:
+def _predictions(options: _Options, input_table: pa.Table, times: Moments) -> Plan[Predictions]:
     def requests() -> Iterator[serving.PredictRequest]:
         start = 0
-        for page in pages(given, _ROWS_EXPLAINED if options.explain else _ROWS_MAX):
+        for page in pages(input_table, _ROWS_EXPLAINED if options.explain else _ROWS_MAX):
             yield options.request(times, start, page)
             start += page.num_rows
 
@@ -184,13 +184,13 @@ def _table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
     if reply.classes and several.shape[1]:
         name = _OTHER_LABEL if _LABEL in reply.outputs else _LABEL
         named[name] = _likeliest(list(reply.outputs), several)
-    for name, answers in zip(reply.outputs, several.T, strict=False):
-        named[name] = pa.array(answers, mask=np.isnan(answers))
+    for name, responses in zip(reply.outputs, several.T, strict=False):
+        named[name] = pa.array(responses, mask=np.isnan(responses))
     if reply.reasons:
         named[_REASON] = pa.array([reason or None for reason in reply.reasons], pa.string())
     if reply.answered:
         models = [f"{each.model}/{each.version}" for each in reply.answered_by]
-        named[_ANSWERED_BY] = pa.array([models[place] for place in reply.answered])
+        named[_ANSWERED_BY] = pa.array([models[index] for index in reply.answered])
     for name, column in zip(scored.column_names, scored.columns, strict=True):
         named[f"given_{name}" if name in named else name] = column
     return pa.table(named)
@@ -199,8 +199,8 @@ def _table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
 def _likeliest(classes: list[str], probabilities: npt.NDArray[np.float64]) -> pa.Array:
     """Returns each row's most probable class name; null for a row without a prediction."""
     has_none = np.isnan(probabilities).any(axis=1)
-    places = np.where(has_none, 0, np.nan_to_num(probabilities).argmax(axis=1))
-    return pa.array(classes, pa.string()).take(pa.array(places, mask=has_none))
+    indices = np.where(has_none, 0, np.nan_to_num(probabilities).argmax(axis=1))
+    return pa.array(classes, pa.string()).take(pa.array(indices, mask=has_none))
 
 
 def _explained(explanations: serving.Explanations) -> pa.Table:
@@ -211,4 +211,4 @@ def _explained(explanations: serving.Explanations) -> pa.Table:
         return pa.table({})
     names = [name if len(margins) == 1 else f"{margin}.{name}" for margin in margins for name in inputs]
     values = np.asarray(explanations.values, dtype=np.float64).reshape(-1, len(names))
-    return pa.table({name: values[:, place] for place, name in enumerate(names)})
+    return pa.table({name: values[:, index] for index, name in enumerate(names)})

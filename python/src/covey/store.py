@@ -88,16 +88,16 @@ def push(
         table = _timed(table, event_time)
     types = yield from view_columns(view, table.column_names)
     others = [name for name in table.column_names if types and name not in types]
-    untold = [name for name in others if name != event_time]
-    if untold:
-        remark(f"view `{view}` has no column {_quoted(untold)}: left out")
+    unreported = [name for name in others if name != event_time]
+    if unreported:
+        remark(f"view `{view}` has no column {_quoted(unreported)}: left out")
     table = typed(table.drop_columns(others), types)
     if EVENT_TIME not in table.column_names:
         next_step = "name it with push(..., event_time=COLUMN), or give one moment for all rows"
         raise InvalidError("the rows have no column `event_time`", next_step)
     if CREATED_TIME in table.column_names:
-        made = pc.coalesce(table.column(CREATED_TIME).cast(TIMESTAMP), table.column(EVENT_TIME))
-        table = table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, made)
+        created_times = pc.coalesce(table.column(CREATED_TIME).cast(TIMESTAMP), table.column(EVENT_TIME))
+        table = table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, created_times)
     if replace:
         return (yield from _replace(view, table))
     copies = None if count_again else _copies(table)
@@ -112,16 +112,16 @@ def push(
 
 def _replace(view: str, table: pa.Table) -> Plan[Pushed]:
     """Loads the rows and switches the view over if all are accepted. An interrupted load expires."""
-    stays = f"view `{view}` keeps the rows that it had"
+    unchanged_note = f"view `{view}` keeps the rows that it had"
     if table.num_rows == 0:
-        raise InvalidError(f"there are no rows; {stays}", "give at least one")
+        raise InvalidError(f"there are no rows; {unchanged_note}", "give at least one")
     load = (yield from effects.ask(api.BEGIN_LOAD, features.BeginLoadRequest(view=view))).load
     tally = _Tally()
     yield from effects.ask_each(api.PUSH, _push_requests(view, table, None, tally, load), tally.take)
-    refusal = tally.refusal()
-    yield from effects.ask(api.END_LOAD, features.EndLoadRequest(view=view, load=load, abandon=bool(refusal)))
-    if refusal:
-        raise InvalidError(f"{refusal}; {stays}", "correct them and push again")
+    rejection = tally.refusal()
+    yield from effects.ask(api.END_LOAD, features.EndLoadRequest(view=view, load=load, abandon=bool(rejection)))
+    if rejection:
+        raise InvalidError(f"{rejection}; {unchanged_note}", "correct them and push again")
     yield from has_written(tally.positions)
     return tally.result(view)
 
@@ -201,7 +201,7 @@ class _Tally:
         self.starts: list[int] = []
         self.positions: dict[int, int] = {}
         self._answered = self._accepted = self._present = 0
-        self._refused: dict[int, str] = {}
+        self._rejected: dict[int, str] = {}
         # For each warning the number of rows, and the first one.
         self._warnings: dict[str, tuple[int, int]] = {}
 
@@ -211,7 +211,7 @@ class _Tally:
         self._answered += 1
         self._accepted += reply.accepted
         self._present += reply.present
-        self._refused |= {start + refused.row: refused.reason for refused in reply.refused}
+        self._rejected |= {start + rejected.row: rejected.reason for rejected in reply.refused}
         for warning in reply.warnings:
             count, first = self._warnings.get(warning.message, (0, start + warning.first_row))
             self._warnings[warning.message] = (count + warning.rows, first)
@@ -219,20 +219,20 @@ class _Tally:
 
     def refusal(self) -> str | None:
         """Describes the rejected rows."""
-        for row, reason in self._refused.items():
-            return f"{len(self._refused)} rows were refused, the first is row {row}: {reason}"
+        for row, reason in self._rejected.items():
+            return f"{len(self._rejected)} rows were refused, the first is row {row}: {reason}"
         return None
 
     def result(self, view: str) -> Pushed:
         """The sum. Refused rows are told of, and if there are no others, that is an error."""
         for message, (count, first) in self._warnings.items():
             remark(f"{message} (rows: {count}, the first is row {first})")
-        if told := self.refusal():
+        if rejection := self.refusal():
             next_step = f"correct them and push again; `covey feature dead-letters {view}` lists them"
             if self._accepted + self._present == 0:
-                raise InvalidError(told, next_step)
-            remark(f"{told}\nnext: {next_step}")
-        return Pushed(self._accepted, self._present, self._refused, self.positions)
+                raise InvalidError(rejection, next_step)
+            remark(f"{rejection}\nnext: {next_step}")
+        return Pushed(self._accepted, self._present, self._rejected, self.positions)
 
 
 def _positions(positions: dict[int, int]) -> list[common.LogPosition]:
@@ -243,7 +243,7 @@ def _codes(reply: features.GetOnlineFeaturesReply, rows: int) -> pa.Table:
     """Returns each value's status. The response omits statuses for features with no missing values."""
     present = np.full(rows, features.FEATURE_STATUS_PRESENT, np.uint8)
     codes = [np.array(each.statuses, np.uint8) if each.statuses else present for each in reply.statuses]
-    return pa.table({str(place): column for place, column in enumerate(codes)})
+    return pa.table({str(index): column for index, column in enumerate(codes)})
 
 
 def features_of(
@@ -272,15 +272,15 @@ def features_of(
 
 
 def _features(
-    service: str, table: pa.Table, as_of: AsOf, wanted: Consistency, inputs: Inputs
+    service: str, table: pa.Table, as_of: AsOf, requested: Consistency, inputs: Inputs
 ) -> Plan[Features]:
     times = moments(as_of, table)
-    fresh = yield from consistency(wanted)
-    given = typed(inputs.of(table), inputs.types)
+    fresh = yield from consistency(requested)
+    input_table = typed(inputs.of(table), inputs.types)
 
     def requests() -> Iterator[features.GetOnlineFeaturesRequest]:
         start = 0
-        for page in pages(given, _ROWS_MAX):
+        for page in pages(input_table, _ROWS_MAX):
             micros = times.page(start, page.num_rows)
             start += page.num_rows
             yield features.GetOnlineFeaturesRequest(
@@ -328,15 +328,15 @@ def nearest(
     """
     if (vector is None) == (entity is None):
         raise InvalidError("nearest to what?", "give a `vector` or an `entity`")
-    given = pa.table({})
+    input_table = pa.table({})
     if entity is not None:
-        given = table_of(entity)
-        given = typed(given, (yield from view_columns(view, given.column_names)))
+        input_table = table_of(entity)
+        input_table = typed(input_table, (yield from view_columns(view, input_table.column_names)))
     request = features.FindNearestRequest(
         view=view,
         column=column,
         vector=vector or (),
-        entity=columns.message(given),
+        entity=columns.message(input_table),
         similarity=f"SIMILARITY_{by.upper()}",
         count=count,
     )

@@ -29,7 +29,7 @@ PAGE_BYTES = 1 << 20
 # The overhead per value after a node has decoded it.
 _VALUE_BYTES = 5
 # Rows per Parquet row group.
-_ROWS_OF_GROUP = 16_384
+_ROW_GROUP_SIZE = 16_384
 
 
 def table_of(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
@@ -39,15 +39,15 @@ def table_of(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
     elif isinstance(rows, pa.RecordBatch):
         table = pa.Table.from_batches([rows])
     elif type(rows).__module__.partition(".")[0] == "pandas" and hasattr(rows, "columns"):
-        table = _of_pandas(rows)
+        table = _from_pandas(rows)
     elif hasattr(rows, "__arrow_c_stream__"):
         table = pa.table(rows)
     elif isinstance(rows, np.ndarray) and names:
-        table = _of_array(rows, names)
+        table = _from_array(rows, names)
     elif isinstance(rows, Mapping):
-        table = _of_mapping(rows)
+        table = _from_mapping(rows)
     elif isinstance(rows, Sequence) and not isinstance(rows, (str, bytes)):
-        table = _of_records(rows)
+        table = _from_records(rows)
     else:
         next_step = "give a data frame, an Arrow table, a mapping of columns or a list of rows"
         raise InvalidError(f"rows cannot be of type {type(rows).__name__}", next_step)
@@ -59,7 +59,7 @@ def table_of(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
     return table
 
 
-def _of_pandas(frame: Any) -> pa.Table:
+def _from_pandas(frame: Any) -> pa.Table:
     named = frame.rename(columns=str)
     try:
         table = pa.Table.from_pandas(named)
@@ -73,14 +73,14 @@ def _of_pandas(frame: Any) -> pa.Table:
     return table.drop_columns(own).replace_schema_metadata(None)
 
 
-def _of_array(rows: npt.NDArray[Any], names: Sequence[str]) -> pa.Table:
+def _from_array(rows: npt.NDArray[Any], names: Sequence[str]) -> pa.Table:
     if rows.ndim != 2 or rows.shape[1] != len(names):
         reason = f"an array of shape {rows.shape} has not the {len(names)} columns {', '.join(names)}"
         raise InvalidError(reason, "give a row for each prediction, with these inputs in this order")
     return pa.table({name: array(name, column) for name, column in zip(names, rows.T, strict=True)})
 
 
-def _of_mapping(columns: Mapping[Any, Any]) -> pa.Table:
+def _from_mapping(columns: Mapping[Any, Any]) -> pa.Table:
     is_single = all(isinstance(values, str) or not hasattr(values, "__len__") for values in columns.values())
     named = {
         str(name): array(str(name), [values] if is_single else values) for name, values in columns.items()
@@ -93,12 +93,12 @@ def _of_mapping(columns: Mapping[Any, Any]) -> pa.Table:
         ) from None
 
 
-def _of_records(rows: Sequence[Any]) -> pa.Table:
+def _from_records(rows: Sequence[Any]) -> pa.Table:
     wrong = next((row for row in rows if not isinstance(row, Mapping)), None)
     if wrong is not None:
         raise InvalidError(f"`{wrong!r}` is no row", 'give rows like {"card": "c1"}')
     names = list(dict.fromkeys(str(name) for row in rows for name in row))
-    return _of_mapping({name: [row.get(name) for row in rows] for name in names} if rows else {})
+    return _from_mapping({name: [row.get(name) for row in rows] for name in names} if rows else {})
 
 
 def array(name: str, values: Any) -> pa.Array:
@@ -119,9 +119,9 @@ def array(name: str, values: Any) -> pa.Array:
 
 def typed(table: pa.Table, types: Types | None = None) -> pa.Table:
     """Casts a table to the API's types, and to the declared types where the values allow it."""
-    wanted = types or {}
+    target = types or {}
     columns = [
-        _declared(_plain(name, column), wanted.get(name))
+        _declared(_plain(name, column), target.get(name))
         for name, column in zip(table.column_names, table.columns, strict=True)
     ]
     return pa.Table.from_arrays(columns, names=table.column_names)
@@ -162,25 +162,25 @@ def _plain(name: str, column: pa.ChunkedArray) -> pa.ChunkedArray:
     raise InvalidError(f"column `{name}` has values of type {kind}, which Covey does not store", next_step)
 
 
-def _declared(column: pa.ChunkedArray, wanted: pa.DataType | None) -> pa.ChunkedArray:
+def _declared(column: pa.ChunkedArray, target: pa.DataType | None) -> pa.ChunkedArray:
     """Casts a column to its declared type if the cast is lossless."""
-    if wanted is None or column.type == wanted or pa.types.is_null(column.type):
+    if target is None or column.type == target or pa.types.is_null(column.type):
         return column
-    if pa.types.is_date(wanted):
+    if pa.types.is_date(target):
         return _dates(column)
-    given = column
-    if pa.types.is_string(column.type) and pa.types.is_timestamp(wanted):
-        given = _zoned(column)
-    elif pa.types.is_nested(wanted) or pa.types.is_nested(column.type):
-        if not (pa.types.is_nested(wanted) and pa.types.is_nested(column.type)):
+    source = column
+    if pa.types.is_string(column.type) and pa.types.is_timestamp(target):
+        source = _zoned(column)
+    elif pa.types.is_nested(target) or pa.types.is_nested(column.type):
+        if not (pa.types.is_nested(target) and pa.types.is_nested(column.type)):
             return column
-    elif not _is_number(column.type, wanted):
+    elif not _is_number(column.type, target):
         # Do not convert between numbers and string keys implicitly: 007 and 7 would collide.
         return column
     elif pa.types.is_timestamp(column.type):
-        given = column.cast(pa.int64())
+        source = column.cast(pa.int64())
     try:
-        return given.cast(wanted)
+        return source.cast(target)
     except pa.ArrowInvalid:
         return column
 
@@ -197,11 +197,11 @@ def _dates(column: pa.ChunkedArray) -> pa.ChunkedArray:
     return days if is_exact else column
 
 
-def _is_number(given: pa.DataType, wanted: pa.DataType) -> bool:
+def _is_number(source: pa.DataType, target: pa.DataType) -> bool:
     """Whether the given type is numeric and its values may fit the wanted type."""
-    if pa.types.is_floating(wanted):
-        return not pa.types.is_string(given)
-    return bool(pa.types.is_integer(wanted) and pa.types.is_floating(given))
+    if pa.types.is_floating(target):
+        return not pa.types.is_string(source)
+    return bool(pa.types.is_integer(target) and pa.types.is_floating(source))
 
 
 def _zoned(texts: pa.ChunkedArray) -> pa.ChunkedArray:
@@ -215,7 +215,7 @@ def _zoned(texts: pa.ChunkedArray) -> pa.ChunkedArray:
 def parquet(table: pa.Table) -> bytes:
     """Encodes a table as a Parquet file that nodes can read in small row groups."""
     out = pa.BufferOutputStream()
-    pq.write_table(table, out, row_group_size=_ROWS_OF_GROUP)
+    pq.write_table(table, out, row_group_size=_ROW_GROUP_SIZE)
     return bytes(out.getvalue())
 
 

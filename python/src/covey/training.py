@@ -87,29 +87,29 @@ def ended(job: str, spec: training.JobSpec, tell: Told) -> Plan[training.Job]:
     for warning in submitted.warnings:
         remark(warning)
     try:
-        done = yield from _followed(submitted, tell)
+        done = yield from _follow(submitted, tell)
     finally:
         over(tell)
     if done.state != training.JOB_STATE_SUCCEEDED:
         is_cancelled = done.state == training.JOB_STATE_CANCELLED
-        what = "was cancelled" if is_cancelled else f"failed: {done.reason}"
-        raise StateError(f"job `{done.id}` {what}", "correct what it names, and repeat")
+        outcome = "was cancelled" if is_cancelled else f"failed: {done.reason}"
+        raise StateError(f"job `{done.id}` {outcome}", "correct what it names, and repeat")
     return done
 
 
-def _followed(job: training.Job, tell: Told) -> Plan[training.Job]:
+def _follow(job: training.Job, on_progress: Told) -> Plan[training.Job]:
     """Waits for a job to end and returns it. The job continues if the queried node becomes unavailable."""
     last, heard_at = job, time.monotonic()
 
-    def heard(job: training.Job) -> None:
+    def on_update(job: training.Job) -> None:
         nonlocal last, heard_at
         last, heard_at = job, time.monotonic()
-        doing = job.progress
-        tell(f"job {job.id}: {doing.stage or 'waiting'}", doing.done, doing.total)
+        progress = job.progress
+        on_progress(f"job {job.id}: {progress.stage or 'waiting'}", progress.done, progress.total)
 
     while last.state not in _ENDED:
         try:
-            yield from effects.watch(api.WATCH_JOB, training.GetJobRequest(id=job.id), heard)
+            yield from effects.watch(api.WATCH_JOB, training.GetJobRequest(id=job.id), on_update)
         except UnavailableError:
             if time.monotonic() - heard_at > _LOST_SECONDS:
                 raise

@@ -22,50 +22,50 @@ def by_onnx(path, inputs):
         texts = any(isinstance(value, str) for value in values)
         column = [value or "" for value in values] if texts else [np.nan if value is None else value for value in values]
         columns[name] = np.array(column, dtype=object if texts else np.float64).reshape(-1, 1)
-    answers = dict(zip([output.name for output in session.get_outputs()], session.run(None, columns)))
-    if "label" in answers:
-        assert (answers["label"] == answers["probabilities"].argmax(axis=1)).all(), "the label is the greatest"
-        return answers["probabilities"]
-    return answers["prediction"]
+    predictions = dict(zip([output.name for output in session.get_outputs()], session.run(None, columns)))
+    if "label" in predictions:
+        assert (predictions["label"] == predictions["probabilities"].argmax(axis=1)).all(), "the label is the greatest"
+        return predictions["probabilities"]
+    return predictions["prediction"]
 
 
 def by_lightgbm(path, inputs, width, margins):
     """The answers of LightGBM, for two classes both probabilities. Its raw scores have to be these, to the last bit."""
     model = lgb.Booster(model_file=path)
-    places = {name: place for place, name in enumerate(model.pandas_categorical[0])}
+    indices = {name: index for index, name in enumerate(model.pandas_categorical[0])}
     columns = [
-        [places.get(value, np.nan) for value in values]
+        [indices.get(value, np.nan) for value in values]
         if any(isinstance(value, str) for value in values)
         else [np.nan if value is None else value for value in values]
         for values in inputs.values()
     ]
     rows = np.column_stack(columns).astype(float)
     assert model.predict(rows, raw_score=True).ravel().tolist() == margins, f"the raw scores of {path.name}"
-    answers = model.predict(rows)
-    return np.column_stack([1.0 - answers, answers]) if answers.ndim == 1 and width == 2 else answers
+    predictions = model.predict(rows)
+    return np.column_stack([1.0 - predictions, predictions]) if predictions.ndim == 1 and width == 2 else predictions
 
 
 def main():
     """Prints how far each model differs, and fails if one does by more than rounding."""
-    folder = Path(sys.argv[1])
-    known = json.loads((folder / "rows.json").read_text())
+    directory = Path(sys.argv[1])
+    known = json.loads((directory / "rows.json").read_text())
     rows = len(next(iter(known["inputs"].values())))
     far = 0
-    for name, wanted in known["answers"].items():
-        wanted = np.array(wanted).reshape(rows, -1)
-        for path in [folder / f"{name}.onnx", folder / f"{name}.txt"]:
+    for name, expected in known["answers"].items():
+        expected = np.array(expected).reshape(rows, -1)
+        for path in [directory / f"{name}.onnx", directory / f"{name}.txt"]:
             if not path.exists():
                 continue
             is_onnx = path.suffix == ".onnx"
             if is_onnx:
-                found = by_onnx(path, known["inputs"])
+                actual = by_onnx(path, known["inputs"])
             else:
-                found = by_lightgbm(path, known["inputs"], wanted.shape[1], known["margins"][name])
-            apart = np.abs(np.asarray(found, dtype=float).reshape(rows, -1) - wanted) / np.maximum(1.0, np.abs(wanted))
+                actual = by_lightgbm(path, known["inputs"], expected.shape[1], known["margins"][name])
+            difference = np.abs(np.asarray(actual, dtype=float).reshape(rows, -1) - expected) / np.maximum(1.0, np.abs(expected))
             # Without a function after the trees, the answers of the model that was trained are its raw scores.
             bound = 1e-6 if is_onnx else 0 if name in ("regression", "quantile", "absolute") else 1e-14
-            far += apart.max() > bound
-            print(f"{path.name}: {wanted.size} answers, at most {apart.max():.1e} apart")
+            far += difference.max() > bound
+            print(f"{path.name}: {expected.size} answers, at most {difference.max():.1e} apart")
     return int(far > 0)
 
 

@@ -19,9 +19,9 @@ def main() -> int:
     """Writes all folders, and says which script failed."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
-    folder = parser.parse_args().folder
+    directory = parser.parse_args().folder
     for name, package in SCRIPTS.items():
-        models = folder / f"{name}-{version(package)}"
+        models = directory / f"{name}-{version(package)}"
         shutil.rmtree(models, ignore_errors=True)
         print(f"training the models of {models.name}", flush=True)
         script = Path(__file__).with_name(f"{name}_models.py")

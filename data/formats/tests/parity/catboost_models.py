@@ -46,7 +46,7 @@ def make_rows(count: int, seed: int) -> pd.DataFrame:
     """Rows with numbers, of which some are missing, and categories: few texts, many texts, whole numbers."""
     random = np.random.default_rng(seed)
     cities = ["Bern", "Zürich", "Łódź", "", "a much longer name of a city than any other city has, to fill 64 bytes"]
-    cities += [f"place {place}" for place in range(30)]
+    cities += [f"place {index}" for index in range(30)]
     rows = pd.DataFrame(
         {
             "height": random.normal(size=count),
@@ -117,8 +117,8 @@ def renamed(old: str, new: str) -> Callable[[CatBoost, Pool], CatBoost]:
     """With another type of CTR of the same arithmetic, which only training on a GPU makes."""
 
     def change(model: CatBoost, _: Pool) -> CatBoost:
-        with TemporaryDirectory() as folder:
-            path = Path(folder) / "model.json"
+        with TemporaryDirectory() as directory:
+            path = Path(directory) / "model.json"
             model.save_model(str(path), format="json")
             path.write_text(path.read_text().replace(old, new))
             return CatBoost().load_model(str(path), format="json")
@@ -216,9 +216,9 @@ def on_borders(rows: pd.DataFrame, model: dict[str, Any], seed: int) -> pd.DataF
         column = rows.columns[feature["flat_feature_index"]]
         at = rows.index[random.random(len(rows)) < 0.4]
         values = random.choice(borders, len(at))
-        beside = np.nextafter(values.astype(np.float32), np.float32(np.inf)).astype(float)
+        adjacent = np.nextafter(values.astype(np.float32), np.float32(np.inf)).astype(float)
         # The last of these is nearer to the border than to the next `f32`, so it counts as the border.
-        choices = np.stack([values, beside, values + (beside - values) * 0.3, np.full(len(at), np.nan)])
+        choices = np.stack([values, adjacent, values + (adjacent - values) * 0.3, np.full(len(at), np.nan)])
         rows.loc[at, column] = choices[random.integers(0, 4, len(at)), np.arange(len(at))]
     for column in [column for column in CATEGORIES if column in rows]:
         at = rows.index[random.random(len(rows)) < 0.1]
@@ -260,15 +260,15 @@ def write(case: Case, folder: Path, seen: Counter[str]) -> None:
     for ctr in saved["features_info"].get("ctrs", []):
         seen.update([ctr["ctr_type"], *(element["combination_element"] for element in ctr["elements"])])
 
-    asked = on_borders(make_rows(60 if case.small else 400, SEED + 1)[case.columns], saved, SEED)
-    pool = Pool(asked, cat_features=categories)
+    test_rows = on_borders(make_rows(60 if case.small else 400, SEED + 1)[case.columns], saved, SEED)
+    pool = Pool(test_rows, cat_features=categories)
     raw = model.predict(pool, prediction_type="RawFormulaVal")
-    columns = [{"name": name, "values": plain(asked[name].tolist())} for name in case.columns]
+    columns = [{"name": name, "values": plain(test_rows[name].tolist())} for name in case.columns]
     content = {
         "loss": case.loss,
         "columns": columns,
-        "raw": [plain(row) for row in raw.reshape(len(asked), -1).tolist()],
-        "answers": [plain(row) for row in answers(model, pool, case.loss).reshape(len(asked), -1).tolist()],
+        "raw": [plain(row) for row in raw.reshape(len(test_rows), -1).tolist()],
+        "answers": [plain(row) for row in answers(model, pool, case.loss).reshape(len(test_rows), -1).tolist()],
     }
     (folder / f"{case.name}.rows.json").write_text(json.dumps(content, ensure_ascii=False) + "\n")
 

@@ -46,7 +46,7 @@ def table(case: Case, random: np.random.Generator, count: int) -> pd.DataFrame:
     """Rows with numbers, of which some are missing, and maybe texts."""
     numbers = np.round(random.normal(size=(count, case.columns)), 3)
     numbers[random.random(numbers.shape) < 0.1] = np.nan
-    rows = pd.DataFrame(numbers, columns=[f"x{place}" for place in range(case.columns)])
+    rows = pd.DataFrame(numbers, columns=[f"x{index}" for index in range(case.columns)])
     if case.categories:
         rows["town"] = pd.Categorical(random.choice(TOWNS, count), categories=TOWNS)
     return rows
@@ -206,11 +206,11 @@ def write(library: Any, case: Case, folder: Path, count: int) -> None:
     model = library.train(case, rows, labels(case, rows, random))
     name = f"{type(library).__name__.lower()}-{case.name}"
     library.save(model, folder / f"{name}.{library.end}")
-    asked = table(case, random, count)
-    values = np.asarray(library.explain(case, model, asked)).reshape(count, -1, asked.shape[1] + 1)
+    test_rows = table(case, random, count)
+    values = np.asarray(library.explain(case, model, test_rows)).reshape(count, -1, test_rows.shape[1] + 1)
     content = {
         "model": f"{name}.{library.end}",
-        "columns": [column(name, asked[name]) for name in asked],
+        "columns": [column(name, test_rows[name]) for name in test_rows],
         "margins": values.shape[1],
         "values": words(values),
     }

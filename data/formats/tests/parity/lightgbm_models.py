@@ -323,7 +323,7 @@ def rows_for(case: Case, text: str, x: Data, rng: np.random.Generator, count: in
             values = [*known[::-1], "unknown", None]
         else:
             values = [*known[::-1], *([] if isinstance(known[0], (bool, np.bool_)) else [99]), None]
-        picked = [values[place] for place in rng.integers(0, len(values), count)]
+        picked = [values[index] for index in rng.integers(0, len(values), count)]
         rows[name] = pd.Categorical(picked, categories=values[:-1], ordered=bool(x[name].cat.ordered))
     return rows
 
@@ -336,7 +336,7 @@ def words(values: np.ndarray) -> str:
 def columns_of(rows: Data) -> list[dict[str, Any]]:
     """The columns as the test reads them."""
     if not isinstance(rows, pd.DataFrame):
-        return [{"name": f"Column_{place}", "numbers": words(column)} for place, column in enumerate(rows.T)]
+        return [{"name": f"Column_{index}", "numbers": words(column)} for index, column in enumerate(rows.T)]
     found = []
     for name in rows.columns:
         values = [None if pd.isna(value) else value for value in rows[name].tolist()]

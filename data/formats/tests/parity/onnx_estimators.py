@@ -79,7 +79,7 @@ from xgboost import XGBClassifier, XGBRegressor
 
 OPSETS = {"": 21, "ai.onnx.ml": 3}
 Predict = Callable[[pd.DataFrame], NDArray[Any]]
-Made = tuple[ModelProto, pd.DataFrame, Predict | None]
+BuiltModel = tuple[ModelProto, pd.DataFrame, Predict | None]
 
 
 @dataclass
@@ -88,7 +88,7 @@ class Case:
 
     name: str
     about: str
-    make: Callable[[], Made]
+    make: Callable[[], BuiltModel]
     small: bool
     # How many digits of an answer have to be right, where not all of them are.
     digits: int | None = None
@@ -113,12 +113,12 @@ def numeric(classes: int, rows: int = 600, width: int = 8) -> tuple[pd.DataFrame
 def own_answers(model: Any) -> Predict:
     """What the library itself answers."""
 
-    def answer(rows: pd.DataFrame) -> NDArray[Any]:
+    def prediction(rows: pd.DataFrame) -> NDArray[Any]:
         if hasattr(model, "predict_proba"):
             return model.predict_proba(rows)
         return np.asarray(model.predict(rows), dtype=np.float64)
 
-    return answer
+    return prediction
 
 
 def on_numbers(
@@ -136,7 +136,7 @@ def on_numbers(
 ) -> None:
     """Adds a model of scikit-learn that is trained on a matrix of numbers."""
 
-    def make() -> Made:
+    def make() -> BuiltModel:
         table, labels = numeric(classes, rows, width)
         table = change(table)
         model.fit(table.to_numpy(), labels)
@@ -151,8 +151,8 @@ def on_numbers(
             options={id(model): chosen} if chosen else None,
             target_opset={"": opset, "ai.onnx.ml": 3 if opset > 14 else 1},
         )
-        answer = own_answers(model)
-        return converted, table, lambda rows: answer(rows.to_numpy())  # type: ignore[arg-type]
+        prediction = own_answers(model)
+        return converted, table, lambda rows: prediction(rows.to_numpy())  # type: ignore[arg-type]
 
     CASES.append(Case(name, str(model).replace("\n", " "), make, small))
 
@@ -177,9 +177,9 @@ def customers(rows: int = 500) -> tuple[pd.DataFrame, NDArray[Any]]:
 def on_customers(name: str, encoder: Any, model: Any, *, small: bool = False, labels: str = "text") -> None:
     """Adds a pipeline that prepares numbers, whole numbers and texts each in its way."""
 
-    def make() -> Made:
+    def make() -> BuiltModel:
         table, score = customers()
-        wanted = {
+        expected = {
             "text": np.where(score > 6.5, "stays", "leaves"),
             "three": np.digitize(score, [5.5, 7.0]),
             "number": score,
@@ -191,13 +191,13 @@ def on_customers(name: str, encoder: Any, model: Any, *, small: bool = False, la
                 ("counts", MinMaxScaler(), ["visits"]),
             ]
         )
-        pipeline = make_pipeline(prepare, model).fit(table, wanted)
+        pipeline = make_pipeline(prepare, model).fit(table, expected)
         kinds = {"f": FloatTensorType, "i": Int64TensorType}
         types = [(column, kinds.get(table[column].dtype.kind, StringTensorType)([None, 1])) for column in table]
         return to_onnx(pipeline, initial_types=types, target_opset=OPSETS), table, own_answers(pipeline)
 
-    about = f"ColumnTransformer with {encoder}, {model}".replace("\n", " ")
-    CASES.append(Case(name, about, make, small))
+    description = f"ColumnTransformer with {encoder}, {model}".replace("\n", " ")
+    CASES.append(Case(name, description, make, small))
 
 
 def with_missing(table: pd.DataFrame) -> pd.DataFrame:
@@ -224,14 +224,14 @@ def boosted(
 ) -> None:
     """Adds a model of LightGBM or XGBoost."""
 
-    def make() -> Made:
+    def make() -> BuiltModel:
         table, labels = numeric(classes)
         table = change(table)
         model.fit(table.to_numpy(), labels, **fit)
         convert = convert_lightgbm if "LGBM" in type(model).__name__ else convert_xgboost
         types = [("X", MlFloat([None, table.shape[1]]))]
-        answer = own_answers(model)
-        return convert(model, initial_types=types, target_opset=15), table, lambda rows: answer(rows.to_numpy())  # type: ignore[arg-type]
+        prediction = own_answers(model)
+        return convert(model, initial_types=types, target_opset=15), table, lambda rows: prediction(rows.to_numpy())  # type: ignore[arg-type]
 
     CASES.append(Case(name, f"{type(model).__name__} {fit or ''}", make, small))
 
@@ -239,18 +239,18 @@ def boosted(
 def network(name: str, layers: list[tuple[str, list[tuple[int, ...]], dict[str, Any]]], *, small: bool = False, width: int = 8) -> None:
     """Adds a neural network of these operators, each with the shapes of its weights, as PyTorch and Keras write them."""
 
-    def make() -> Made:
+    def make() -> BuiltModel:
         random = np.random.default_rng(len(layers))
         value, nodes, weights = "x", [], []
-        for place, (operator, shapes, attributes) in enumerate(layers):
-            names = [f"w{place}_{index}" for index in range(len(shapes))]
+        for position, (operator, shapes, attributes) in enumerate(layers):
+            names = [f"w{position}_{index}" for index in range(len(shapes))]
             for weight, shape in zip(names, shapes):
                 values = random.normal(0, 0.5, shape)
                 # The last weight of a normalisation is a variance.
                 values = np.abs(values) + 0.1 if operator == "BatchNormalization" and weight == names[-1] else values
                 weights.append(numpy_helper.from_array(values.astype(np.float32), weight))
-            nodes.append(helper.make_node(operator, [value, *names], [f"v{place}"], **attributes))
-            value = f"v{place}"
+            nodes.append(helper.make_node(operator, [value, *names], [f"v{position}"], **attributes))
+            value = f"v{position}"
         graph = helper.make_graph(
             nodes,
             "network",
@@ -402,7 +402,7 @@ network(
 def joined_trees(name: str, *, small: bool = False) -> None:
     """Adds a `TreeEnsemble` of version 5, which no converter writes yet: random trees with sets of categories."""
 
-    def make() -> Made:
+    def make() -> BuiltModel:
         random = np.random.default_rng(5)
         depth, trees = 4, 20
         lists: dict[str, list[int]] = {key: [] for key in ("column", "mode", "yes", "no", "yes_leaf", "no_leaf", "missing")}

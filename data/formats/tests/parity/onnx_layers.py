@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 from onnx import TensorProto, helper, numpy_helper
-from onnx_estimators import CASES, Case, Made, numeric
+from onnx_estimators import CASES, Case, BuiltModel, numeric
 
 
 @dataclass
@@ -32,21 +32,21 @@ def whole(*values: int) -> NDArray[np.int64]:
 def layers(name: str, row: tuple[int, ...], *steps: Layer, small: bool = False, opset: int = 20) -> None:
     """Adds a network whose input has rows of this shape."""
 
-    def make() -> Made:
+    def make() -> BuiltModel:
         random = np.random.default_rng(len(name))
         value, nodes, weights = "x", [], []
-        for place, step in enumerate([*steps, layer("Flatten")]):
-            names = ["" if given is None else f"w{place}_{index}" for index, given in enumerate(step.inputs)]
-            for weight, given in zip(names, step.inputs):
-                if given is not None:
-                    values = random.normal(0, 0.5, given).astype(np.float32) if isinstance(given, tuple) else given
+        for position, step in enumerate([*steps, layer("Flatten")]):
+            names = ["" if initializer is None else f"w{position}_{index}" for index, initializer in enumerate(step.inputs)]
+            for weight, initializer in zip(names, step.inputs):
+                if initializer is not None:
+                    values = random.normal(0, 0.5, initializer).astype(np.float32) if isinstance(initializer, tuple) else initializer
                     weights.append(numpy_helper.from_array(values, weight))
-            outputs = [""] * step.output + [f"v{place}"]
+            outputs = [""] * step.output + [f"v{position}"]
             nodes.append(helper.make_node(step.operator, [value, *names], outputs, **step.attributes))
             value = outputs[-1]
-        given_rows = helper.make_tensor_value_info("x", TensorProto.FLOAT, ["rows", *row])
-        answer = helper.make_tensor_value_info(value, TensorProto.FLOAT, ["rows", None])
-        graph = helper.make_graph(nodes, "network", [given_rows], [answer], weights)
+        input_rows = helper.make_tensor_value_info("x", TensorProto.FLOAT, ["rows", *row])
+        prediction = helper.make_tensor_value_info(value, TensorProto.FLOAT, ["rows", None])
+        graph = helper.make_graph(nodes, "network", [input_rows], [prediction], weights)
         model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", opset)], ir_version=9)
         return model, numeric(0, width=int(np.prod(row)))[0], None
 
@@ -61,8 +61,8 @@ def recurrent(name: str, operator: str, output: int, *, sides: int = 1, small: b
         cell = layer(operator, *weights, None, None, None, (sides, 12), output=output, hidden_size=4, **attributes)
     else:
         cell = layer(operator, *weights, output=output, hidden_size=4, **attributes)
-    back = [2, 0, 1, 3] if output == 0 else [1, 0, 2]
-    layers(name, (5, 3), layer("Transpose", perm=[1, 0, 2]), cell, layer("Transpose", perm=back), small=small)
+    permutation = [2, 0, 1, 3] if output == 0 else [1, 0, 2]
+    layers(name, (5, 3), layer("Transpose", perm=[1, 0, 2]), cell, layer("Transpose", perm=permutation), small=small)
 
 
 PICTURE, SERIES = (2, 7, 6), (2, 9)

@@ -59,12 +59,12 @@ def run(session: onnxruntime.InferenceSession, inputs: dict[str, NDArray[Any]]) 
 def ulps(left: NDArray[Any], right: NDArray[Any]) -> int:
     """The largest number of steps of float between two arrays."""
 
-    def place(values: NDArray[Any]) -> NDArray[np.int64]:
+    def index(values: NDArray[Any]) -> NDArray[np.int64]:
         bits = np.asarray(values, np.float32).view(np.int32).astype(np.int64)
         return np.where(bits < 0, -(2**31) - bits, bits)
 
     equal = np.isnan(left) & np.isnan(right)
-    return int(np.where(equal, 0, np.abs(place(left) - place(right))).max(initial=0))
+    return int(np.where(equal, 0, np.abs(index(left) - index(right))).max(initial=0))
 
 
 def numbers(values: NDArray[Any]) -> list[Any]:
@@ -136,14 +136,14 @@ def write(case: Case, folder: Path, rows_wanted: int) -> str:
     for row in range(len(rows)):
         repeated = {name: np.repeat(value[row : row + 1], 4, axis=0) for name, value in inputs.items()}
         first.append(run(session, repeated).values[0])
-    answers = np.stack(first)
+    predictions = np.stack(first)
     trained = own(usual) if own else None
-    spread = ulps(answers, batch.values)
+    spread = ulps(predictions, batch.values)
     described = {
         "model": case.about,
         "inputs": columns(case, rows),
         "names": batch.names,
-        "answers": [numbers(row) for row in answers],
+        "answers": [numbers(row) for row in predictions],
         "own_ulps": spread,
         "digits": case.digits,
         "trained": None if trained is None else [numbers(row) for row in np.asarray(trained).reshape(len(usual), -1)],

@@ -112,26 +112,26 @@ class Trainer:
         file = f"{name}.ubj" if binary and VERSION >= (1, 6) else f"{name}.json"
         case.booster.save_model(str(self.folder / file))
         margins = np.asarray(case.margins, dtype=np.float32).reshape(len(case.columns[0]), -1)
-        answers = np.asarray(case.answers, dtype=np.float32).reshape(margins.shape)
+        predictions = np.asarray(case.answers, dtype=np.float32).reshape(margins.shape)
         content = {
             "model": file,
             "columns": case.columns,
             "width": margins.shape[1],
             "margins": [single(value) for value in margins.ravel()],
-            "answers": [single(value) for value in answers.ravel()],
+            "answers": [single(value) for value in predictions.ravel()],
         }
         (self.folder / f"{name}.case").write_text(json.dumps(content, separators=(",", ":")) + "\n")
         self.count += 1
 
 
-def ask(booster: Any, values: np.ndarray, classes: int, types: Optional[List[str]] = None) -> Case:
+def predict_rows(booster: Any, values: np.ndarray, classes: int, types: Optional[List[str]] = None) -> Case:
     """The answers of `Booster.predict`. For `multi:softmax` the class is a row of zeros with a one."""
     matrix = xgb.DMatrix(values, feature_types=types) if types else xgb.DMatrix(values)
     margins = booster.predict(matrix, output_margin=True)
-    answers = booster.predict(matrix)
-    if answers.ndim < margins.ndim:
-        answers = np.eye(classes)[answers.astype(int)]
-    return Case(booster, [column(values[:, place]) for place in range(values.shape[1])], margins, answers)
+    predictions = booster.predict(matrix)
+    if predictions.ndim < margins.ndim:
+        predictions = np.eye(classes)[predictions.astype(int)]
+    return Case(booster, [column(values[:, index]) for index in range(values.shape[1])], margins, predictions)
 
 
 def native(
@@ -162,7 +162,7 @@ def native(
             settings["num_class"] = classes
         settings.update(parameters)
         booster = xgb.train(settings, matrix, num_boost_round=rounds)
-        return ask(booster, rows(generator, asked, shape[1], missing), classes)
+        return predict_rows(booster, rows(generator, asked, shape[1], missing), classes)
 
     return train
 
@@ -179,7 +179,7 @@ def several_targets(seed: int, asked: int, **parameters: Any) -> Callable[[], Ca
         if parameters.get("objective", "").startswith("binary"):
             target = (target > 0.0).astype(float)
         booster = xgb.train({"max_depth": 4, "nthread": 1, **parameters}, xgb.DMatrix(values, label=target), 12)
-        return ask(booster, rows(generator, asked, 5, 0.05), 0)
+        return predict_rows(booster, rows(generator, asked, 5, 0.05), 0)
 
     return train
 
@@ -190,9 +190,9 @@ def coded(seed: int, asked: int, categories: int, **parameters: Any) -> Callable
     def train() -> Case:
         generator = np.random.RandomState(seed)
 
-        def table(count: int, most: int) -> np.ndarray:
+        def table(count: int, maximum: int) -> np.ndarray:
             values = rows(generator, count, 3, 0.05)
-            codes = generator.randint(0, most, size=(count, 2)).astype(float)
+            codes = generator.randint(0, maximum, size=(count, 2)).astype(float)
             codes[generator.uniform(size=codes.shape) < 0.05] = np.nan
             return np.concatenate([values, codes], axis=1)
 
@@ -204,9 +204,9 @@ def coded(seed: int, asked: int, categories: int, **parameters: Any) -> Callable
         if VERSION < (2, 0):
             settings["tree_method"] = "approx"
         booster = xgb.train(settings, matrix, num_boost_round=12)
-        asked_rows = table(asked, categories + 5)
-        matrix = xgb.DMatrix(asked_rows, feature_types=types, enable_categorical=True)
-        columns = [column(asked_rows[:, place]) for place in range(5)]
+        test_rows = table(asked, categories + 5)
+        matrix = xgb.DMatrix(test_rows, feature_types=types, enable_categorical=True)
+        columns = [column(test_rows[:, index]) for index in range(5)]
         return Case(booster, columns, booster.predict(matrix, output_margin=True), booster.predict(matrix))
 
     return train
@@ -232,7 +232,7 @@ def named(seed: int, asked: int, shuffled: bool, **parameters: Any) -> Callable[
             return frame
 
         frame = table(500, towns)
-        effect = {town: place for place, town in enumerate(towns)}
+        effect = {town: index for index, town in enumerate(towns)}
         target = frame["x"] + frame["town"].map(effect).astype(float).fillna(2.5) * (frame["floor"].astype(float) - 1.0)
         model = xgb.XGBRegressor(n_estimators=10, max_depth=4, enable_categorical=True, n_jobs=1, **parameters)
         model.fit(frame, target)
@@ -261,13 +261,13 @@ def stopped(seed: int, asked: int, estimator: str, classes: int, **parameters: A
             model = kind(**settings, **stop).fit(values[:300], target[:300], **evaluated)
         else:
             model = kind(**settings).fit(values[:300], target[:300], **evaluated, **stop)
-        asked_rows = rows(generator, asked, 5, 0.05)
-        margins = model.predict(asked_rows, output_margin=True)
-        answers = margins if classes == 0 else model.predict_proba(asked_rows)
+        test_rows = rows(generator, asked, 5, 0.05)
+        margins = model.predict(test_rows, output_margin=True)
+        predictions = margins if classes == 0 else model.predict_proba(test_rows)
         if classes == 2:
-            answers = answers[:, 1]
+            predictions = predictions[:, 1]
         assert model.best_iteration + 1 < settings["n_estimators"], "it did not stop"
-        return Case(model, [column(asked_rows[:, place]) for place in range(5)], margins, answers)
+        return Case(model, [column(test_rows[:, index]) for index in range(5)], margins, predictions)
 
     return train
 
@@ -295,9 +295,9 @@ def objectives(trainer: Trainer, asked: int) -> None:
     small = {"reg:squarederror", "count:poisson", "binary:logistic", "survival:aft"}
     for seed, objective in enumerate(plain):
         name = objective.replace(":", "-")
-        kept = objective in small
+        cache = objective in small
         rounds = 6 if trainer.small else 25
-        trainer.write(name, native(objective, seed, rounds=rounds, asked=asked), kept, binary=objective == "survival:aft")
+        trainer.write(name, native(objective, seed, rounds=rounds, asked=asked), cache, binary=objective == "survival:aft")
         trainer.write(f"{name}-missing", native(objective, seed + 100, 0.2, rounds=15, asked=asked), binary=seed % 2 == 0)
     for classes in (2, 3, 7):
         for objective in ("multi:softprob", "multi:softmax"):
@@ -363,9 +363,9 @@ def main() -> None:
     warnings.filterwarnings("ignore")
     arguments.folder.mkdir(parents=True, exist_ok=True)
     trainer = Trainer(arguments.folder, arguments.small)
-    asked = 25 if arguments.small else 300
+    test_row_count = 25 if arguments.small else 300
     for part in (objectives, shapes, kinds):
-        part(trainer, asked)
+        part(trainer, test_row_count)
     print(f"xgboost {xgb.__version__}: {trainer.count} models in {arguments.folder}")
     for line in trainer.skipped:
         print(f"  without {line}", file=sys.stderr)

@@ -27,9 +27,9 @@ class Limits:
     stored_rows: int | None = None
 
     def __post_init__(self) -> None:
-        for name, most in asdict(self).items():
-            if most is not None and most < 1:
-                raise ValueError(f"{name} is {most}, which would let nothing in; leave it out for no limit")
+        for name, limit in asdict(self).items():
+            if limit is not None and limit < 1:
+                raise ValueError(f"{name} is {limit}, which would let nothing in; leave it out for no limit")
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -35,7 +35,7 @@ class Member:
 
     def wire(self) -> serving.Ensemble.Member:
         """Converts this definition to its protobuf message."""
-        _one_of_both(f"model `{self.model}`", self.alias, self.version)
+        _require_alias_or_version(f"model `{self.model}`", self.alias, self.version)
         if self.alias is not None:
             return serving.Ensemble.Member(model=self.model, alias=self.alias)
         return serving.Ensemble.Member(model=self.model, version=self.version)
@@ -186,7 +186,7 @@ class Deployment:
 
     def wire(self) -> serving.DeploymentSpec:
         """Converts this definition to its protobuf message."""
-        _one_of_both(f"deployment `{self.name}`", self.alias, self.version)
+        _require_alias_or_version(f"deployment `{self.name}`", self.alias, self.version)
         spec = serving.DeploymentSpec(
             name=self.name,
             model=self.model,
@@ -264,6 +264,6 @@ class Monitor:
         )
 
 
-def _one_of_both(what: str, alias: str | None, version: int | None) -> None:
+def _require_alias_or_version(subject: str, alias: str | None, version: int | None) -> None:
     if (alias is None) == (version is None):
-        raise InvalidError(f"{what} has an `alias` or a `version`", "give one of them")
+        raise InvalidError(f"{subject} has an `alias` or a `version`", "give one of them")

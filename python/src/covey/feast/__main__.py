@@ -25,10 +25,10 @@ def main() -> int:
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    verbs = options.add_subparsers(dest="verb", required=True)
-    verb = verbs.add_parser("import", help="write the definitions of a repository as YAML")
-    verb.add_argument("repository", type=Path, help="the folder with feature_store.yaml")
-    verb.add_argument("--to", type=Path, help="the file to write; by default the definitions are printed")
+    subcommands = options.add_subparsers(dest="verb", required=True)
+    subcommand = subcommands.add_parser("import", help="write the definitions of a repository as YAML")
+    subcommand.add_argument("repository", type=Path, help="the folder with feature_store.yaml")
+    subcommand.add_argument("--to", type=Path, help="the file to write; by default the definitions are printed")
     chosen = options.parse_args()
     try:
         translation = translated(read(chosen.repository))

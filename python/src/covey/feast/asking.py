@@ -63,7 +63,7 @@ class Asker:
         for offset in range(len(endpoints)):
             node = (self._node + offset) % len(endpoints)
             try:
-                answer = self._session.post(
+                response = self._session.post(
                     f"{endpoints[node]}/get-online-features",
                     json=request,
                     headers=dict(metadata(self._access)),
@@ -73,10 +73,10 @@ class Asker:
                 problem = error
                 continue
             self._node = node
-            if answer.ok:
-                found: dict[str, Any] = answer.json()
+            if response.ok:
+                found: dict[str, Any] = response.json()
                 return found
-            raise _refusal(answer)
+            raise _response_error(response)
         reason = f"no node answers at {', '.join(endpoints)}: {problem}"
         raise errors.UnavailableError(reason, "see `covey status`, and the endpoint in feature_store.yaml")
 
@@ -85,12 +85,12 @@ class Asker:
         self._session.close()
 
 
-def _refusal(answer: requests.Response) -> errors.Error:
+def _response_error(response: requests.Response) -> errors.Error:
     """Converts an error response, whose reason is JSON nested in JSON, to an exception."""
     try:
-        detail = answer.json()
+        detail = response.json()
         detail = json.loads(detail) if isinstance(detail, str) else detail
-        reason = detail.get("message") or detail.get("error") or answer.text
+        reason = detail.get("message") or detail.get("error") or response.text
     except (ValueError, AttributeError):
-        reason = answer.text
-    return errors.of_status(_STATUSES.get(answer.status_code, grpc.StatusCode.UNKNOWN), reason, "")
+        reason = response.text
+    return errors.of_status(_STATUSES.get(response.status_code, grpc.StatusCode.UNKNOWN), reason, "")

@@ -45,13 +45,13 @@ def declare(project: str, tables: Sequence[Any]) -> Plan[None]:
             if entity.name not in entities:
                 request.entities.append(entity.wire())
                 entities.add(entity.name)
-            made = FeatureView(
+            created = FeatureView(
                 name=table.name,
                 entity=entity.name,
                 columns=_columns(table),
                 description=f"{_ORIGIN}`{project}`",
             )
-            request.views.append(made.wire())
+            request.views.append(created.wire())
         elif _complete(view, project, table):
             request.views.append(view)
         if request.views:
@@ -72,17 +72,17 @@ def _complete(view: features.FeatureView, project: str, table: Any) -> bool:
         reason = f"view `{view.name}` is {origin}, and this is `{project}`"
         raise InvalidError(reason, "give one of both another name: Covey keeps no projects apart")
     known = {column.name: column for column in view.columns}
-    lacking = []
+    missing = []
     for column in (column.wire() for column in _columns(table)):
-        there = known.get(column.name)
-        if there is None:
-            lacking.append(column)
-        elif there.data_type != column.data_type:
-            found, wanted = (
+        existing = known.get(column.name)
+        if existing is None:
+            missing.append(column)
+        elif existing.data_type != column.data_type:
+            actual, expected = (
                 common.DataType.Name(each.data_type).removeprefix("DATA_TYPE_").lower()
-                for each in (there, column)
+                for each in (existing, column)
             )
-            reason = f"column `{column.name}` of view `{view.name}` is {found}, and Feast wants {wanted}"
+            reason = f"column `{column.name}` of view `{view.name}` is {actual}, and Feast wants {expected}"
             raise InvalidError(reason, "give the feature another name, or declare it in Feast as it is")
-    view.columns.extend(lacking)
-    return bool(lacking)
+    view.columns.extend(missing)
+    return bool(missing)

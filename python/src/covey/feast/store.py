@@ -49,15 +49,15 @@ class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types 
 
     def __init__(self) -> None:
         self._client: Client | None = None
-        self._asker: Asker | None = None
+        self._http_client: Asker | None = None
 
     def _connected(self, config: Any) -> tuple[Client, Asker]:
         """Returns the connections, opening them on first use."""
-        if self._client is None or self._asker is None:
-            given = config.online_store.model_dump(exclude={"type"})
-            reach = access(given.pop("endpoint"), **given)
-            self._client, self._asker = Client(reach), Asker(reach)
-        return self._client, self._asker
+        if self._client is None or self._http_client is None:
+            provided = config.online_store.model_dump(exclude={"type"})
+            reach = access(provided.pop("endpoint"), **provided)
+            self._client, self._http_client = Client(reach), Asker(reach)
+        return self._client, self._http_client
 
     def online_write_batch(
         self, config: Any, table: Any, data: list[Row], progress: Callable[[int], Any] | None
@@ -77,14 +77,14 @@ class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types 
         requested_features: list[str] | None = None,
     ) -> list[Found]:
         """Reads the features of many entities in one request."""
-        _, asker = self._connected(config)
+        _, http_client = self._connected(config)
         kinds = {field.name: field.dtype.to_value_type() for field in table.features}
-        wanted = [name for name in requested_features or kinds if name in kinds]
+        requested = [name for name in requested_features or kinds if name in kinds]
         found: list[Found] = []
         for start in range(0, len(entity_keys), _ROWS_MAX):
             entities = _entities(table, entity_keys[start : start + _ROWS_MAX])
-            answer = asker.features(entities, [f"{table.name}:{name}" for name in wanted])
-            found += _found(answer, {f"{table.name}__{name}": (name, kinds[name]) for name in wanted})
+            response = http_client.features(entities, [f"{table.name}:{name}" for name in requested])
+            found += _parse_response(response, {f"{table.name}__{name}": (name, kinds[name]) for name in requested})
         return found
 
     def update(
@@ -99,25 +99,25 @@ class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types 
         """Declares the views in Covey, with their entities."""
         client, _ = self._connected(config)
         client._connection.run(declaring.declare(config.project, tables_to_keep))  # noqa: SLF001 (internal)
-        _remark_kept(tables_to_delete)
+        _warn_retained(tables_to_delete)
 
     def teardown(self, config: Any, tables: Sequence[Any], entities: Sequence[Any]) -> None:  # noqa: ARG002
         """Deletes nothing, and warns that the data is kept."""
-        _remark_kept(tables)
+        _warn_retained(tables)
 
     async def close(self) -> None:
         """Closes the connections."""
-        if self._client and self._asker:
+        if self._client and self._http_client:
             self._client.close()
-            self._asker.close()
-        self._client = self._asker = None
+            self._http_client.close()
+        self._client = self._http_client = None
 
 
-def _remark_kept(tables: Sequence[Any]) -> None:
+def _warn_retained(tables: Sequence[Any]) -> None:
     if tables:
         names = ", ".join(f"`{table.name}`" for table in tables)
-        told = f"Covey keeps the views {names} and their rows; `covey feature erase` removes entities"
-        warnings.warn(told, stacklevel=3)
+        message = f"Covey keeps the views {names} and their rows; `covey feature erase` removes entities"
+        warnings.warn(message, stacklevel=3)
 
 
 def _rows(table: Any, data: list[Row]) -> pa.Table:
@@ -128,17 +128,17 @@ def _rows(table: Any, data: list[Row]) -> pa.Table:
         columns[name_of(field.name)] = values.column(
             field.dtype.to_value_type(), [key[field.name] for key in keys]
         )
-    given = {name for row in data for name in row[1]}
+    provided = {name for row in data for name in row[1]}
     for field in table.features:
-        if field.name in given:
+        if field.name in provided:
             kind = field.dtype.to_value_type()
             columns[field.name] = values.column(kind, [row[1].get(field.name) for row in data])
-    columns[EVENT_TIME] = _moments([row[2] for row in data])
-    columns[CREATED_TIME] = _moments([row[3] for row in data])
+    columns[EVENT_TIME] = _timestamps([row[2] for row in data])
+    columns[CREATED_TIME] = _timestamps([row[3] for row in data])
     return pa.table(columns)
 
 
-def _moments(times: list[datetime | None]) -> pa.Array:
+def _timestamps(times: list[datetime | None]) -> pa.Array:
     """Converts timestamps, treating naive ones as UTC."""
     zoned = [at.replace(tzinfo=timezone.utc) if at and at.tzinfo is None else at for at in times]
     return pa.array(zoned, TIMESTAMP)
@@ -154,13 +154,13 @@ def _entities(table: Any, entity_keys: list[Any]) -> dict[str, list[Any]]:
     return {name_of(name): values.column(kinds[name], column).to_pylist() for name, column in columns.items()}
 
 
-def _found(answer: dict[str, Any], wanted: dict[str, tuple[str, Any]]) -> list[Found]:
+def _parse_response(response: dict[str, Any], requested: dict[str, tuple[str, Any]]) -> list[Found]:
     """Returns each entity's event time and features, or neither if it has no row."""
-    names = answer["metadata"]["feature_names"]
+    names = response["metadata"]["feature_names"]
     vectors = [
-        (*wanted[name], vector)
-        for name, vector in zip(names, answer["results"], strict=True)
-        if name in wanted
+        (*requested[name], vector)
+        for name, vector in zip(names, response["results"], strict=True)
+        if name in requested
     ]
     found: list[Found] = []
     for row in range(len(vectors[0][2]["values"]) if vectors else 0):

@@ -42,103 +42,103 @@ class Translation:
         self._features: dict[str, list[str]] = {}
         self._entities: dict[str, Document] = {}
 
-    def _cannot(self, what: str, reason: str) -> None:
-        self.remarks.append(f"{what}: {reason}")
+    def _unsupported(self, subject: str, reason: str) -> None:
+        self.remarks.append(f"{subject}: {reason}")
 
     def view(self, view: Any) -> None:
         """Translates a view with its entity."""
-        what = f"view `{view.name}`"
-        columns = list(self._columns(what, view))
+        subject = f"view `{view.name}`"
+        columns = list(self._columns(subject, view))
         if not _is_name(view.name):
-            return self._cannot(what, _WRONG_NAME)
+            return self._unsupported(subject, _WRONG_NAME)
         if not columns:
-            return self._cannot(what, "no feature is left, so there is nothing to declare")
-        entity = self._entity(what, view)
+            return self._unsupported(subject, "no feature is left, so there is nothing to declare")
+        entity = self._entity(subject, view)
         if entity is None:
             return None
         document = {"kind": "FeatureView", "name": view.name, **_described(view), "entity": entity}
         if view.ttl:
             document["ttl"] = length(view.ttl)
         document["columns"] = columns
-        aggregates = list(self._aggregates(what, view, {column["name"] for column in columns}))
+        aggregates = list(self._aggregates(subject, view, {column["name"] for column in columns}))
         if aggregates:
             document["aggregates"] = aggregates
         if getattr(view, "feature_transformation", None) or getattr(view, "udf", None):
             reason = "its transformation runs in Feast only; transform the rows before they are pushed"
-            self._cannot(what, reason)
+            self._unsupported(subject, reason)
         self.documents.append(document)
         self._features[view.name] = [column["name"] for column in columns]
         return None
 
-    def _entity(self, what: str, view: Any) -> str | None:
+    def _entity(self, subject: str, view: Any) -> str | None:
         """The name of a view's entity, which is declared if it is a new one."""
         entity = entity_of(view)
         wrong = [name for name in (entity.name, *entity.join_keys) if not _is_name(name)]
         if wrong:
-            self._cannot(what, f"its entity has the name `{wrong[0]}`; {_WRONG_NAME}")
+            self._unsupported(subject, f"its entity has the name `{wrong[0]}`; {_WRONG_NAME}")
             return None
         others = [name for name, kind in entity.join_keys.items() if kind not in ("int64", "string")]
         if others:
-            self._cannot(what, f"join key `{others[0]}` is neither a whole number nor a text")
+            self._unsupported(subject, f"join key `{others[0]}` is neither a whole number nor a text")
             return None
         keys = [{"name": name, "type": kind} for name, kind in entity.join_keys.items()]
         document = {"kind": "Entity", "name": entity.name, "join_keys": keys}
         known = self._entities.setdefault(entity.name, document)
         if known["join_keys"] != keys:
-            self._cannot(
-                what,
+            self._unsupported(
+                subject,
                 f"its entity `{entity.name}` has other join keys, or other types of them, in another view",
             )
             return None
         return entity.name
 
-    def _columns(self, what: str, view: Any) -> Iterator[Document]:
+    def _columns(self, subject: str, view: Any) -> Iterator[Document]:
         for field in view.features:
             kind = field.dtype.to_value_type()
             if not is_plain(kind):
                 reason = f"Covey has no type for {field.dtype}; its online store keeps it for Feast alone"
-                self._cannot(f"feature `{field.name}` of {what}", reason)
+                self._unsupported(f"feature `{field.name}` of {subject}", reason)
             elif not _is_name(field.name):
-                self._cannot(f"feature `{field.name}` of {what}", _WRONG_NAME)
+                self._unsupported(f"feature `{field.name}` of {subject}", _WRONG_NAME)
             else:
                 yield {"name": field.name, "type": data_type(kind), "nullable": True}
 
-    def _aggregates(self, what: str, view: Any, columns: set[str]) -> Iterator[Document]:
+    def _aggregates(self, subject: str, view: Any, columns: set[str]) -> Iterator[Document]:
         for aggregation in getattr(view, "aggregations", None) or ():
             function, window = _FUNCTIONS.get(aggregation.function), aggregation.time_window
-            named = f"aggregation `{aggregation.function}` of `{aggregation.column}` in {what}"
+            named = f"aggregation `{aggregation.function}` of `{aggregation.column}` in {subject}"
             if function is None:
-                self._cannot(named, "Covey has no such function")
+                self._unsupported(named, "Covey has no such function")
             elif aggregation.column not in columns:
-                self._cannot(
+                self._unsupported(
                     named, "the view has no such column; add it to `schema`, and push it with the rows"
                 )
             elif not window:
-                self._cannot(named, "Covey aggregates over windows, and it has none")
+                self._unsupported(named, "Covey aggregates over windows, and it has none")
             else:
                 document = {"column": aggregation.column, "function": function, "window": length(window)}
                 yield document | ({"name": aggregation.name} if aggregation.name else {})
 
     def service(self, service: Any) -> None:
         """Translates a feature service, keeping the features that were translated."""
-        what = f"feature service `{service.name}`"
+        subject = f"feature service `{service.name}`"
         if not _is_name(service.name):
-            return self._cannot(what, _WRONG_NAME)
+            return self._unsupported(subject, _WRONG_NAME)
         selections = []
         for projection in service.feature_view_projections:
             known = self._features.get(projection.name)
             if known is None:
-                self._cannot(what, f"it goes without `{projection.name}`, which is not translated")
+                self._unsupported(subject, f"it goes without `{projection.name}`, which is not translated")
                 continue
-            wanted = [field.name for field in projection.features]
-            there = [name for name in wanted if name in known]
-            if len(there) < len(wanted):
-                lost = ", ".join(f"`{name}`" for name in wanted if name not in known)
-                self._cannot(what, f"it goes without {lost} of `{projection.name}`")
-            if there:
-                selections.append(_selection(projection, there))
+            requested = [field.name for field in projection.features]
+            existing = [name for name in requested if name in known]
+            if len(existing) < len(requested):
+                lost = ", ".join(f"`{name}`" for name in requested if name not in known)
+                self._unsupported(subject, f"it goes without {lost} of `{projection.name}`")
+            if existing:
+                selections.append(_selection(projection, existing))
         if not selections:
-            return self._cannot(what, "no feature is left, so there is nothing to declare")
+            return self._unsupported(subject, "no feature is left, so there is nothing to declare")
         document = {
             "kind": "FeatureService",
             "name": service.name,
@@ -154,18 +154,18 @@ class Translation:
             "its features are computed when they are asked for, by Python that runs in Feast only; compute "
             "them where the request is made, and list them under `request` of the feature service"
         )
-        self._cannot(f"on-demand view `{view.name}`", reason)
+        self._unsupported(f"on-demand view `{view.name}`", reason)
 
     def entities(self, entities: Iterable[Any]) -> None:
         """Reports entities that no view uses, and moves the others to the front."""
         used = {part for name in self._entities for part in name.split("-and-")}
         for entity in entities:
             if entity.name != DUMMY_ENTITY_NAME and name_of(entity.name) not in used:
-                self._cannot(
+                self._unsupported(
                     f"entity `{entity.name}`", "no translated view is about it, so its type is not known"
                 )
             elif entity.name != DUMMY_ENTITY_NAME and (entity.tags or entity.owner):
-                self._cannot(
+                self._unsupported(
                     f"entity `{entity.name}`", "its tags and its owner are left out; those of views are kept"
                 )
         self.documents[:0] = self._entities.values()
@@ -174,7 +174,7 @@ class Translation:
         """Reports objects of a kind that Covey does not support."""
         if objects:
             names = ", ".join(f"`{each.name}`" for each in objects)
-            self._cannot(f"{kind} {names}", reason)
+            self._unsupported(f"{kind} {names}", reason)
 
 
 _WRONG_NAME = (

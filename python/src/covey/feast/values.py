@@ -61,9 +61,9 @@ def data_type(kind: Any) -> DataType:
 def column(kind: Any, values: Iterable[Any]) -> pa.Array:
     """Feast's values as a column."""
     plain = [_plain(value) for value in values]
-    wanted = data_type(kind)
-    if wanted != "timestamp":
-        return pa.array(plain, _ARROW[wanted])
+    target_type = data_type(kind)
+    if target_type != "timestamp":
+        return pa.array(plain, _ARROW[target_type])
     seconds = (None if value in (None, _NO_TIME) else value * 1_000_000 for value in plain)
     return pa.array(list(seconds), pa.int64()).cast(TIMESTAMP)
 

@@ -99,16 +99,16 @@ def compare(file: str, folder: Path) -> None:
 
 def main() -> None:
     """See above."""
-    task, *files, folder = sys.argv[1], *sys.argv[2:-1], Path(sys.argv[-1])
+    task, *files, directory = sys.argv[1], *sys.argv[2:-1], Path(sys.argv[-1])
     if task == "make":
-        make(*files, folder)
+        make(*files, directory)
     elif task == "compare":
-        compare(*files, folder)
+        compare(*files, directory)
     else:
         join = {"polars": with_polars, "duckdb": with_duckdb}[task]
-        begun = time.perf_counter()
-        join(folder).write_parquet(folder / "joined.parquet")
-        print(time.perf_counter() - begun)
+        start_time = time.perf_counter()
+        join(directory).write_parquet(directory / "joined.parquet")
+        print(time.perf_counter() - start_time)
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ SELECT 'm' || CAST(m AS VARCHAR(20)), CAST(value - value / 100003 * 100003 AS DO
 {begun} + n, 0, {no}, 'sweep' || CAST(n AS VARCHAR(20))
 FROM (SELECT n, m, n * 7919 + m * 104729 AS value FROM numbers CROSS JOIN metrics) AS points"""
 # The time at which the first run began, in milliseconds, as in `requests.rs`.
-BEGUN = 1_700_000_000_000
+START_TIME_MS = 1_700_000_000_000
 
 
 def main() -> None:
@@ -27,7 +27,7 @@ def main() -> None:
     with engine.begin() as connection:
         for statement in (RUNS, TAGS, METRICS):
             no = "false" if has_booleans else 0
-            text = statement.format(numbers=numbers, begun=BEGUN, experiment=int(experiment), no=no)
+            text = statement.format(numbers=numbers, begun=START_TIME_MS, experiment=int(experiment), no=no)
             connection.exec_driver_sql(text)
         if has_booleans:
             # What its own housekeeping does a minute after so many new rows.

@@ -118,7 +118,7 @@ def main() -> None:
     else:
         library = {"lightgbm": lightgbm, "xgboost": xgboost}[request["trainer"]]
         train = library(request["threads"], request["categories"])
-    held = memory_mib("VmRSS")
+    baseline_mib = memory_mib("VmRSS")
     x, y = read("learnt")
     # Forgets the peak so far.
     with open("/proc/self/clear_refs", "w") as peak:
@@ -128,7 +128,7 @@ def main() -> None:
     cost = {
         "cpu_seconds": time.process_time() - processor,
         "wall_seconds": time.perf_counter() - clock,
-        "memory_mib": memory_mib("VmHWM") - held,
+        "memory_mib": memory_mib("VmHWM") - baseline_mib,
     }
     trained(read("measured")[0]).astype(np.float64).tofile("answers")
     json.dump(cost, output)

@@ -96,8 +96,8 @@ def prepare(shape: str) -> None:
     FOLDER.mkdir(parents=True, exist_ok=True)
     model = written(text(shape), lambda path: train(shape, path))
     written(FOLDER / "rows", lambda path: rows_to_score().T.copy().tofile(path))
-    answers = lambda: lightgbm.Booster(model_file=model).predict(rows_to_score()[:ANSWERS])
-    written(FOLDER / f"{shape}.answers", lambda path: answers().tofile(path))
+    responses = lambda: lightgbm.Booster(model_file=model).predict(rows_to_score()[:ANSWERS])
+    written(FOLDER / f"{shape}.answers", lambda path: responses().tofile(path))
 
 
 def as_they_are(x: Floats) -> Floats:
@@ -116,10 +116,10 @@ def with_lightgbm(shape: str, single: bool, threads: int) -> Peer:
     if not single:
         return as_they_are, lambda x: booster.predict(x, num_threads=threads)
     fast, length, answer = ctypes.c_void_p(), ctypes.c_int64(), np.zeros(1)
-    made = _LIB.LGBM_BoosterPredictForMatSingleRowFastInit(
+    status = _LIB.LGBM_BoosterPredictForMatSingleRowFastInit(
         booster._handle, 0, 0, -1, 1, COLUMNS, f"num_threads={threads}".encode(), ctypes.byref(fast)
     )
-    assert made == 0, "LightGBM refused to prepare single rows"
+    assert status == 0, "LightGBM refused to prepare single rows"
     to_length, to_answer = ctypes.byref(length), pointer(answer)
     score = _LIB.LGBM_BoosterPredictForMatSingleRowFast
     return pointer, lambda x: (score(fast, x, to_length, to_answer), booster, answer)
@@ -238,14 +238,14 @@ def measure(peer: str, shape: str, rows: int, threads: int) -> float:
     batches = itertools.cycle([convert(data[start : start + rows]) for start in starts])
     score(next(batches))
     rounds = []
-    begun = time.perf_counter()
-    while not rounds or time.perf_counter() - begun < SECONDS:
+    start_time = time.perf_counter()
+    while not rounds or time.perf_counter() - start_time < SECONDS:
         calls, started = 0, time.perf_counter()
-        while (took := time.perf_counter() - started) < ROUND_SECONDS:
+        while (elapsed := time.perf_counter() - started) < ROUND_SECONDS:
             for _ in range(max(1, 64 // rows)):
                 score(next(batches))
                 calls += 1
-        rounds.append(took / (calls * rows * size(shape)[0]) * 1e9)
+        rounds.append(elapsed / (calls * rows * size(shape)[0]) * 1e9)
     return min(rounds)
 
 
@@ -260,14 +260,14 @@ def answer(words: list[str]) -> float | None:
 
 def main() -> None:
     # Some libraries print; only answers may go to the output.
-    answers = os.fdopen(os.dup(1), "w")
+    responses = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)
     for line in sys.stdin:
         try:
-            said = answer(line.split())
+            response = answer(line.split())
         except Exception as error:  # A library that fails is named, and the others go on.
-            said = {"error": str(error) or type(error).__name__}
-        print(json.dumps(said), file=answers, flush=True)
+            response = {"error": str(error) or type(error).__name__}
+        print(json.dumps(response), file=responses, flush=True)
 
 
 if __name__ == "__main__":
