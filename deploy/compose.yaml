@@ -1,7 +1,7 @@
-# Three Covey nodes on one machine, to try a cluster. From the top of the tree:
+# Three Covey nodes on one machine, to try a cluster. From the repository root:
 #     docker compose --file deploy/compose.yaml up --build --wait
-# The API of node 1 is then on port 7400, of node 2 on 7410, of node 3 on 7420. The nodes speak to each other without TLS
-# on a network of their own; `--insecure` says so. Node 1 makes the cluster when its volume is empty (`--init`), the
+# The API of node 1 is then on port 7400, of node 2 on 7410, of node 3 on 7420. The nodes communicate without TLS
+# on a private network (`--insecure`). Node 1 creates the cluster when its volume is empty (`--init`), the
 # others join it; later starts find their identity in their volume and need neither.
 
 name: covey

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Makes the Debian package of a program `covey`, with the systemd unit and its settings, and prints its path:
+# Builds the Debian package for a `covey` binary, with the systemd unit and its settings, and prints its path:
 #     deploy/package.sh target/release/covey target
-# Installing it starts no node, because a node has to be told its cluster first, and an upgrade restarts none, because that is done one node
-# after the other. Removing it stops the node and leaves its data.
+# Installation does not start the node, which must be configured first. An upgrade does not restart it, because nodes restart one
+# at a time. Removing the package stops the node and leaves its data.
 set -euo pipefail
 umask 022
 
 if [ $# -ne 2 ]; then
-    echo "usage: $0 PROGRAM FOLDER" >&2
+    echo "usage: $0 BINARY DIRECTORY" >&2
     exit 2
 fi
 program="$(realpath "$1")"
@@ -36,7 +36,7 @@ set -e
 if [ "$1" = remove ] && [ -d /run/systemd/system ]; then systemctl disable --now covey.service; fi
 END
 
-# dpkg-shlibdeps wants to be in the source of a package.
+# dpkg-shlibdeps must run in a package source tree.
 touch "$work/debian/control"
 libraries="$(cd "$work" && dpkg-shlibdeps -O "$root/usr/bin/covey" | sed 's/^shlibs:Depends=//')"
 version="$("$program" --version | cut -d ' ' -f 2)"

@@ -1,5 +1,5 @@
-# Alerts for Prometheus: name this file under `rule_files`, and scrape `/metrics` of every node in a job called `covey`. Where authentication
-# is on, Prometheus needs a token of the role `viewer`. Thresholds are a beginning.
+# Prometheus alerting rules: list this file under `rule_files`, and scrape `/metrics` of every node in a job called `covey`. Where authentication
+# is on, Prometheus needs a token of the role `viewer`. The thresholds are starting points.
 groups:
   - name: covey
     rules:
@@ -8,13 +8,13 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is unreachable"
       - alert: CoveyGroupWithoutLeader
         expr: count by (group) (covey_raft_group_role) unless on (group) covey_raft_group_role{role="leader"}
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "Group {{ $labels.group }} has no leader, so it takes no writes"
+          summary: "Group {{ $labels.group }} has no leader, so it cannot accept writes"
       - alert: CoveyGroupLacksVoters
         # The replication factor is 3 here.
         expr: count by (group) (covey_raft_group_role{role=~"leader|follower|candidate"}) < 3
@@ -39,13 +39,13 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The clock of {{ $labels.instance }} differs from the others; past --max-clock-skew the node writes nothing"
+          summary: "The clock of {{ $labels.instance }} differs from the others; past --max-clock-skew the node rejects writes"
       - alert: CoveyReplicasDiffer
         # The series stays until that node restarts.
         expr: covey_verify_differences_total > 0
         labels: {severity: critical}
         annotations:
-          summary: "Replicas of {{ $labels.group }} were found different or damaged: see `covey verify`"
+          summary: "Replicas of {{ $labels.group }} are divergent or corrupt: see `covey verify`"
       - alert: CoveyArtifactsLost
         expr: sum(covey_artifact_lost_files) > 0
         for: 1m
@@ -59,46 +59,46 @@ groups:
         annotations:
           summary: "{{ $value }} artifact copies are missing: `covey verify` names the nodes"
       - alert: CoveyNotVerified
-        # Three times --verify-every. A node that is away is reason enough.
+        # Three times --verify-every. An offline node is enough to trigger this alert.
         expr: time() - max by (group) (covey_verify_last_equal_timestamp_seconds) > 3 * 3600
         labels: {severity: warning}
         annotations:
-          summary: "The replicas of {{ $labels.group }} were last found the same {{ $value | humanizeDuration }} ago"
+          summary: "The replicas of {{ $labels.group }} were last verified as consistent {{ $value | humanizeDuration }} ago"
       - alert: CoveyDiskFull
         expr: covey_disk_full == 1
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full: it takes no more data until there is room"
+          summary: "The disk of {{ $labels.instance }} is full: it rejects new data until space is freed"
       - alert: CoveyDiskTight
         expr: 1 - covey_disk_free_bytes / covey_disk_bytes > 0.85
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} are used"
+          summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is used"
       - alert: CoveyDiskSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(covey_raftdb_sync_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "One sync in a hundred takes {{ $value | humanizeDuration }} on {{ $labels.instance }}"
+          summary: "p99 fsync latency is {{ $value | humanizeDuration }} on {{ $labels.instance }}"
       - alert: CoveyBusy
         expr: sum by (instance) (rate(covey_requests_total{code="ResourceExhausted"}[5m])) > 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests a second as busy"
+          summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests per second due to overload"
       - alert: CoveyRequestsFail
         expr: sum by (instance) (rate(covey_requests_total{code=~"Unavailable|DeadlineExceeded|DataLoss|Internal"}[5m])) > 1
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanize }} requests a second fail on {{ $labels.instance }}"
+          summary: "{{ $value | humanize }} requests per second fail on {{ $labels.instance }}"
       - alert: CoveyCertificateEnds
         # A node without a certificate shows 0.
         expr: covey_certificate_end_timestamp_seconds > 0 and covey_certificate_end_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
       - alert: CoveyPredictionsRefused
         expr: rate(covey_predictions_refused_total[5m]) > 0
         for: 5m
@@ -110,12 +110,12 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Predictions of {{ $labels.deployment }} fail or come too late on {{ $labels.instance }}"
+          summary: "Predictions of {{ $labels.deployment }} fail or time out on {{ $labels.instance }}"
       - alert: CoveyModelFails
         expr: increase(covey_replica_restarts_total[15m]) > 3 or increase(covey_model_faults_total[15m]) > 3
         labels: {severity: warning}
         annotations:
-          summary: "A model fails again and again on {{ $labels.instance }}: see `covey deploy show`"
+          summary: "A model fails repeatedly on {{ $labels.instance }}: see `covey deploy show`"
       - alert: CoveyDriftLosesRows
         expr: rate(covey_drift_uncounted_total[15m]) > 0
         labels: {severity: warning}

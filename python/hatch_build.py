@@ -1,4 +1,4 @@
-"""Builds the package: the wire code from the .proto files, and the program `covey`.
+"""Builds the package: the wire code from the .proto files, and the `covey` binary.
 
 The program is the file that `COVEY_BINARY` names. Without it the wheel has the client alone and fits every
 platform.
@@ -30,7 +30,7 @@ class PackageHook(BuildHookInterface[Any]):
     PLUGIN_NAME = "custom"
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Makes what is not in the source tree."""
+        """Generates the files that are not in the source tree."""
         root = Path(self.root)
         write_wire_code(root.parent / "proto" / "proto", root / "src")
         executable = os.environ.get("COVEY_BINARY")
@@ -45,7 +45,7 @@ class PackageHook(BuildHookInterface[Any]):
 
 
 def platform() -> str:
-    """The platform for which the program was built: this one, with its C library or a later one."""
+    """The platform for which the binary was built: this one, with its C library or a later one."""
     known = [tag.platform for tag in sys_tags()]
     return next((each for each in known if each.startswith(("manylinux_", "musllinux_"))), known[0])
 

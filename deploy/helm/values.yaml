@@ -1,4 +1,4 @@
-# The image that deploy/Containerfile makes, in a registry of yours. Without a tag it is the chart's appVersion.
+# The image built from deploy/Containerfile, in your registry. The tag defaults to the chart's appVersion.
 image:
   repository: ""
   tag: ""
@@ -6,8 +6,8 @@ image:
 
 nodes: 3
 
-# The name of a new cluster, which the first node then makes. Take it away as soon as the cluster stands: with it, a first node that has
-# lost its volume makes another cluster.
+# The name of a new cluster, which the first node creates. Remove it once the cluster is running: otherwise, a first node that has
+# lost its volume creates another cluster.
 init: ""
 
 # The Secret with ca.crt, and with a certificate and a key for each pod, named like it: covey-0.crt, covey-0.key and so on.
@@ -15,7 +15,7 @@ tlsSecret: ""
 # Runs without TLS instead.
 insecure: false
 
-# The zone of a node is the label topology.kubernetes.io/zone of its pod, where Kubernetes puts that of the machine there.
+# The zone of a node is the label topology.kubernetes.io/zone of its pod, if Kubernetes copies it from the host.
 region: local
 
 storage:
@@ -28,7 +28,7 @@ resources:
   requests: {cpu: "2", memory: 8Gi}
   limits: {memory: 8Gi}
 
-# More variables of `covey start`, as in a container's `env`.
+# Additional environment variables for `covey start`, as in a container's `env`.
 env: []
 
 nodeSelector: {}

@@ -1,7 +1,7 @@
-# An example: Covey on a Kubernetes cluster that is there, by the chart beside this folder. The namespace and the Secret with the
-# certificates are made by hand, as docs/operations/kubernetes.md shows, so that no key is in Terraform's state.
+# Example: installs Covey on an existing Kubernetes cluster with the chart in ../helm. The namespace and the Secret with the
+# certificates are created manually, as docs/operations/kubernetes.md shows, so that no key is in Terraform's state.
 #     terraform apply -var image=registry.example.org/covey -var init=fraud     once
-#     terraform apply -var image=registry.example.org/covey                     when the cluster stands, and from then on
+#     terraform apply -var image=registry.example.org/covey                     once the cluster is running
 
 terraform {
   required_providers {
@@ -10,12 +10,12 @@ terraform {
 }
 
 variable "image" {
-  description = "The repository of the image that deploy/Containerfile makes."
+  description = "The repository of the image built from deploy/Containerfile."
   type        = string
 }
 
 variable "init" {
-  description = "The name of a new cluster; empty once it stands."
+  description = "The name of a new cluster; empty once it is running."
   type        = string
   default     = ""
 }
@@ -33,7 +33,7 @@ variable "namespace" {
 }
 
 variable "kubeconfig" {
-  description = "The file that says how to reach Kubernetes."
+  description = "Path to the kubeconfig file."
   type        = string
   default     = "~/.kube/config"
 }
@@ -57,6 +57,6 @@ resource "helm_release" "covey" {
 }
 
 output "endpoint" {
-  description = "Where clients within Kubernetes reach the cluster."
+  description = "The endpoint for clients inside Kubernetes."
   value       = "https://${helm_release.covey.name}.${var.namespace}.svc:7400"
 }

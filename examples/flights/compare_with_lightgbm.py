@@ -45,7 +45,7 @@ def auc_by_month(binary: str) -> pd.Series:
 
 
 def main() -> None:
-    """Reads the command line, prints the table, and says whether Covey's trees are as good."""
+    """Reads the command line, prints the table, and reports whether Covey's trees are as good."""
     options = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     options.add_argument("--covey", default="covey", help="the binary")
     options.add_argument("--report", default="covey-demo/report.json", help="what the demo has written")

@@ -28,7 +28,7 @@ from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import OneHotEncoder, StandardScaler
 
 LABEL, MOMENT = "late", "scheduled_departure"
-# The demo's models, and the keys of its report that hold what they were measured at.
+# The demo's models, and the keys of its report that hold their metrics.
 MODELS = {
     "flight_delay": ("auc_by_month_no_retrain", "logloss_by_month_no_retrain"),
     "flight_delay_plain": ("auc_by_month_no_windows", "logloss_by_month_no_windows"),
@@ -57,7 +57,7 @@ def served(binary, service, folder):
 
 
 def features(binary, service):
-    """The names of a service's features, in its order: what a model of it reads."""
+    """The names of a service's features, in its order: the model's inputs."""
     process = subprocess.run(
         [binary, "feature", "service", "show", service, "--output", "json"],
         check=True,
@@ -68,7 +68,7 @@ def features(binary, service):
 
 
 def model(frame, names):
-    """The same preparation as Covey's: numbers standardised with a mark for missing ones, texts one-hot; C = 1."""
+    """The same preparation as Covey's: numbers standardised with a mark for missing ones, strings one-hot; C = 1."""
     numbers = [name for name in names if pd.api.types.is_numeric_dtype(frame[name])]
     texts = [name for name in names if name not in numbers]
     numeric = make_pipeline(
@@ -103,7 +103,7 @@ def compare(name, report, binary, folder):
 
 
 def main():
-    """Reads the command line, compares both models, and says whether they agree."""
+    """Reads the command line, compares both models, and reports whether they agree."""
     options = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     options.add_argument("--covey", default="covey", help="the binary")
     options.add_argument("--report", default="covey-demo/report.json", help="what the demo has written")

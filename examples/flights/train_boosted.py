@@ -16,7 +16,7 @@ import pandas as pd
 import xgboost
 
 LABEL = "late"
-# Columns of the training set that say which flight a row is about, and no feature of it.
+# Training set columns that identify the flight and are not features.
 ID_COLUMNS = ["flight_id", "scheduled_departure"]
 ROUNDS = 60
 LEAVES = 8
@@ -25,7 +25,7 @@ SEED = 2013
 
 
 def features(rows: pd.DataFrame) -> pd.DataFrame:
-    """What the service `flight_delay` yields; texts are categories, whose names the models keep."""
+    """Features of the `flight_delay` service; strings are categories, whose names the models keep."""
     columns = rows.drop(columns=[LABEL, *ID_COLUMNS])
     texts = [name for name in columns if not pd.api.types.is_numeric_dtype(columns[name])]
     return columns.astype({name: "category" if name in texts else "float64" for name in columns})
@@ -47,7 +47,7 @@ def with_xgboost(inputs: pd.DataFrame, labels: pd.Series, to: Path) -> None:
 
 
 def with_lightgbm(inputs: pd.DataFrame, labels: pd.Series, to: Path) -> None:
-    """On the numbers alone, so that servers that know no texts can serve the model, too: `covey bench serving`."""
+    """On the numbers alone, so that servers without string support can serve the model, too: `covey bench serving`."""
     parameters = {
         "objective": "binary",
         "num_leaves": LEAVES,

@@ -23,13 +23,13 @@ import numpy as np
 import pandas as pd
 
 NARROW, WIDE = 5, 50
-# What a system is asked for: writes a frame with so many numbers, and reads the vectors of these keys.
+# The benchmark interface: write a frame with N numeric columns, and read feature vectors by key.
 Write = Callable[[pd.DataFrame, int], object]
 Read = Callable[[pd.DataFrame], pd.DataFrame]
 
 
 def main() -> None:
-    """Runs one system and prints what was measured."""
+    """Runs one system and prints the measurements."""
     parser = argparse.ArgumentParser(description="Measures how fast data frames travel.")
     parser.add_argument("system", choices=["covey", "feast", "parquet"])
     parser.add_argument("--rows", type=int, default=1_000_000)
@@ -52,7 +52,7 @@ def main() -> None:
 
 
 def frame(rows: int, numbers: int) -> pd.DataFrame:
-    """A frame with a key, a time and so many numbers."""
+    """A frame with a key, a timestamp and N numeric columns."""
     random = np.random.default_rng(1)
     columns = {f"n{index}": random.random(rows) for index in range(numbers)}
     now = pd.Timestamp.now("UTC").floor("s") - pd.Timedelta("1min")
@@ -139,7 +139,7 @@ def feast_client(folder: Path, redis: str) -> tuple[Write, Read]:
 
 @contextmanager
 def parquet_files(folder: Path) -> Iterator[tuple[Write, Read]]:
-    """Files, which know neither keys nor times: what the disk and pandas can do at best."""
+    """Plain files without keys or timestamps: the upper bound for the disk and pandas."""
     yield (
         lambda rows, numbers: rows.to_parquet(folder / f"v{numbers}.parquet"),
         lambda _keys: pd.read_parquet(folder / f"v{WIDE}.parquet"),

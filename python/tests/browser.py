@@ -23,8 +23,8 @@ class Browser:
 
     def __init__(self, folder: Path) -> None:
         commands, self._commands = os.pipe()
-        self._answers, responses = os.pipe()
-        # Chromium reads commands from descriptor 3 and answers on 4.
+        self._responses, responses = os.pipe()
+        # Chromium reads commands from descriptor 3 and responds on 4.
         options = "--headless --no-sandbox --disable-gpu --window-size=1200,900 --remote-debugging-pipe"
         options += " --disable-background-networking --disable-component-update"
         start = f'exec "$0" {options} --user-data-dir="$1" about:blank 3<&{commands} 4>&{responses}'
@@ -52,7 +52,7 @@ class Browser:
         os.write(self._commands, json.dumps(message).encode() + b"\0")
         while True:
             while b"\0" not in self._rest:
-                read = os.read(self._answers, 1 << 20)
+                read = os.read(self._responses, 1 << 20)
                 assert read, "Chromium has ended"
                 self._rest += read
             response, self._rest = self._rest.split(b"\0", 1)
@@ -63,7 +63,7 @@ class Browser:
             self._note(found)
 
     def _note(self, event: dict[str, Any]) -> None:
-        """Keeps what went wrong: exceptions, and what the policy of the page forbade."""
+        """Records exceptions and Content Security Policy violations."""
         if event["method"] == "Runtime.exceptionThrown":
             self.problems.append(json.dumps(event["params"]))
         elif event["method"] == "Log.entryAdded":
@@ -77,12 +77,12 @@ class Browser:
         return response["result"].get("value")
 
     def open(self, address: str, expected_text: str) -> str:
-        """Goes to an address, and returns the page's text as soon as it has this one."""
+        """Opens a URL and returns the page text once it contains `expected_text`."""
         self.call("Page.navigate", url=address)
         return self.until(expected_text)
 
     def until(self, expected_text: str) -> str:
-        """The text of the page as soon as it has this one."""
+        """Returns the page text once it contains `expected_text`."""
         text = "document.getElementById('content')?.innerText ?? ''"
         return wait(lambda: found if expected_text in (found := str(self.run(text))) else None, expected_text)
 
@@ -91,11 +91,11 @@ class Browser:
         os.close(self._commands)
         self._process.terminate()
         self._process.wait(20)
-        os.close(self._answers)
+        os.close(self._responses)
 
 
 def wait(probe: Callable[[], str | None], description: str) -> str:
-    """What `look` finds, as soon as it finds something."""
+    """Polls `probe` until it returns a result."""
     deadline = time.monotonic() + 30
     while (found := probe()) is None:
         assert time.monotonic() < deadline, f"the page does not show {description!r}"
@@ -103,7 +103,7 @@ def wait(probe: Callable[[], str | None], description: str) -> str:
 
 
 def ask(address: str, method: str, request: object) -> dict[str, Any]:
-    """Makes a call as the page does."""
+    """Calls the API as the web UI does."""
     connection = http.client.HTTPConnection(address.split("/")[2])
     headers = {"content-type": "application/json"}
     connection.request("POST", f"/covey.v1.{method}", json.dumps(request), headers)

@@ -13,7 +13,7 @@ import covey
 
 @pytest.fixture(scope="session", autouse=True)
 def _no_settings_of_this_machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Keeps the endpoint and the tokens of whoever runs the tests out of them."""
+    """Isolates the tests from the user's endpoint and tokens."""
     with pytest.MonkeyPatch.context() as patch:
         for name in ("ENDPOINT", "CONTEXT", "TOKEN", "CA", "CERT", "KEY", "USER", "TIMEOUT"):
             patch.delenv(f"COVEY_{name}", raising=False)

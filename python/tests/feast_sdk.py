@@ -1,4 +1,4 @@
-"""What users of Feast do, with its SDK as it is. The tests run this in Feast's own environment.
+"""Typical workflows with the unmodified Feast SDK. The tests run this in Feast's own environment.
 
     python feast_sdk.py ENDPOINT
 
@@ -51,7 +51,7 @@ def rows() -> pd.DataFrame:
 
 
 def store(folder: Path, online_store: dict[str, Any]) -> FeatureStore:
-    """A feature store with its registry in this folder, and rows in a file."""
+    """A feature store with its registry in this directory, and rows in a file."""
     config = RepoConfig(
         project="rides",
         provider="local",
@@ -92,7 +92,7 @@ def definitions(folder: Path) -> list[Any]:
 
 
 def read(feature_store: FeatureStore, features: Any, drivers: list[int]) -> dict[str, Any]:
-    """The answer to a request, with its event times if Feast gives them."""
+    """The response to a request, with its event times if Feast gives them."""
     response = feature_store.get_online_features(features, [{"driver_id": driver} for driver in drivers])
     found: dict[str, Any] = response.to_dict(include_event_timestamps=True)
     return found
@@ -104,7 +104,9 @@ def plug_in(endpoint: str, folder: Path) -> dict[str, Any]:
     feature_store.apply(definitions(folder))
     feature_store.apply(definitions(folder))
     for _ in range(2):
-        feature_store.materialize(AT - timedelta(days=1), AT + timedelta(days=1), feature_views=["driver_stats"])
+        feature_store.materialize(
+            AT - timedelta(days=1), AT + timedelta(days=1), feature_views=["driver_stats"]
+        )
     fares = pd.DataFrame(
         {
             "driver_id": [1001, 1001],

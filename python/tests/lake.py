@@ -82,7 +82,7 @@ def brokers() -> None:
 
 
 def produce(servers: str, compression: str, count: str) -> None:
-    """Sends so many payments, equal for each card, a tombstone, and two messages that are no rows."""
+    """Sends N payments, equal for each card, a tombstone and two malformed messages."""
     from confluent_kafka import Producer
 
     producer = Producer(

@@ -1,4 +1,4 @@
-"""The pages of the manual, and a reader who types what they show."""
+"""Parses the manual's pages and runs their commands."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def block(page: str, language: str, part: str) -> str:
 
 
 def commands(page: str) -> list[str]:
-    """The commands of a page in their order, each on one line, without its comment and what it prints."""
+    """The commands of a page in their order, each on one line, without its comment and output."""
     found = []
     for language, text in blocks(page, "console|sh"):
         for line in re.sub(r"\s*\\\n\s*", " ", text).splitlines():
@@ -41,14 +41,14 @@ def commands(page: str) -> list[str]:
 
 
 def free_address() -> str:
-    """An address on this machine at which nobody listens."""
+    """An unused local address."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return f"127.0.0.1:{probe.getsockname()[1]}"
 
 
 class Reader:
-    """Types commands in a folder of its own, with free ports in place of those that the manual names."""
+    """Runs commands in its own directory, replacing the manual's ports with free ones."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -60,14 +60,14 @@ class Reader:
         }
 
     def here(self, text: str) -> str:
-        """The text with this reader's addresses, and with folders of the machine below its own."""
+        """The text with this reader's addresses, and with directories of the machine below its own."""
         for address in re.findall(r"127\.0\.0\.1:74\d\d\b", text):
             self._addresses.setdefault(address, free_address())
         text = re.sub(r"127\.0\.0\.1:74\d\d\b", lambda found: self._addresses[found[0]], text)
         return re.sub(r" /(var|backups|elsewhere)\b", r" \1", text)
 
     def type(self, command: str, *, code: int = 0) -> str:
-        """Types a command and returns what it prints. After a start it waits until the node is ready."""
+        """Runs a command and returns its output. After a start it waits until the node is ready."""
         if command.endswith(" &"):
             self._start(command.removesuffix(" &"))
             return ""
@@ -85,11 +85,11 @@ class Reader:
         return done.stdout + done.stderr if code else done.stdout
 
     def json(self, command: str) -> Any:
-        """What a command prints for programs."""
+        """A command's JSON output."""
         return json.loads(self.type(f"{command} --output json"))
 
     def write(self, name: str, text: str) -> None:
-        """Puts a file into the folder."""
+        """Writes a file to the working directory."""
         (self.folder / name).write_text(text)
 
     def until(self, command: str, part: str, *, progress: str | None = None) -> None:
@@ -116,7 +116,7 @@ class Reader:
             self.until(f"cat {name}; kill -0 {node.pid}", " ready ")
 
     def kill(self, number: int) -> None:
-        """Ends at once what was started as this one, counted from 0."""
+        """Kills the background process with this 0-based index."""
         self._nodes[number].kill()
         self._nodes[number].wait()
 

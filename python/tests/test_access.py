@@ -1,4 +1,4 @@
-"""What is not said comes from the environment, then from the contexts of `covey login`."""
+"""Omitted settings come from the environment, then from the contexts of `covey login`."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_a_token_goes_to_its_own_endpoint_only(contexts: Path) -> None:
     assert contexts.exists()
 
 
-def test_what_is_said_comes_before_variables(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_arguments_override_environment_variables(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COVEY_ENDPOINT", "http://10.0.0.3:7410")
     monkeypatch.setenv("COVEY_TOKEN", "covey_2")
     monkeypatch.setenv("COVEY_TIMEOUT", "90s")
@@ -69,7 +69,7 @@ def test_contexts_that_others_can_read_are_not_used(contexts: Path) -> None:
         ({"context": "test"}, "`test`"),
     ],
 )
-def test_what_makes_no_sense_is_refused_by_name(given: dict[str, Any], named: str) -> None:
+def test_invalid_values_are_rejected_by_name(given: dict[str, Any], named: str) -> None:
     with pytest.raises(InvalidError) as rejected:
         access(**given)
     assert named in rejected.value.reason

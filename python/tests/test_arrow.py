@@ -1,4 +1,4 @@
-"""Rows as Arrow in the calls that the client does not make, and what such answers hide."""
+"""Arrow rows in RPCs that the client does not use, and masking in their responses."""
 
 from __future__ import annotations
 

@@ -18,14 +18,14 @@ PREPARE = [
 
 
 def answers(reader: Reader, context: str, alias: str) -> list[Any]:
-    """What the version with this alias predicts in a cluster."""
+    """Predictions of the version with this alias in a cluster."""
     reader.type(f"covey deploy {alias} --model delays --alias {alias} --context {context}")
     reader.write("inputs.csv", "origin_departures__dep_delay_mean_3h\n-3.7\n14.1\n29\n")
     rows = reader.json(f"covey predict {alias} --raw --file inputs.csv --context {context}")
     return [each["prediction"] for each in rows]
 
 
-def test_a_copy_is_made_once_and_answers_with_the_same_bits(reader: Reader) -> None:
+def test_a_copy_is_made_once_and_predicts_identically(reader: Reader) -> None:
     del reader.environment["COVEY_ENDPOINT"]
     reader.environment["COVEY_CONTEXTS"] = str(reader.folder / "contexts.json")
     for number, name in [(2, "prod"), (1, "staging")]:

@@ -102,7 +102,7 @@ def documents() -> list[str]:
     ]
 
 
-def test_the_manual_says_unchanged_of_what_python_has_declared(client: covey.Client, tmp_path: Path) -> None:
+def test_python_definitions_match_the_manuals_yaml(client: covey.Client, tmp_path: Path) -> None:
     assert client.node
     client.apply(*PAYMENTS)
     written = documents()
@@ -144,7 +144,7 @@ def test_several_models_become_one_message() -> None:
         (lambda: covey.Namespace(name="a", home="eu").wire(), "`survive`"),
     ],
 )
-def test_what_makes_no_sense_is_refused_by_name(wrong: object, named: str) -> None:
+def test_invalid_values_are_rejected_by_name(wrong: object, named: str) -> None:
     assert callable(wrong)
     with pytest.raises(covey.InvalidError) as rejected:
         wrong()

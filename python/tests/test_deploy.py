@@ -1,4 +1,4 @@
-"""The Debian package holds a program that runs, and the pods of the Helm chart make a cluster."""
+"""The Debian package contains a working binary, and the Helm chart's pods form a cluster."""
 
 from __future__ import annotations
 

@@ -15,12 +15,12 @@ from manual import ROOT, blocks, free_address
 
 EXAMPLE = ROOT / "examples" / "quickstart"
 _DEFAULT = "127.0.0.1:7400"
-# What has made the environment of these tests, or runs them.
+# Commands that create the test environment or run the tests.
 _RUN_ALREADY = ("make ", "python3 -m venv ", "pip install ")
 
 
 def _commands(page: str) -> list[str]:
-    """What a reader types, in order; Python is typed into a Python of its own."""
+    """The commands in order; Python snippets run in a separate interpreter."""
     commands = []
     for language, text in blocks(page, "console|python"):
         if language == "python":

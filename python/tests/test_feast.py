@@ -17,7 +17,7 @@ import covey
 
 HERE = Path(__file__).parent
 REQUIREMENTS = HERE / "feast-requirements.txt"
-# Without -O, Feast takes ten seconds to build the checks of its own types; what Python compiles is kept.
+# Without -O, Feast takes ten seconds to build the checks of its own types; bytecode is cached.
 QUICK = {"PYTHONOPTIMIZE": "1", "PYTHONDONTWRITEBYTECODE": ""}
 AT = "2026-03-01 12:30:15.250000+00:00"
 
@@ -33,7 +33,7 @@ def wheel() -> str:
 def feast_python() -> str:
     """The Python of an environment with Feast and the package, which is kept for later runs."""
     pinned = [line for line in REQUIREMENTS.read_text().splitlines() if line and not line.startswith("#")]
-    # With what the package needs beside what Feast does.
+    # Includes the package's dependencies in addition to Feast's.
     python = environments.kept("feast", [*pinned, "grpcio"])
     subprocess.run([python, *environments.INSTALL, "--force-reinstall", "--no-deps", wheel()], check=True)
     return str(python)
@@ -48,7 +48,7 @@ def run(command: list[str], folder: Path) -> subprocess.CompletedProcess[str]:
 
 @pytest.fixture(scope="module")
 def told(feast_python: str, client: covey.Client, tmp_path_factory: pytest.TempPathFactory) -> Any:
-    """What Feast has read in both ways."""
+    """Feast's results through both integrations."""
     assert client.node
     command = [feast_python, str(HERE / "feast_sdk.py"), client.node.endpoint]
     return json.loads(run(command, tmp_path_factory.mktemp("feast")).stdout.splitlines()[-1])
@@ -83,7 +83,7 @@ def test_feasts_own_client_finds_its_feature_server(told: Any) -> None:
     assert told["unknown"]["class"] == "FeatureViewNotFoundException"
 
 
-def test_a_repository_becomes_definitions_and_what_cannot_is_named(
+def test_a_repository_becomes_definitions_and_omissions_are_reported(
     feast_python: str, client: covey.Client, tmp_path: Path
 ) -> None:
     feast = str(Path(feast_python).with_name("feast"))

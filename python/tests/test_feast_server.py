@@ -1,4 +1,4 @@
-"""Feast's feature server over plain HTTP, as programs without its SDK ask it."""
+"""Feast's feature server over plain HTTP, as called by clients without the SDK."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NEVER = "1970-01-01T00:00:00Z"
 
 
 def post(client: covey.Client, path: str, request: object) -> Any:
-    """What the answer holds; `None` if it is empty."""
+    """The response body; `None` if it is empty."""
     assert client.node
     url = f"http://{client.node.endpoint}/{path}"
     query = urllib.request.Request(url, json.dumps(request).encode(), {"Content-Type": "application/json"})
@@ -25,7 +25,7 @@ def post(client: covey.Client, path: str, request: object) -> Any:
 
 
 def refusal(client: covey.Client, path: str, request: object) -> tuple[int, dict[str, str]]:
-    """The status and what Feast's client makes an exception of."""
+    """The status and the error that Feast's client raises."""
     with pytest.raises(urllib.error.HTTPError) as rejected:
         post(client, path, request)
     detail = json.loads(json.loads(rejected.value.read()))
@@ -74,7 +74,9 @@ def test_vectors_come_column_by_column_with_their_statuses_and_times(rides: cove
     post(rides, "push", {"push_source_name": "riders", "df": old, "to": "online_and_offline"})
     requested = ["rides:fare", "rides:paid", "riders:fare"]
     request = {"entities": {"rider_id": [2, 1, 3], "note": ["a", "b", "c"]}, "features": requested}
-    found = post(rides, "get-online-features", request | {"full_feature_names": True, "feature_service": None})
+    found = post(
+        rides, "get-online-features", request | {"full_feature_names": True, "feature_service": None}
+    )
     assert found["metadata"] == {"feature_names": ["rider_id", "rides__fare", "rides__paid", "riders__fare"]}
     key, fare, paid, old_fare = found["results"]
     assert key == {"values": [2, 1, 3], "statuses": ["PRESENT"] * 3, "event_timestamps": [NEVER] * 3}
@@ -101,7 +103,7 @@ def test_a_write_that_is_sent_again_counts_once(rides: covey.Client) -> None:
     assert post(rides, "get-online-features", request)["results"][1]["values"] == [2]
 
 
-def test_refusals_name_what_is_wrong_and_feasts_exception(rides: covey.Client) -> None:
+def test_errors_name_the_problem_and_feasts_exception(rides: covey.Client) -> None:
     at = ["2026-03-01"]
     for path, request, code, kind, reason in [
         (
@@ -178,7 +180,7 @@ def test_refusals_name_what_is_wrong_and_feasts_exception(rides: covey.Client) -
         assert reason in detail["message"], detail
 
 
-def test_the_probe_answers(rides: covey.Client) -> None:
+def test_the_probe_responds(rides: covey.Client) -> None:
     assert rides.node
     with urllib.request.urlopen(f"http://{rides.node.endpoint}/health", timeout=30) as response:
         assert response.status == 200

@@ -26,7 +26,7 @@ def _request(client: covey.Client, path: str, content_type: str = "", body: byte
 
 
 def _both(client: covey.Client, call: str, request: Message, reply: type[Message]) -> tuple[Any, Any]:
-    """The answer as JSON, read by protobuf, and as a message."""
+    """The response as JSON, read by protobuf, and as a message."""
     sent = json_format.MessageToJson(request).encode()
     read = json_format.Parse(_request(client, call, "application/json", sent), reply())
     encoded = _request(client, call, "application/proto", request.SerializeToString())
@@ -78,7 +78,7 @@ def test_messages_are_those_of_protobufs_own_json(client: covey.Client) -> None:
     assert read.features.columns[0].values[1].float64_value == 1e200
 
 
-def test_a_refusal_is_an_error_of_http_with_its_reason(client: covey.Client) -> None:
+def test_a_rejection_is_an_http_error_with_its_reason(client: covey.Client) -> None:
     with pytest.raises(urllib.error.HTTPError) as rejected:
         _request(client, "/covey.v1.Features/Push", "application/json", b'{"view": "nothing"}')
     assert rejected.value.code == 404

@@ -80,7 +80,7 @@ class Page:
         return command
 
     def type(self, *prefixes: str) -> str:
-        """Types the next command with each of these beginnings. Returns what the last one prints."""
+        """Runs the next command matching each prefix. Returns the last command's output."""
         printed = [self.reader.type(self.take(prefix)) for prefix in prefixes]
         return printed[-1]
 
@@ -124,7 +124,7 @@ def test_the_tour_and_a_client_of_triton_after_it(reader: Reader) -> None:
 
 
 def test_rollouts_by_hand_vectors_programs_as_models_and_a_token_for_the_page(reader: Reader) -> None:
-    # The `python3` that the node finds has what the model needs.
+    # The `python3` that the node finds has the model's dependencies.
     reader.environment["PATH"] = (
         f"{environments.kept('triton', [TRITON]).parent}:{reader.environment['PATH']}"
     )

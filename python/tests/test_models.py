@@ -1,4 +1,4 @@
-"""Models of other libraries answer as they do there; Covey's own are trained, served and watched."""
+"""Prediction parity of imported models; training, serving and monitoring of native models."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def test_a_pipeline_that_names_columns_needs_their_types(client: covey.Client) -
     assert "example" in rejected.value.next_step
 
 
-def test_a_model_trained_on_an_array_answers_an_array(client: covey.Client) -> None:
+def test_a_model_trained_on_an_array_accepts_an_array(client: covey.Client) -> None:
     numbers = NUMBERS.to_numpy()
     model = LogisticRegression().fit(numbers, FRAUD)
     assert client.log_model(model, name="array", alias="champion").inputs == ["x0", "x1"]
@@ -92,13 +92,13 @@ def test_a_model_trained_on_an_array_answers_an_array(client: covey.Client) -> N
         client.predict("array", numbers[:, :1])
 
 
-def test_what_cannot_be_written_says_why(client: covey.Client) -> None:
+def test_serialization_errors_have_a_reason(client: covey.Client) -> None:
     for model in (LogisticRegression(), XGBClassifier(), LGBMClassifier(), CatBoostClassifier()):
         with pytest.raises(covey.InvalidError, match=type(model).__name__):
             client.log_model(model, name="untrained")
 
 
-def test_what_is_no_model_is_refused_with_its_type(client: covey.Client) -> None:
+def test_a_non_model_is_rejected_with_its_type(client: covey.Client) -> None:
     with pytest.raises(covey.InvalidError, match=r"builtins\.dict"):
         client.log_model({}, name="nothing")
 
@@ -136,14 +136,14 @@ def test_a_training_set_is_built_once_and_comes_as_a_frame(shop: covey.Client) -
         shop.dataset("returns", 7)
 
 
-def test_training_tells_its_progress_and_serves_what_it_made(shop: covey.Client) -> None:
+def test_training_reports_progress_and_its_model_is_served(shop: covey.Client) -> None:
     labels: list[str] = []
     trained = shop.train(
         "returns",
         algorithm="logistic_regression",
         model="returns",
         alias="champion",
-        progress=lambda label, done, total: labels.append(label),  # noqa: ARG005 (a function that is told takes all)
+        progress=lambda label, done, total: labels.append(label),  # noqa: ARG005 (callback signature)
     )
     assert trained.version == 1
     assert trained.metrics["accuracy"] > 0.95
@@ -164,7 +164,7 @@ def test_training_tells_its_progress_and_serves_what_it_made(shop: covey.Client)
     assert (labelled.joined, labelled.unmatched) == (400, 0)
 
 
-def test_classes_have_their_names_in_answers_and_labels_and_a_report(shop: covey.Client) -> None:
+def test_classes_have_their_names_in_predictions_and_labels_and_a_report(shop: covey.Client) -> None:
     shop.apply(
         covey.Entity(name="parcel", join_keys={"parcel": "int64"}),
         covey.FeatureView(
@@ -243,14 +243,14 @@ def test_each_row_names_its_model_where_they_differ(shop: covey.Client) -> None:
     assert not responses.fallback
 
 
-def test_a_training_that_fails_says_why(shop: covey.Client) -> None:
+def test_a_training_that_fails_reports_why(shop: covey.Client) -> None:
     with pytest.raises(covey.Error, match="`depth`"):
         shop.train("returns", algorithm="decision_tree", model="returns", parameters={"depth": 3})
     with pytest.raises(covey.NotFoundError, match="`sales`"):
         shop.train("sales", algorithm="decision_tree", model="returns")
 
 
-def test_a_row_that_cannot_be_scored_is_refused_or_gets_its_reason(shop: covey.Client) -> None:
+def test_a_row_that_cannot_be_scored_is_rejected_or_gets_its_reason(shop: covey.Client) -> None:
     rows = pd.DataFrame({"price": ["1", "a"]})
     with pytest.raises(covey.InvalidError, match="price"):
         shop.predict("returns", rows)
@@ -259,7 +259,7 @@ def test_a_row_that_cannot_be_scored_is_refused_or_gets_its_reason(shop: covey.C
     assert all("price" in reason for reason in responses["reason"].to_pylist())
 
 
-def test_a_reference_file_is_what_drift_is_judged_by_and_scores_go_into_a_view(
+def test_a_reference_file_is_the_drift_baseline_and_scores_go_into_a_view(
     client: covey.Client, reader: Reader
 ) -> None:
     assert client.node

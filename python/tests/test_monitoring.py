@@ -23,22 +23,22 @@ send_to: [manager]
 
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder with the programs of both packages. They are unpacked, because installing starts them."""
+    """The directory with both packages' binaries, unpacked because installing starts them."""
     if not shutil.which("apt-get"):
         pytest.skip("the packages are Debian's")
-    directory = tmp_path_factory.mktemp("debian")
-    (directory / "lists" / "partial").mkdir(parents=True)
-    apt = f"apt-get -qq -o Dir::State::Lists={directory}/lists -o Dir::Cache={directory} -o APT::Sandbox::User=root"
+    root = tmp_path_factory.mktemp("debian")
+    (root / "lists" / "partial").mkdir(parents=True)
+    apt = f"apt-get -qq -o Dir::State::Lists={root}/lists -o Dir::Cache={root} -o APT::Sandbox::User=root"
     fetch = f"{apt} update; {apt} download prometheus prometheus-alertmanager"
     unpack = "for package in *.deb; do dpkg -x $package .; done"
-    subprocess.run(["bash", "-c", f"{fetch} && {unpack}"], cwd=directory, check=True)
-    # No option says where Alertmanager's templates are, so it is made to look below its working directory.
-    manager, templates = directory / "usr/bin/prometheus-alertmanager", b"usr/share/prometheus/alertmanager"
+    subprocess.run(["bash", "-c", f"{fetch} && {unpack}"], cwd=root, check=True)
+    # Alertmanager has no template path option, so redirect it to its working directory.
+    manager, templates = root / "usr/bin/prometheus-alertmanager", b"usr/share/prometheus/alertmanager"
     manager.write_bytes(manager.read_bytes().replace(b"/" + templates, templates + b"/"))
-    return directory / "usr" / "bin"
+    return root / "usr" / "bin"
 
 
-def test_prometheus_answers_every_query_and_sees_a_node_go(reader: Reader, programs: Path) -> None:
+def test_prometheus_runs_every_query_and_detects_a_node_failure(reader: Reader, programs: Path) -> None:
     reader.type("covey start --api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 --init watched &")
     address, job = free_address(), {"targets": [reader.here("127.0.0.1:7400")]}
     settings = {

@@ -23,7 +23,7 @@ def wait_ended(folder: Path) -> None:
         time.sleep(0.05)
 
 
-def test_a_folder_keeps_what_it_had_and_has_one_node_at_a_time(tmp_path: Path) -> None:
+def test_a_directory_keeps_its_data_and_has_one_node_at_a_time(tmp_path: Path) -> None:
     directory = tmp_path / "shop"
     with covey.start(directory) as client:
         client.apply(covey.Entity(name="card", join_keys={"card": "string"}))
@@ -75,7 +75,7 @@ def test_a_node_that_is_to_stay_stays_until_it_is_stopped(tmp_path: Path) -> Non
     assert not _is_locked(directory)
 
 
-def test_what_hinders_a_start_is_told(tmp_path: Path) -> None:
+def test_startup_errors_are_reported(tmp_path: Path) -> None:
     (tmp_path / "notes.txt").write_text("mine")
     with pytest.raises(covey.InvalidError, match=r"notes\.txt"):
         covey.start(tmp_path)

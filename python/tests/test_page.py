@@ -1,4 +1,4 @@
-"""The page of a node in a real browser: it shows what the API says, and texts stay texts."""
+"""The web UI in a real browser: it matches the API and escapes strings."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import covey
 
 pytestmark = needs_chromium
 
-# A name that would run a script if the page made markup of it.
+# A name that would run a script if the web UI did not escape it.
 MARKUP = "<img src=x onerror=alert(1)>"
 
 
@@ -32,7 +32,7 @@ def address(client: covey.Client) -> str:
     return f"http://{client.node.endpoint}/"
 
 
-def test_the_page_shows_what_the_api_says(browser: Browser, address: str) -> None:
+def test_the_web_ui_matches_the_api(browser: Browser, address: str) -> None:
     status = ask(address, "Cluster/GetStatus", {})
     text = browser.open(address, "Needs attention")
     assert text.startswith(status["name"])
@@ -111,7 +111,7 @@ def test_the_numbers_of_a_model_its_deployment_and_its_run_are_those_of_the_api(
     assert not browser.problems
 
 
-def test_texts_of_users_stay_texts(browser: Browser, address: str) -> None:
+def test_user_strings_are_escaped(browser: Browser, address: str) -> None:
     ask(address, "Registry/CreateModel", {"name": "page", "description": MARKUP})
     run = ask(address, "Tracking/CreateRun", {"name": MARKUP, "params": {"given": MARKUP}})
     browser.open(f"{address}#/models/page", MARKUP)
@@ -120,7 +120,7 @@ def test_texts_of_users_stay_texts(browser: Browser, address: str) -> None:
     assert not browser.problems
 
 
-def test_a_guarded_page_wants_a_token_and_keeps_it_for_the_tab(browser: Browser, tmp_path: Path) -> None:
+def test_a_secured_web_ui_requires_a_token_and_keeps_it_for_the_tab(browser: Browser, tmp_path: Path) -> None:
     with covey.start(tmp_path / "node") as client:
         assert client.node
         address = f"http://{client.node.endpoint}/"

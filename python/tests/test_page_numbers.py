@@ -22,7 +22,7 @@ import covey
 
 pytestmark = needs_chromium
 
-# Runs before the page: `answers` has what each call was answered, and `step` goes on to the next refresh.
+# Runs before the web UI loads: `answers` records each response, and `step` triggers the next refresh.
 TEST_HOOKS = """{
   const ask = fetch;
   let [now, timer] = [Date.now(), null];
@@ -56,7 +56,7 @@ class Cluster:
     clients: Sequence[covey.Client]
 
     def predict(self, requests: int) -> None:
-        """Asks the nodes in turn, for two rows each time."""
+        """Queries the nodes round-robin, with two rows each time."""
         for number in range(requests):
             self.clients[number % len(self.clients)].predict("live", {"price": [1, 2], "weight": [3, 4]})
 
@@ -88,7 +88,7 @@ def train(client: covey.Client) -> None:
 
 
 def deploy(cluster: Cluster, name: str, version: int) -> None:
-    """Returns when this version answers on every node."""
+    """Waits until every node serves this version."""
 
     def ready() -> str | None:
         (found,) = ask(cluster.address, "Serving/ListDeployments", {"name": name})["deployments"]
@@ -101,7 +101,7 @@ def deploy(cluster: Cluster, name: str, version: int) -> None:
 
 
 def replay(cluster: Cluster) -> None:
-    """Lets the deployment `past` answer on some days, and tells it what became of that."""
+    """Records several days of predictions and labels for the deployment `past`."""
     for day, (version, count, moved) in DAYS.items():
         client, rows = cluster.clients[day % 2], sales(count, moved)
         deploy(cluster, "past", version)
@@ -139,7 +139,7 @@ class Page:
         browser.call("Page.addScriptToEvaluateOnNewDocument", source=TEST_HOOKS)
 
     def open(self, section: str, expected_text: str) -> None:
-        """Loads the page anew, so that it knows no earlier answers."""
+        """Reloads the web UI, discarding earlier responses."""
         self.browser.open("about:blank", "")
         self.browser.open(f"{self._address}#/{section}", expected_text)
 
@@ -148,11 +148,11 @@ class Page:
         return float(self.browser.run("step()"))
 
     def answers(self, method: str) -> list[Any]:
-        """What the page was answered, the oldest first."""
+        """Responses that the web UI received, oldest first."""
         return list(self.browser.run(f"answers['covey.v1.{method}']"))
 
     def each(self, selector: str, expression: str) -> list[Any]:
-        """What an expression says about `each` element."""
+        """Evaluates an expression for `each` element."""
         return list(
             self.browser.run(f'[...document.querySelectorAll("{selector}")].map((each) => {expression})')
         )
@@ -200,18 +200,20 @@ def displays(text: str, value: float) -> bool:
 
 
 def assert_says(texts: Mapping[str, str], numbers: Mapping[str, float]) -> None:
-    wrong = {name: (texts[name], value) for name, value in numbers.items() if not displays(texts[name], value)}
+    wrong = {
+        name: (texts[name], value) for name, value in numbers.items() if not displays(texts[name], value)
+    }
     assert not wrong
 
 
 def total(records: Sequence[Any], field: str) -> Any:
-    """The sum of a field. The API writes counts as texts, and leaves out what is 0."""
+    """The sum of a field. The API writes counts as strings, and omits zeros."""
     values = [record.get(field, 0) for record in records]
     return sum(int(value) if isinstance(value, str) else value for value in values)
 
 
 def counted(activity: Any, kind: str, name: str) -> list[Any]:
-    """What each node has counted of a `call` or a `deployment`."""
+    """Each node's counters for a `call` or a `deployment`."""
     return [each for node in activity["nodes"] for each in node.get(f"{kind}s", []) if each[kind] == name]
 
 
@@ -342,7 +344,7 @@ def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page,
         assert_says(page.tiles(), {"Requests per second": 0})
 
 
-def test_usage_is_the_sum_of_what_the_nodes_tell(page: Page) -> None:
+def test_usage_is_the_sum_over_all_nodes(page: Page) -> None:
     page.open("usage", "Callers")
     (activity,) = page.answers("Cluster/GetActivity")
     nodes = activity["nodes"]
@@ -364,7 +366,7 @@ def test_usage_is_the_sum_of_what_the_nodes_tell(page: Page) -> None:
         assert_says(page.table("Models")[name], {"requests": total(records, "requests"), **work})
 
 
-def test_usage_has_the_calls_that_took_longest_and_who_has_asked(page: Page, cluster: Cluster) -> None:
+def test_usage_has_the_calls_that_took_longest_and_their_callers(page: Page, cluster: Cluster) -> None:
     with pytest.raises(covey.Error):
         cluster.clients[1].predict("live", {"price": ["cheap"], "weight": [1]})
     page.open("usage", "Callers")

@@ -19,22 +19,22 @@ Answer = Callable[[grpc.ServicerContext], bytes]
 
 
 class Server(grpc.GenericRpcHandler):
-    """A server of this process that answers every call as it is told, one answer after the other."""
+    """An in-process server that returns scripted responses in order."""
 
     def __init__(self, *responses: Answer) -> None:
         self.ids: list[str] = []
-        self._answers = iter(responses)
+        self._responses = iter(responses)
         self._server = grpc.server(ThreadPoolExecutor(2))
         self._server.add_generic_rpc_handlers([self])
         self.endpoint = f"127.0.0.1:{self._server.add_insecure_port('127.0.0.1:0')}"
         self._server.start()
 
     def service(self, _call: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[bytes, bytes]:
-        return grpc.unary_unary_rpc_method_handler(self._answer)
+        return grpc.unary_unary_rpc_method_handler(self._respond)
 
-    def _answer(self, _request: bytes, context: grpc.ServicerContext) -> bytes:
+    def _respond(self, _request: bytes, context: grpc.ServicerContext) -> bytes:
         self.ids += [str(value) for key, value in context.invocation_metadata() if key == "covey-request-id"]
-        return next(self._answers)(context)
+        return next(self._responses)(context)
 
     def stop(self) -> None:
         self._server.stop(None)
@@ -80,7 +80,7 @@ def who_am_i(*servers: Server, is_async: bool) -> access_pb2.Identity:
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_another_node_is_asked_under_the_same_id(serve: Callable[..., Server], is_async: bool) -> None:
+def test_another_node_is_tried_with_the_same_id(serve: Callable[..., Server], is_async: bool) -> None:
     gone, other = serve(refusing(grpc.StatusCode.UNAVAILABLE)), serve(fine)
     who_am_i(gone, other, is_async=is_async)
     assert len(gone.ids) == 1
@@ -88,7 +88,7 @@ def test_another_node_is_asked_under_the_same_id(serve: Callable[..., Server], i
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_busy_node_is_asked_again(serve: Callable[..., Server], is_async: bool) -> None:
+def test_a_busy_node_is_retried(serve: Callable[..., Server], is_async: bool) -> None:
     busy = refusing(grpc.StatusCode.RESOURCE_EXHAUSTED, ("retry-after-ms", "5"))
     node, other = serve(busy, busy, fine), serve(fine)
     who_am_i(node, other, is_async=is_async)
@@ -98,7 +98,7 @@ def test_a_busy_node_is_asked_again(serve: Callable[..., Server], is_async: bool
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_refusal_is_final_and_has_its_reason(serve: Callable[..., Server], is_async: bool) -> None:
+def test_a_rejection_is_final_and_has_its_reason(serve: Callable[..., Server], is_async: bool) -> None:
     node = serve(refusing(grpc.StatusCode.NOT_FOUND, ("covey-code", "not_found")), fine)
     with pytest.raises(covey.NotFoundError) as rejected:
         who_am_i(node, is_async=is_async)
@@ -107,7 +107,7 @@ def test_a_refusal_is_final_and_has_its_reason(serve: Callable[..., Server], is_
     assert len(node.ids) == 1
 
 
-def test_nobody_there_is_told_with_the_endpoint(serve: Callable[..., Server]) -> None:
+def test_a_connection_failure_is_reported_with_the_endpoint(serve: Callable[..., Server]) -> None:
     server = serve()
     server.stop()
     start_time = time.monotonic()
@@ -116,7 +116,7 @@ def test_nobody_there_is_told_with_the_endpoint(serve: Callable[..., Server]) ->
     assert time.monotonic() - start_time < 30, "it is told at once"
 
 
-def test_an_older_release_need_not_know_who_asks(serve: Callable[..., Server]) -> None:
+def test_an_older_release_need_not_support_authentication(serve: Callable[..., Server]) -> None:
     response = refusing(grpc.StatusCode.UNIMPLEMENTED)
     client = covey.connect(serve(response, response).endpoint)
     with pytest.raises(covey.UnsupportedError, match="told so"):
@@ -124,7 +124,7 @@ def test_an_older_release_need_not_know_who_asks(serve: Callable[..., Server]) -
     client.close()
 
 
-def test_a_closed_client_says_so(serve: Callable[..., Server]) -> None:
+def test_a_closed_client_raises(serve: Callable[..., Server]) -> None:
     client = covey.connect(serve(fine).endpoint)
     client.close()
     with pytest.raises(covey.StateError, match="closed"):

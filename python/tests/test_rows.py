@@ -1,4 +1,4 @@
-"""Rows come from a folder by themselves, travel by Arrow Flight, and are looked at in SQL."""
+"""Ingestion from a directory, Arrow Flight and SQL queries."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ c3,never,3
 
 
 def start(reader: Reader) -> Path:
-    """A node with the view of the manual. Returns the folder in which it may read."""
+    """A node with the view of the manual. Returns the directory that it may read."""
     lake = reader.folder / "var" / "lake"
     (lake / "payments").mkdir(parents=True)
     listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"

@@ -1,4 +1,4 @@
-"""Tokens and certificates prove who asks, and little rights are enough for little work."""
+"""Token and certificate authentication, and least-privilege permissions."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def run(*words: str | Path, folder: Path) -> str:
 
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, str]]:
-    """The folder of the certificates and the endpoint of a node that speaks TLS alone."""
+    """The certificate directory and the endpoint of a TLS-only node."""
     directory = tmp_path_factory.mktemp("guarded")
     run("cert", "create-ca", "--cluster", "shop", folder=directory)
     run("cert", "create-node", "n1", "--host", "127.0.0.1", folder=directory)
@@ -47,7 +47,7 @@ def test_a_cluster_with_certificates_is_believed_by_its_authority(guarded: tuple
 
 
 def guard(endpoint: str, roles: dict[str, str], folder: Path) -> dict[str, str]:
-    """Has a node ask who sends a request, and makes a token for each name with its role."""
+    """Enables authentication and creates a token for each name and role."""
     reach = ("--endpoint", f"http://{endpoint}", "--output", "json")
     tokens = {}
     for name, role in {"root": "admin", **roles}.items():
@@ -57,7 +57,7 @@ def guard(endpoint: str, roles: dict[str, str], folder: Path) -> dict[str, str]:
     return tokens
 
 
-def test_a_token_may_do_what_its_role_says(tmp_path: Path) -> None:
+def test_a_token_has_its_roles_permissions(tmp_path: Path) -> None:
     with covey.start(tmp_path / "node") as open_to_all:
         assert open_to_all.node
         endpoint = open_to_all.node.endpoint
@@ -122,7 +122,9 @@ def test_a_role_or_a_view_that_ends_with_an_underscore_shows_no_personal_data(tm
                 found = client.features("rides", {"rider": [1]})
                 for feature in ("rides___phone", "driver___rides___phone"):
                     assert found[feature].to_pylist() == [seen], feature
-        leaking_service = covey.FeatureService(name="it", views=views, transformations={"n": "length(rides___phone)"})
+        leaking_service = covey.FeatureService(
+            name="it", views=views, transformations={"n": "length(rides___phone)"}
+        )
         with (
             covey.connect(open_to_all.node.endpoint, token=tokens["ann"]) as ann,
             pytest.raises(covey.PermissionDeniedError, match="transformation `n`"),

@@ -60,7 +60,7 @@ def declare(reader: Reader, address: str | None) -> None:
 
 
 def counted(reader: Reader, numbers: range) -> None:
-    """Waits for the last payment, and holds that each is there once with its shop and day."""
+    """Waits for the last payment, and asserts that each is stored once with its shop and day."""
     reader.until(
         "covey sql 'select count(*) as n from history.payments' --output json", f'"n": {len(numbers)}\n'
     )

@@ -50,7 +50,9 @@ def test_a_frame_comes_back_as_it_went_in(store: covey.Client) -> None:
     )
     pushed = store.push("readings", rows)
     assert (pushed.accepted, pushed.present, pushed.refused) == (3, 0, {})
-    requested = pd.DataFrame({"station": ["c", "b", "a", "nowhere"], "hour": [1, 2, 3, 4], "note": "left out"})
+    requested = pd.DataFrame(
+        {"station": ["c", "b", "a", "nowhere"], "hour": [1, 2, 3, 4], "note": "left out"}
+    )
     found = store.features("weather", requested, as_of="2026-01-01T12:30:00Z")
     assert found["readings__wind"].to_pylist() == [0.0, None, 1.5, None]
     assert found["readings__gusts"].to_pylist() == [-7, None, 3, None]
@@ -63,7 +65,7 @@ def test_a_frame_comes_back_as_it_went_in(store: covey.Client) -> None:
     assert list(found.to_pandas().columns) == list(found.to_polars().columns) == found.columns
 
 
-def test_each_row_may_have_a_moment_of_its_own(store: covey.Client) -> None:
+def test_each_row_may_have_its_own_timestamp(store: covey.Client) -> None:
     times = pd.date_range("2026-02-01", periods=3, freq="h", tz="UTC")
     store.push("readings", {"station": ["t"] * 3, "event_time": times, "gusts": [1, 2, 3]})
     request = pd.DataFrame({"station": "t", "hour": 0, "at": times + pd.Timedelta("1min")})
@@ -135,7 +137,7 @@ def test_many_rows_travel_in_pages_and_keep_their_order(store: covey.Client) -> 
     assert found["readings__wind"].to_pylist() == wind.tolist()
 
 
-def test_refused_rows_are_told_of_by_their_number(store: covey.Client) -> None:
+def test_rejected_rows_are_reported_by_their_number(store: covey.Client) -> None:
     rows = {"station": ["a", "b", "c"], "event_time": [NOON] * 3, "wind": [1.0, -1.0, 2.0]}
     with pytest.warns(UserWarning, match="row 1"):
         pushed = store.push("readings", rows)
@@ -145,7 +147,7 @@ def test_refused_rows_are_told_of_by_their_number(store: covey.Client) -> None:
         store.push("readings", {"station": "a", "event_time": NOON, "sky": "green"})
 
 
-def test_columns_that_a_view_does_not_have_are_told_of(store: covey.Client) -> None:
+def test_columns_that_a_view_does_not_have_are_reported(store: covey.Client) -> None:
     with pytest.warns(UserWarning, match="`windy`") as caught:
         store.push("readings", {"station": "a", "event_time": NOON, "windy": 1.0})
     assert caught[0].filename == __file__
@@ -160,7 +162,7 @@ def test_columns_that_a_view_does_not_have_are_told_of(store: covey.Client) -> N
     assert found["readings__wind"].to_pylist() == [1.0]
 
 
-def test_what_does_not_exist_is_named(store: covey.Client) -> None:
+def test_missing_resources_are_named(store: covey.Client) -> None:
     with pytest.raises(covey.NotFoundError, match="`rain`"):
         store.push("rain", {"station": "a", "event_time": NOON})
     with pytest.raises(covey.NotFoundError, match="`rain`"):
@@ -208,7 +210,7 @@ def test_a_frame_replaces_all_rows_or_none(store: covey.Client) -> None:
         return store.features("rated", {"station": ["a", "b"]})["ratings__stars"].to_pylist()
 
     store.push("ratings", {"station": ["a", "b"], "stars": [1, 2]}, event_time=NOON)
-    with pytest.raises(covey.InvalidError, match="keeps the rows that it had"):
+    with pytest.raises(covey.InvalidError, match="keeps its existing rows"):
         store.push("ratings", {"station": ["a", "b"], "stars": [3, -1]}, event_time=NOON, replace=True)
     assert stars() == [1, 2]
     store.push("ratings", {"station": ["b"], "stars": [4]}, event_time="2025-01-01T00:00:00Z", replace=True)

@@ -39,7 +39,7 @@ def test_one_row_may_stand_alone() -> None:
     assert table_of({"card": "c1", "amount": 2}).to_pylist() == [{"card": "c1", "amount": 2}]
 
 
-def test_what_is_missing_is_null_and_times_are_utc() -> None:
+def test_missing_values_are_null_and_times_are_utc() -> None:
     noon = dt.datetime(2026, 1, 1, 12, tzinfo=dt.timezone.utc)
     rows = pd.DataFrame(
         {
@@ -62,7 +62,7 @@ def test_declared_types_are_taken_where_the_values_stay_the_same() -> None:
     types = {"count": pa.int64(), "share": pa.float64(), "at": TIMESTAMP}
     table = typed(rows, types)
     assert table.schema.types == [pa.int64(), pa.float64(), TIMESTAMP]
-    # These would be other values, so the node gets them as they are and refuses them.
+    # Casting would change these values, so they are sent as is and the node rejects them.
     others = pa.table({"count": [1.5], "share": ["1"], "at": ["soon"]})
     assert typed(others, types).to_pylist() == others.to_pylist()
     assert typed(pa.table({"card": [7]}), {"card": pa.string()}).to_pylist() == [{"card": 7}]
@@ -81,7 +81,7 @@ def test_declared_types_are_taken_where_the_values_stay_the_same() -> None:
         (pd.DataFrame([[1, 2]], columns=["a", "a"]), "a"),
     ],
 )
-def test_what_are_no_rows_is_refused_by_name(rows: object, named: str) -> None:
+def test_invalid_rows_are_rejected_by_name(rows: object, named: str) -> None:
     with pytest.raises(InvalidError) as rejected:
         typed(table_of(rows))
     assert named in rejected.value.reason

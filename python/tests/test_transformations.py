@@ -1,4 +1,4 @@
-"""Transformations give what DuckDB gives, and the same online, in training sets and to models."""
+"""Transformations match DuckDB, and agree across online reads, training sets and model inputs."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def made_rows() -> pa.Table:
     )
 
 
-def test_every_function_gives_what_duckdb_gives(client: covey.Client, reader: Reader) -> None:
+def test_every_function_matches_duckdb(client: covey.Client, reader: Reader) -> None:
     rows = made_rows()
     pq.write_table(rows, reader.folder / "rows.parquet")
     reader.write("expressions.json", json.dumps(EXPRESSIONS))
@@ -166,7 +166,7 @@ def test_a_training_set_and_a_model_get_the_bits_that_are_read_online(tmp_path: 
         ]
 
 
-def test_what_does_not_fit_is_refused_when_it_is_declared(tmp_path: Path) -> None:
+def test_an_invalid_definition_is_rejected_when_it_is_declared(tmp_path: Path) -> None:
     with covey.start(tmp_path / "node") as client:
         declare(client, is_personal=False)
 
@@ -209,7 +209,8 @@ def test_personal_data_does_not_get_out_through_a_transformation(tmp_path: Path,
         ann, root = (covey.connect(client.node.endpoint, token=tokens[name]) for name in ("ann", "root"))
         with ann, root:
             seen = {
-                caller: caller.features("fraud", payments, as_of="event_time").to_pandas() for caller in (ann, root)
+                caller: caller.features("fraud", payments, as_of="event_time").to_pandas()
+                for caller in (ann, root)
             }
             for name, is_shown in [("burst", True), ("unusual", False), ("at_night", False)]:
                 assert (seen[ann][name].count(), seen[root][name].count()) == (3 * is_shown, 3), name

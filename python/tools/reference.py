@@ -89,7 +89,9 @@ def _metric(source: str, call: re.Match[str]) -> Metric:
 def metrics() -> list[Metric]:
     """Parses the metric definitions. Scraping a node would miss labeled metrics that have no series yet."""
     roots = [*ROOT.glob("*/src"), ROOT / "node" / "runtime" / "src"]
-    files = [file for root in roots for pattern in ("metrics.rs", "metrics/*.rs") for file in root.glob(pattern)]
+    files = [
+        file for root in roots for pattern in ("metrics.rs", "metrics/*.rs") for file in root.glob(pattern)
+    ]
     sources = [file.read_text() for file in files]
     return sorted(_metric(source, call) for source in sources for call in _METRIC.finditer(source))
 

@@ -1,4 +1,4 @@
-{{/* The labels by which the pods of a release are found. */}}
+{{/* Selector labels for the release's pods. */}}
 {{- define "covey.selector" -}}
 app.kubernetes.io/name: covey
 app.kubernetes.io/instance: {{ .Release.Name }}

@@ -1,4 +1,4 @@
-# A group of three voters goes on without one of them.
+# A group of three voters tolerates the loss of one.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -11,7 +11,7 @@ metadata:
 spec:
   serviceName: {{ .Release.Name }}-nodes
   replicas: {{ .Values.nodes }}
-  # After a stop of all nodes, none gets ready without the others.
+  # After a full shutdown, no node becomes ready without its peers.
   podManagementPolicy: Parallel
   # Time for a node to catch up before the next one is replaced.
   minReadySeconds: 30
@@ -22,9 +22,9 @@ spec:
       labels: {{- include "covey.labels" . | nindent 8 }}
     spec:
       automountServiceAccountToken: false
-      # A Service called covey would set variables that begin like those of `covey start`.
+      # A Service called covey would inject COVEY_* variables that conflict with those of `covey start`.
       enableServiceLinks: false
-      # A node that stops hands its leaderships over.
+      # A node that stops transfers Raft leadership.
       terminationGracePeriodSeconds: 60
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
@@ -57,7 +57,7 @@ spec:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
             - {name: INIT, value: {{ .Values.init | quote }}}
-            # The first three, however many there are: more nodes are no reason to restart those that run.
+            # Always the first three nodes, so that scaling up does not restart running pods.
             - name: JOIN
               value: {{ range $number := until 3 }}{{ if $number }},{{ end }}{{ $.Release.Name }}-{{ $number }}.{{ $domain }}:7400{{ end }}
             - {name: COVEY_DATA_DIR, value: /var/lib/covey/node}
@@ -80,7 +80,7 @@ spec:
           ports:
             - {name: api, containerPort: 7400}
             - {name: peers, containerPort: 7401}
-          # A start after damage rewrites the databases, which may take an hour.
+          # Recovery from corruption rewrites the databases, which may take an hour.
           startupProbe:
             httpGet: {path: /v2/health/live, port: api, scheme: {{ $scheme }}}
             periodSeconds: 5

@@ -9,7 +9,7 @@ spec:
   ports:
     - {name: api, port: 7400, targetPort: api}
 ---
-# A name for each node. Nodes need each other in order to get ready, so it is there before.
+# A DNS name for each node, published before readiness because nodes need their peers to become ready.
 apiVersion: v1
 kind: Service
 metadata:

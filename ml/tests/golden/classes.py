@@ -1,4 +1,4 @@
-"""Writes what scikit-learn finds for three classes with names, and for clusters, on the rows of `models.json`.
+"""Writes scikit-learn's results for three named classes, and for clusters, on the rows of `models.json`.
 
 Run once by hand in a virtual environment outside the tree:
     pip install numpy scikit-learn && python classes.py

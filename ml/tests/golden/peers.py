@@ -1,4 +1,4 @@
-"""Writes what LightGBM and scikit-learn reach on generated sets that the tests make anew.
+"""Records LightGBM and scikit-learn scores on synthetic datasets that the tests regenerate.
 
 Run once by hand in a virtual environment outside the tree:
     pip install lightgbm numpy scikit-learn && python peers.py
@@ -53,7 +53,7 @@ def classes():
 
 
 def calibrated():
-    """The Brier scores of overconfident trees, and of what is made of them with the last tenth of the rows."""
+    """The Brier scores of overconfident trees, before and after calibration on the last tenth of the rows."""
     a, b, c, d, noise = random_columns(8000)
     labels = (2.0 * a * b + 0.4 * (c > 0.6) + 1.2 * noise > 1.2).astype(int)
     columns, learnt, fitted = np.column_stack([a, b, c, d]), 5400, 6000

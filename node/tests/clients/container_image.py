@@ -29,14 +29,14 @@ def of_system() -> set[str]:
 
 
 def installed() -> set[str]:
-    """The names of the files and folders of the packages that are in use."""
+    """The names of the files and directories of the packages that are in use."""
     modules = {getattr(module, "__file__", None) or "" for module in sys.modules.values()}
     inside = {path for path in modules | mapped() if path.startswith(LIBRARIES)}
     return {os.path.relpath(path, LIBRARIES).split("/")[0] for path in inside}
 
 
 def without_rest(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    """Leaves out what no program needs."""
+    """Omits files that are not needed at runtime."""
     name = os.path.basename(entry.name)
     return None if name in LEFT_OUT or name.endswith(".a") else entry
 

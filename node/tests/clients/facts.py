@@ -1,4 +1,4 @@
-"""What the test that starts these scripts tells them about its node."""
+"""Node settings passed in by the test that runs these scripts."""
 
 import json
 import sys
@@ -22,7 +22,7 @@ class Facts:
     trips: list[str]
     wind: list[float]
     origin: list[str]
-    # What Covey's own interface predicts for these trips.
+    # Predictions from Covey's native API for these trips.
     predictions: list[float]
 
     @staticmethod
@@ -49,7 +49,7 @@ CLASSES = [b"0", b"1", b"2"]
 def check_shapes(
     prediction: npt.NDArray[np.float64], probabilities: npt.NDArray[np.float64], label: npt.NDArray[np.object_]
 ) -> None:
-    """The answers for `SHAPES`."""
+    """The predictions for `SHAPES`."""
     assert prediction.tolist() == [0.0, 1.0, 2.0], prediction
     assert probabilities.shape == (3, 3) and np.allclose(probabilities.sum(axis=1), 1.0), probabilities
     assert probabilities.argmax(axis=1).tolist() == [0, 1, 2], probabilities

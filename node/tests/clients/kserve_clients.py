@@ -17,7 +17,7 @@ def request(facts: Facts, as_array: bool) -> InferRequest:
 
 
 async def check_grpc(facts: Facts) -> None:
-    """Arrays are answered with bytes, lists with lists."""
+    """Array requests get binary responses, and list requests get lists."""
     async with InferenceGRPCClient(facts.address) as client:
         assert await client.is_server_live() and await client.is_server_ready() and await client.is_model_ready("live")
         for as_array in (True, False):

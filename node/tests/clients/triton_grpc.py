@@ -1,4 +1,4 @@
-"""Triton's client over gRPC: everything that it can ask a server."""
+"""Triton's client over gRPC: every request type."""
 
 from collections.abc import Callable
 from functools import partial
@@ -64,7 +64,7 @@ def check_features(client: triton.InferenceServerClient, facts: Facts) -> None:
 
 
 def check_repository(client: triton.InferenceServerClient) -> None:
-    """Deploys a registered model, asks it for everything, and removes it."""
+    """Deploys a registered model, sends it every request type, and removes it."""
     assert not client.is_model_ready("shapes")
     client.load_model("shapes")
     assert client.is_model_ready("shapes") and client.is_model_ready("shapes", "1")
@@ -106,7 +106,7 @@ def check_refusals(client: triton.InferenceServerClient, facts: Facts) -> None:
 
 
 def check_stream(client: triton.InferenceServerClient, facts: Facts) -> None:
-    """Answers come in order, and an error does not end the stream."""
+    """Responses arrive in order, and an error does not end the stream."""
     responses: Queue[Answer] = Queue()
 
     def take(result: triton.InferResult | None, error: InferenceServerException | None) -> None:
@@ -126,7 +126,7 @@ def check_stream(client: triton.InferenceServerClient, facts: Facts) -> None:
 
 
 def check_callback(client: triton.InferenceServerClient, facts: Facts) -> None:
-    """A request that is answered by a callback."""
+    """A request whose response goes to a callback."""
     responses: Queue[Answer] = Queue()
     client.async_infer(
         "live",

@@ -1,4 +1,4 @@
-"""Triton's client over HTTP: everything that it can ask a server."""
+"""Triton's client over HTTP: every request type."""
 
 from collections.abc import Callable
 from functools import partial
@@ -38,7 +38,7 @@ def check_server(client: triton.InferenceServerClient) -> None:
 
 
 def check_features(client: triton.InferenceServerClient, facts: Facts) -> None:
-    """A model that reads its features itself: data and answers as bytes, as JSON, and compressed."""
+    """A model that reads its features itself: requests and responses as bytes, as JSON, and compressed."""
     metadata = client.get_model_metadata("live")
     assert metadata["inputs"] == [{"name": "trip", "datatype": "BYTES", "shape": [-1, 1]}], metadata
     for binary in (True, False):
@@ -61,7 +61,7 @@ def check_features(client: triton.InferenceServerClient, facts: Facts) -> None:
 
 
 def check_repository(client: triton.InferenceServerClient) -> None:
-    """Deploys a registered model, asks it for everything, and removes it."""
+    """Deploys a registered model, sends it every request type, and removes it."""
     assert not client.is_model_ready("shapes")
     client.load_model("shapes")
     assert client.is_model_ready("shapes", "1")

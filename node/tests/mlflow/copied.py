@@ -1,4 +1,4 @@
-"""Looks whether a node has what was copied from another one by `covey.from_mlflow`."""
+"""Checks that a node has the data copied from another one by `covey.from_mlflow`."""
 
 import os
 import sys
@@ -9,7 +9,7 @@ source, target = mlflow.MlflowClient(f"http://{sys.argv[1]}"), mlflow.MlflowClie
 
 
 def runs(client):
-    """What is known of every run, by its old id."""
+    """The data of every run, by its old id."""
     found = {}
     for experiment in client.search_experiments():
         for run in client.search_runs([experiment.experiment_id], max_results=1_000):

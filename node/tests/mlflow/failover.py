@@ -1,4 +1,4 @@
-"""Logs with a run until some time after a node has died, and looks whether everything is there once."""
+"""Logs with a run until some time after a node has died, and checks that everything is stored exactly once."""
 
 import sys
 from pathlib import Path
@@ -9,7 +9,7 @@ import pandas as pd
 AFTERWARDS = 15
 """Steps that are logged once the node is dead."""
 SELDOM = 2
-"""One of so many steps makes all other calls, too."""
+"""Every Nth step makes all other calls, too."""
 
 folder = Path(sys.argv[1]).parent
 run_id = Path(sys.argv[1]).read_text()
@@ -29,7 +29,7 @@ def log(step: int) -> None:
 
 
 def log_the_rest(step: int) -> None:
-    """What else the fluent API writes: to the run, its experiment and the registry."""
+    """The fluent API's other writes: to the run, its experiment and the registry."""
     rows = pd.DataFrame({"step": [step]})
     mlflow.log_params({"step": step, "kind": "part"})
     mlflow.set_tags({"kept": step, "dropped": step})

@@ -1,4 +1,4 @@
-"""Logs models of XGBoost and LightGBM and one that only Python can read, registers them, and writes what they predict."""
+"""Logs models of XGBoost and LightGBM and one that only Python can read, registers them, and writes their predictions."""
 
 import json
 import re

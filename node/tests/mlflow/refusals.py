@@ -1,4 +1,4 @@
-"""What a client must be refused."""
+"""Requests that the server must reject."""
 
 from mlflow.exceptions import MlflowException
 

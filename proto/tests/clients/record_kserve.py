@@ -1,4 +1,4 @@
-"""Writes the `kserve-*` requests of this folder as KServe's clients build them.
+"""Writes the `kserve-*` requests in this directory as KServe's clients build them.
 
 Run it with `kserve==0.21.0` installed, and not in one program with Triton's clients: both define the same messages. A
 request over HTTP has the value of its header `Inference-Header-Content-Length` in its first line.

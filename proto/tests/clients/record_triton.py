@@ -1,4 +1,4 @@
-"""Writes the `triton-*` requests of this folder as Triton's clients build them.
+"""Writes the `triton-*` requests in this directory as Triton's clients build them.
 
 Run it with `tritonclient[all]==2.73.0` installed. A request over HTTP has the value of its header
 `Inference-Header-Content-Length` in its first line.

@@ -63,10 +63,10 @@ def access(
     certificate = _pair(cert or _variable("COVEY_CERT"), key or _variable("COVEY_KEY"))
     certificate = certificate or _pair(*(known.get("certificate") or (None, None)))
     if certificate and not ca:
-        raise InvalidError("a certificate needs `ca`", "name the certificate of the cluster's authority")
+        raise InvalidError("a certificate needs `ca`", "pass the cluster's CA certificate")
     if not ca and any(each.startswith("https:") for each in endpoints):
-        reason = "the endpoint asks for TLS, and no certificate of an authority was given"
-        raise InvalidError(reason, "name it with covey.connect(..., ca=...) or COVEY_CA")
+        reason = "the endpoint requires TLS, but no CA certificate was provided"
+        raise InvalidError(reason, "specify it with covey.connect(..., ca=...) or COVEY_CA")
     return Access(
         endpoints=tuple(endpoints),
         token=token or _variable("COVEY_TOKEN") or known.get("token"),
@@ -89,14 +89,14 @@ def normal(endpoint: str, *, is_secure: bool) -> str:
     text = endpoint.strip()
     if not _SCHEME.match(text):
         text = f"{'https' if is_secure else 'http'}://{text}"
-    next_step = "give it as HOST:PORT, for instance 127.0.0.1:7400"
+    next_step = "use HOST:PORT, for example 127.0.0.1:7400"
     try:
         parts = urlsplit(text)
         host, port = parts.hostname, parts.port or DEFAULT_PORT
     except ValueError as error:
-        raise InvalidError(f"endpoint `{endpoint}` is no address: {error}", next_step) from None
+        raise InvalidError(f"endpoint `{endpoint}` is not a valid address: {error}", next_step) from None
     if parts.scheme not in ("http", "https") or not host or parts.path not in ("", "/") or parts.query:
-        raise InvalidError(f"endpoint `{endpoint}` is no address", next_step)
+        raise InvalidError(f"endpoint `{endpoint}` is not a valid address", next_step)
     host = f"[{host}]" if ":" in host else host
     return f"{parts.scheme}://{host}:{port}"
 
@@ -124,7 +124,7 @@ def _pair(cert: Any, key: Any) -> tuple[Path, Path] | None:
         return None
     if not cert or not key:
         missing = "key" if cert else "cert"
-        raise InvalidError("`cert` and `key` belong together", f"give `{missing}`, too")
+        raise InvalidError("`cert` and `key` belong together", f"pass `{missing}`, too")
     return Path(cert), Path(key)
 
 
@@ -145,7 +145,7 @@ def _context(endpoints: list[str], name: str | None) -> dict[str, Any]:
     if name is None:
         return {}
     if name not in contexts:
-        next_step = "see `covey context list`, or make it with `covey login`"
+        next_step = "see `covey context list`, or create it with `covey login`"
         raise InvalidError(f"context `{name}` does not exist", next_step)
     return contexts[name]
 
@@ -156,10 +156,8 @@ def _contexts() -> dict[str, Any]:
     path = Path(_variable("COVEY_CONTEXTS") or Path(settings) / "covey" / "contexts.json")
     try:
         if path.stat().st_mode & _GROUP_OTHER_BITS:
-            next_step = (
-                f"chmod 600 {path}; if somebody has seen it, make new tokens with `covey token create`"
-            )
-            raise InvalidError(f"other users can read `{path}`, which has tokens", next_step)
+            next_step = f"chmod 600 {path}; if it was exposed, create new tokens with `covey token create`"
+            raise InvalidError(f"other users can read `{path}`, which contains tokens", next_step)
         found = json.loads(path.read_text())
     except FileNotFoundError:
         return {}

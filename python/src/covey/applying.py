@@ -77,7 +77,7 @@ def apply(*definitions: Definition, progress: bool | Told = True) -> Plan[list[A
     """
     for each in definitions:
         if type(each) not in _ORDER:
-            raise InvalidError(f"`{each!r}` is no definition", "give objects such as covey.Entity(...)")
+            raise InvalidError(f"`{each!r}` is not a definition", "pass objects such as covey.Entity(...)")
     ordered = sorted(definitions, key=lambda each: _ORDER.index(type(each)))
     on_progress = told(progress)
     yield from forget()
@@ -134,7 +134,7 @@ def _namespaces(desired: list[Namespace]) -> Plan[list[Applied]]:
         return names <= {known.name for known in reply.namespaces if known.made}
 
     if names:
-        yield from _wait_until(are_made, "the groups of a namespace are not all made yet")
+        yield from _wait_until(are_made, "timed out waiting for the namespace's groups to be created")
     return [Applied("Namespace", namespace.name) for namespace in desired]
 
 
@@ -158,7 +158,7 @@ def _catalog(ordered: list[Definition]) -> Plan[list[Applied]]:
         return views <= {view.definition.name for view in catalog.views if view.active}
 
     if views:
-        yield from _wait_until(are_active, "not every group knows the views yet")
+        yield from _wait_until(are_active, "timed out waiting for the views to reach every group")
     return done
 
 
@@ -167,7 +167,7 @@ def _wait_until(is_reached: Callable[[], Plan[bool]], reason: str) -> Plan[None]
     until = time.monotonic() + (yield from effects.timeout())
     while not (yield from is_reached()):
         if time.monotonic() > until:
-            raise DeadlineError(reason, "apply the same again in a moment")
+            raise DeadlineError(reason, "apply the same definitions again shortly")
         yield from effects.pause(_PAUSE)
 
 

@@ -18,7 +18,7 @@ _BYTES_MAX = 1 << 30
 def upload(name: str, data: bytes) -> Plan[registry.Artifact]:
     """Stores a file."""
     if len(data) > _BYTES_MAX:
-        reason = f"`{name}` has {len(data)} bytes; a file has {_BYTES_MAX} at most"
+        reason = f"`{name}` has {len(data)} bytes; the file size limit is {_BYTES_MAX} bytes"
         raise InvalidError(reason, "make it smaller, for example with fewer rows")
     # A name is printable ASCII without spaces.
     plain = "".join(letter if "!" <= letter <= "~" else "_" for letter in name)
@@ -46,5 +46,5 @@ def download(artifact: registry.Artifact) -> Plan[bytes]:
     request = registry.DownloadArtifactRequest(artifact=artifact)
     yield from effects.watch(api.DOWNLOAD_ARTIFACT, request, lambda part: data.extend(part.data))
     if hashlib.sha256(data).hexdigest() != artifact.sha256:
-        raise UnavailableError(f"`{artifact.name}` came incomplete", "fetch it again")
+        raise UnavailableError(f"`{artifact.name}` was only partially downloaded", "fetch it again")
     return bytes(data)

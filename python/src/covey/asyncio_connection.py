@@ -42,7 +42,7 @@ class AsyncConnection:
     async def run(self, plan: Plan[T]) -> T:
         """Executes a plan and returns its result."""
         if self._is_closed:
-            raise errors.StateError("the client is closed", "make another one with covey.connect")
+            raise errors.StateError("the client is closed", "create a new client with covey.connect")
         result: Any = None
         step = plan.send
         while True:
@@ -72,7 +72,7 @@ class AsyncConnection:
                 return self._cache
             case Timeout():
                 return self.access.timeout
-        raise TypeError(f"{effect!r} is no effect")
+        raise TypeError(f"{effect!r} is not an effect")
 
     async def _call(self, rpc: Ask[T]) -> T:
         attempts = retry.Attempts(self.access, self._node, rpc)

@@ -45,7 +45,7 @@ def predict_all(
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
     if (rows is None) == (dataset is None):
-        raise InvalidError("there are `rows` or a `dataset` to predict for", "give one of them")
+        raise InvalidError("exactly one of `rows` and `dataset` is required", "specify exactly one")
     inputs = yield from deployment_inputs(deployment)
     batch = training.BatchPrediction(deployment=deployment, raw=inputs.raw if raw is None else raw)
     spec = training.JobSpec(batch=batch)

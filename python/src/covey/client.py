@@ -143,7 +143,7 @@ def greet(access_: Access) -> Plan[None]:
         raise
     except UnavailableError as error:
         next_step = (
-            "start a node with covey.start(), or name one that runs; with TLS, give the `ca` of its cluster"
+            "start a node with covey.start(), or specify a running one; with TLS, pass the cluster's `ca`"
         )
         raise UnavailableError(
             f"cannot reach {', '.join(access_.endpoints)}: {error.reason}", next_step

@@ -38,7 +38,7 @@ def named_version(dataset: str) -> tuple[str, int]:
     """Parses NAME@VERSION. An omitted version is 0, which means the newest."""
     name, _, version = dataset.partition("@")
     if not name or (version and not version.isdigit()):
-        raise InvalidError(f"`{dataset}` is no training set", "write NAME or NAME@VERSION")
+        raise InvalidError(f"`{dataset}` is not a valid dataset reference", "write NAME or NAME@VERSION")
     return name, int(version or 0)
 
 

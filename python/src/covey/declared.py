@@ -64,7 +64,9 @@ def view_columns(name: str, given: Iterable[str]) -> Plan[dict[str, pa.DataType]
     view = next((each.definition for each in catalog.views if each.definition.name == name), None)
     if view is None:
         known_names = ", ".join(f"`{each.definition.name}`" for each in catalog.views) or "none"
-        raise NotFoundError(f"view `{name}` does not exist; known: {known_names}", "declare it with `Client.apply`")
+        raise NotFoundError(
+            f"view `{name}` does not exist; known: {known_names}", "declare it with `Client.apply`"
+        )
     types = _key_types(catalog, {view.entity})
     types |= {column.name: _arrow(column) for column in view.columns}
     types |= {EVENT_TIME: TIMESTAMP, CREATED_TIME: TIMESTAMP}

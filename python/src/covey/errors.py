@@ -64,31 +64,34 @@ class UnsupportedError(Error):
     """The node runs a release that does not support the call."""
 
 
-_NOT_FOUND_HINT = "see what there is, for instance with `covey status` or the verb's `list`"
+_NOT_FOUND_HINT = "check the name, for example with `covey status` or the `list` subcommand"
 _KINDS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
-    grpc.StatusCode.INVALID_ARGUMENT: (InvalidError, "nothing has changed; correct the value and repeat"),
-    grpc.StatusCode.OUT_OF_RANGE: (InvalidError, "nothing has changed; correct the value and repeat"),
+    grpc.StatusCode.INVALID_ARGUMENT: (InvalidError, "nothing has changed; correct the value and retry"),
+    grpc.StatusCode.OUT_OF_RANGE: (InvalidError, "nothing has changed; correct the value and retry"),
     grpc.StatusCode.NOT_FOUND: (NotFoundError, _NOT_FOUND_HINT),
-    grpc.StatusCode.ALREADY_EXISTS: (AlreadyExistsError, "choose another name, or look at what is there"),
-    grpc.StatusCode.ABORTED: (ConflictError, "look at what is there and repeat"),
+    grpc.StatusCode.ALREADY_EXISTS: (
+        AlreadyExistsError,
+        "choose another name, or inspect the existing resource",
+    ),
+    grpc.StatusCode.ABORTED: (ConflictError, "check the current state and retry"),
     grpc.StatusCode.FAILED_PRECONDITION: (
         StateError,
-        "nothing has changed; bring it into the state that the message asks for, then repeat",
+        "nothing has changed; meet the precondition in the message, then retry",
     ),
     grpc.StatusCode.UNAUTHENTICATED: (
         UnauthenticatedError,
-        "give a token with covey.connect(..., token=...) or COVEY_TOKEN, or log in with `covey login`",
+        "pass a token with covey.connect(..., token=...) or COVEY_TOKEN, or log in with `covey login`",
     ),
     grpc.StatusCode.PERMISSION_DENIED: (PermissionDeniedError, "ask an admin for one of these roles"),
-    grpc.StatusCode.UNAVAILABLE: (UnavailableError, "see `covey status`, and repeat"),
-    grpc.StatusCode.RESOURCE_EXHAUSTED: (UnavailableError, "repeat in a moment, or ask for less at a time"),
+    grpc.StatusCode.UNAVAILABLE: (UnavailableError, "see `covey status`, and retry"),
+    grpc.StatusCode.RESOURCE_EXHAUSTED: (UnavailableError, "retry shortly, or send smaller requests"),
     grpc.StatusCode.DEADLINE_EXCEEDED: (
         DeadlineError,
-        "it may have been carried out: look, then repeat it, with a longer timeout if need be",
+        "the request may have succeeded: check, then retry with a longer timeout if needed",
     ),
     grpc.StatusCode.UNIMPLEMENTED: (
         UnsupportedError,
-        "the node runs another release; compare `covey.__version__` with `covey node list`",
+        "the node runs a different version; compare `covey.__version__` with `covey node list`",
     ),
 }
 
@@ -103,5 +106,5 @@ def remark(text: str) -> None:
 
 def of_status(status: grpc.StatusCode, details: str, code: str) -> Error:
     """The exception for a gRPC status."""
-    kind, next_step = _KINDS.get(status, (Error, "nothing more is known here; the node's log has the rest"))
+    kind, next_step = _KINDS.get(status, (Error, "see the node's log for details"))
     return kind(details or status.name.lower().replace("_", " "), next_step, code)

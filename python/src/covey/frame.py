@@ -47,7 +47,7 @@ class Frame:
     def __getitem__(self, name: str) -> pa.ChunkedArray:
         """Returns a column, which can be assigned to a DataFrame."""
         if name not in self.arrow.column_names:
-            raise KeyError(f"no column `{name}`; there are {', '.join(self.columns)}")
+            raise KeyError(f"no column `{name}`; available columns: {', '.join(self.columns)}")
         return self.arrow.column(name)
 
     def __len__(self) -> int:

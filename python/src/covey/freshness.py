@@ -34,7 +34,9 @@ def consistency(wanted: Consistency) -> Plan[common.Consistency]:
     if wanted == "linearizable":
         return common.Consistency(linearizable=common.Consistency.Linearizable())
     if not isinstance(wanted, (str, timedelta)):
-        raise InvalidError(f"`{wanted}` is no consistency", "use local, linearizable, a length or positions")
+        raise InvalidError(
+            f"`{wanted}` is not a consistency level", "use local, linearizable, a duration or positions"
+        )
     return common.Consistency(bounded_ms=micros_of("consistency", wanted) // 1_000)
 
 

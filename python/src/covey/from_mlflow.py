@@ -33,8 +33,8 @@ def main() -> int:
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    options.add_argument("source", help="the server that has everything, such as http://old:5000")
-    options.add_argument("target", help="any node of Covey, such as http://node:7400")
+    options.add_argument("source", help="the source MLflow server, such as http://old:5000")
+    options.add_argument("target", help="any Covey node, such as http://node:7400")
     chosen = options.parse_args()
     copying = Copying(mlflow.MlflowClient(chosen.source), mlflow.MlflowClient(chosen.target))
     copying.experiments()

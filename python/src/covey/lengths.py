@@ -25,8 +25,8 @@ def micros_of(field: str, length: Length) -> int:
         return length // _MICROSECOND
     found = _LENGTH.match(length) if isinstance(length, str) else None
     if not found:
-        next_step = "write a whole number and a unit, such as 500ms, 90s, 15m, 3h or 7d"
-        raise InvalidError(f"{field}: `{length}` is no length of time", next_step)
+        next_step = "use an integer and a unit, such as 500ms, 90s, 15m, 3h or 7d"
+        raise InvalidError(f"{field}: `{length}` is not a valid duration", next_step)
     return int(found[1]) * _UNITS[found[2]]
 
 
@@ -34,7 +34,7 @@ def seconds_of(field: str, length: float | Length) -> float:
     """Converts a duration to seconds. A number is interpreted as seconds."""
     seconds = float(length) if isinstance(length, (int, float)) else micros_of(field, length) / 1e6
     if not 0 < seconds < float("inf"):
-        raise InvalidError(f"{field}: `{length}` is not above 0", "give seconds, or a text such as 30s")
+        raise InvalidError(f"{field}: `{length}` must be positive", "pass seconds, or a string such as 30s")
     return seconds
 
 
@@ -48,10 +48,12 @@ def moment_micros(field: str, moment: Moment) -> int:
         try:
             at = datetime.fromisoformat(text)
         except ValueError:
-            next_step = "write it like 2026-01-01T12:00:00Z or 2026-01-01"
-            raise InvalidError(f"{field}: `{moment}` is no moment", next_step) from None
+            next_step = "use a format such as 2026-01-01T12:00:00Z or 2026-01-01"
+            raise InvalidError(f"{field}: `{moment}` is not a valid timestamp", next_step) from None
     if not isinstance(at, date):
-        raise InvalidError(f"{field}: `{moment}` is no moment", "give a text, a date or a datetime")
+        raise InvalidError(
+            f"{field}: `{moment}` is not a valid timestamp", "pass a string, a date or a datetime"
+        )
     if not isinstance(at, datetime):
         at = datetime(at.year, at.month, at.day)
     if at.tzinfo is None:

@@ -95,14 +95,12 @@ def _saved(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Saved:
                 raise
             except Exception as error:
                 # Each library raises its own exceptions for untrained or unserializable models.
-                reason = f"the {type(model).__name__} cannot be written: {error}"
-                raise InvalidError(reason, "train it first, or leave out what it names") from error
+                reason = f"the {type(model).__name__} cannot be serialized: {error}"
+                raise InvalidError(reason, "train it first, or remove the unsupported component") from error
     next_step = (
-        "give a model of xgboost, lightgbm, catboost or scikit-learn, or register its file with covey.Model"
+        "pass an XGBoost, LightGBM, CatBoost or scikit-learn model, or register its file with covey.Model"
     )
-    raise InvalidError(
-        f"a model cannot be of type {type(model).__module__}.{type(model).__name__}", next_step
-    )
+    raise InvalidError(f"unsupported model type {type(model).__module__}.{type(model).__name__}", next_step)
 
 
 def _save_xgboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _Saved:
@@ -126,8 +124,8 @@ def _save_sklearn(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Save
     try:
         from skl2onnx import to_onnx
     except ImportError:
-        next_step = "pip install skl2onnx, and repeat"
-        raise InvalidError("a model of scikit-learn needs the package `skl2onnx`", next_step) from None
+        next_step = "pip install skl2onnx, and retry"
+        raise InvalidError("a scikit-learn model requires the package `skl2onnx`", next_step) from None
     names = inputs or [str(name) for name in getattr(model, "feature_names_in_", ())]
     names = names or [f"x{index}" for index in range(model.n_features_in_)]
     options = {id(model): {"zipmap": False}} if hasattr(model, "predict_proba") else None
@@ -144,7 +142,7 @@ def _tensors(model: Any, rows: pa.Table | None, names: list[str]) -> list[tuple[
     missing = set(names) - set(rows.column_names if rows is not None else ())
     if missing or rows is None:
         reason = f"the types of the columns {', '.join(sorted(missing))} are not known"
-        raise InvalidError(reason, "give some rows that have them with log_model(..., example=...)")
+        raise InvalidError(reason, "pass sample rows with these columns to log_model(..., example=...)")
     kinds = {
         pa.string(): onnx.StringTensorType,
         pa.int64(): onnx.Int64TensorType,

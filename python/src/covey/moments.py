@@ -44,14 +44,16 @@ def moments(as_of: AsOf, table: pa.Table) -> Moments:
         return Moments(of_all=moment_micros("as_of", as_of))
     values = array("as_of", as_of)
     if len(values) != table.num_rows:
-        reason = f"as_of has {len(values)} moments for {table.num_rows} rows"
-        raise InvalidError(reason, "give one for each row, or one for all")
+        reason = f"as_of has {len(values)} timestamps for {table.num_rows} rows"
+        raise InvalidError(reason, "pass one for each row, or one for all")
     return _of_column("as_of", values)
 
 
 def _of_column(name: str, values: pa.Array | pa.ChunkedArray) -> Moments:
     column = typed(pa.table({name: values}), {name: TIMESTAMP}).column(0)
     if len(column) and (column.null_count or column.type != TIMESTAMP):
-        reason = f"column `{name}` has rows without a moment"
-        raise InvalidError(reason, "fill them, name another column with `as_of`, or drop the column for now")
+        reason = f"column `{name}` has rows without a timestamp"
+        raise InvalidError(
+            reason, "fill them, select another column with `as_of`, or drop it for current values"
+        )
     return Moments(of_rows=column)

@@ -123,7 +123,9 @@ def label(deployment: str, ids: Iterable[object], labels: Iterable[Any]) -> Plan
     classes = (yield from _classes(deployment)) if any(isinstance(each, str) for each in raw_labels) else []
     numeric_labels = [_number(each, classes) for each in raw_labels]
     if len(id_strings) != len(numeric_labels):
-        raise InvalidError(f"{len(id_strings)} ids for {len(numeric_labels)} labels", "give one label for each id")
+        raise InvalidError(
+            f"{len(id_strings)} ids for {len(numeric_labels)} labels", "pass one label for each id"
+        )
     replies: list[monitoring.RecordLabelsReply] = []
 
     def requests() -> Iterator[monitoring.RecordLabelsRequest]:

@@ -58,7 +58,7 @@ class Node:
         until = time.monotonic() + keeper.STOP_SECONDS
         while _is_locked(self.folder):
             if time.monotonic() > until:
-                raise UnavailableError("the node does not end", f"see {self.folder / _LOG}")
+                raise UnavailableError("the node did not stop", f"see {self.folder / _LOG}")
             time.sleep(_PAUSE)
 
     def remember(self) -> None:
@@ -77,7 +77,7 @@ class Node:
         if self._process is not None and self._process.poll() is not None:
             log = self.folder / _LOG
             log_tail = log.read_text(errors="replace")[-_LOG_TAIL_CHARS:].strip()
-            raise Error(f"the node has ended: {log_tail}", f"see {log}")
+            raise Error(f"the node exited: {log_tail}", f"see {log}")
 
     def __repr__(self) -> str:
         return f"Node({self.endpoint}, {str(self.folder)!r})"
@@ -117,7 +117,9 @@ def find_program() -> str:
     named = os.environ.get("COVEY_BINARY")
     if named:
         if not os.access(named, os.X_OK):
-            raise InvalidError(f"COVEY_BINARY names `{named}`, which is no program", "correct the variable")
+            raise InvalidError(
+                f"COVEY_BINARY is set to `{named}`, which is not an executable", "correct the variable"
+            )
         return str(Path(named).absolute())
     directories = [
         sysconfig.get_path("scripts"),
@@ -126,8 +128,8 @@ def find_program() -> str:
     ]
     found = shutil.which("covey", path=os.pathsep.join(directories)) or shutil.which("covey")
     if not found:
-        next_step = "install the wheel for your platform, or name the program with COVEY_BINARY"
-        raise InvalidError("the program `covey` is not installed", next_step)
+        next_step = "install the wheel for your platform, or set COVEY_BINARY to the binary's path"
+        raise InvalidError("the `covey` binary is not installed", next_step)
     return found
 
 
@@ -135,11 +137,11 @@ def _initialise(executable: str, folder: Path) -> None:
     others = {path.name for path in folder.iterdir()} - {"lock", _LOG} if folder.is_dir() else set()
     if others:
         reason = f"`{folder}` has other files, such as `{min(others)}`, and no node"
-        raise InvalidError(reason, "name a new folder")
+        raise InvalidError(reason, "use a new directory")
     command = [executable, "init", "--data-dir", str(folder)]
     result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 (own binary)
     if result.returncode:
-        raise Error(f"`{folder}` cannot become a cluster: {result.stderr.strip()}", "name another folder")
+        raise Error(f"`{folder}` cannot be initialized: {result.stderr.strip()}", "use another directory")
 
 
 def _wait_ready(node: Node) -> None:
@@ -153,7 +155,7 @@ def _wait_ready(node: Node) -> None:
         except OSError:
             if time.monotonic() > until:
                 node.stop()
-                raise UnavailableError("the node does not answer", f"see {node.folder / _LOG}") from None
+                raise UnavailableError("the node is not responding", f"see {node.folder / _LOG}") from None
             time.sleep(_PAUSE)
         else:
             return
@@ -166,10 +168,12 @@ def _running(folder: Path) -> Node | None:
     try:
         endpoint, process_id, starts = (folder / _NOTE).read_text().split()
         if int(starts) != _starts(folder):
-            raise ValueError("the note is about an earlier node")
+            raise ValueError("the metadata belongs to an earlier node")
     except (OSError, ValueError):
-        next_step = 'connect to it with covey.connect("HOST:PORT"), or end it first'
-        raise InvalidError(f"a node runs in `{folder}` that was not started from Python", next_step) from None
+        next_step = 'connect to it with covey.connect("HOST:PORT"), or stop it first'
+        raise InvalidError(
+            f"a node is running in `{folder}` that was not started from Python", next_step
+        ) from None
     return Node(folder, endpoint, int(process_id), is_bound=False)
 
 
@@ -203,7 +207,7 @@ def _is_free(port: int) -> bool:
 
 def _free_port(requested: int | None) -> int:
     if requested:
-        raise InvalidError(f"port {requested} is in use", "name another one, or none")
+        raise InvalidError(f"port {requested} is in use", "choose another port, or omit `port`")
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])

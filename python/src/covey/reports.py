@@ -57,7 +57,7 @@ def report(model: str, version: int | None = None, *, alias: str | None = None) 
         alias: An alias to resolve instead of a version number.
     """
     if (version is None) == (alias is None):
-        raise InvalidError("there is a `version` or an `alias` to report on", "give one of them")
+        raise InvalidError("a report requires either `version` or `alias`", "specify exactly one")
     selector: dict[str, Any] = {"alias": alias} if version is None else {"number": version}
     found = yield from effects.ask(api.GET_REPORT, registry.GetVersionRequest(model=model, **selector))
     trained_on = found.trained_on

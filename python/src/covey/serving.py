@@ -146,13 +146,13 @@ def _ids(ids: str | Iterable[object] | None, table: pa.Table) -> pa.ChunkedArray
     if isinstance(ids, str):
         if ids not in table.column_names:
             raise InvalidError(
-                f"the rows have no column `{ids}`", "name the column of ids, or give a list of them"
+                f"the rows have no column `{ids}`", "pass the name of the ID column, or a list of IDs"
             )
         column = table.column(ids)
     else:
         column = pa.chunked_array([array("ids", ids)])
     if len(column) != table.num_rows:
-        raise InvalidError(f"{len(column)} ids for {table.num_rows} rows", "give one for each row")
+        raise InvalidError(f"{len(column)} ids for {table.num_rows} rows", "pass one for each row")
     return column.cast(pa.string())
 
 

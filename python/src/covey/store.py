@@ -90,10 +90,10 @@ def push(
     others = [name for name in table.column_names if types and name not in types]
     unreported = [name for name in others if name != event_time]
     if unreported:
-        remark(f"view `{view}` has no column {_quoted(unreported)}: left out")
+        remark(f"view `{view}` has no column {_quoted(unreported)}: ignored")
     table = typed(table.drop_columns(others), types)
     if EVENT_TIME not in table.column_names:
-        next_step = "name it with push(..., event_time=COLUMN), or give one moment for all rows"
+        next_step = "specify it with push(..., event_time=COLUMN), or pass one timestamp for all rows"
         raise InvalidError("the rows have no column `event_time`", next_step)
     if CREATED_TIME in table.column_names:
         created_times = pc.coalesce(table.column(CREATED_TIME).cast(TIMESTAMP), table.column(EVENT_TIME))
@@ -112,14 +112,16 @@ def push(
 
 def _replace(view: str, table: pa.Table) -> Plan[Pushed]:
     """Loads the rows and switches the view over if all are accepted. An interrupted load expires."""
-    unchanged_note = f"view `{view}` keeps the rows that it had"
+    unchanged_note = f"view `{view}` keeps its existing rows"
     if table.num_rows == 0:
-        raise InvalidError(f"there are no rows; {unchanged_note}", "give at least one")
+        raise InvalidError(f"there are no rows; {unchanged_note}", "pass at least one")
     load = (yield from effects.ask(api.BEGIN_LOAD, features.BeginLoadRequest(view=view))).load
     tally = _Tally()
     yield from effects.ask_each(api.PUSH, _push_requests(view, table, None, tally, load), tally.take)
     rejection = tally.refusal()
-    yield from effects.ask(api.END_LOAD, features.EndLoadRequest(view=view, load=load, abandon=bool(rejection)))
+    yield from effects.ask(
+        api.END_LOAD, features.EndLoadRequest(view=view, load=load, abandon=bool(rejection))
+    )
     if rejection:
         raise InvalidError(f"{rejection}; {unchanged_note}", "correct them and push again")
     yield from has_written(tally.positions)
@@ -220,7 +222,7 @@ class _Tally:
     def refusal(self) -> str | None:
         """Describes the rejected rows."""
         for row, reason in self._rejected.items():
-            return f"{len(self._rejected)} rows were refused, the first is row {row}: {reason}"
+            return f"{len(self._rejected)} rows were rejected, the first is row {row}: {reason}"
         return None
 
     def result(self, view: str) -> Pushed:
@@ -327,7 +329,9 @@ def nearest(
         count: The number of neighbors, at most 1,000.
     """
     if (vector is None) == (entity is None):
-        raise InvalidError("nearest to what?", "give a `vector` or an `entity`")
+        raise InvalidError(
+            "a nearest-neighbor search requires exactly one query", "pass a `vector` or an `entity`"
+        )
     input_table = pa.table({})
     if entity is not None:
         input_table = table_of(entity)

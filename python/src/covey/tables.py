@@ -49,13 +49,11 @@ def table_of(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
     elif isinstance(rows, Sequence) and not isinstance(rows, (str, bytes)):
         table = _from_records(rows)
     else:
-        next_step = "give a data frame, an Arrow table, a mapping of columns or a list of rows"
+        next_step = "pass a data frame, an Arrow table, a mapping of columns or a list of rows"
         raise InvalidError(f"rows cannot be of type {type(rows).__name__}", next_step)
     repeated = {name for name in table.column_names if table.column_names.count(name) > 1}
     if repeated:
-        raise InvalidError(
-            f"columns are given twice: {', '.join(sorted(repeated))}", "rename or drop one of them"
-        )
+        raise InvalidError(f"duplicate columns: {', '.join(sorted(repeated))}", "rename or drop one of them")
     return table
 
 
@@ -65,7 +63,7 @@ def _from_pandas(frame: Any) -> pa.Table:
         table = pa.Table.from_pandas(named)
     except (pa.ArrowInvalid, pa.ArrowTypeError, ValueError) as error:
         # Causes include mixed types in a column and duplicate column names.
-        raise InvalidError(f"the data frame cannot be sent: {error}", "correct what it names") from None
+        raise InvalidError(f"the data frame cannot be sent: {error}", "fix the reported problem") from None
     # A named index counts as a column; a positional index does not.
     own = [
         name for name in table.column_names if name.startswith("__index_level_") and name not in named.columns
@@ -75,8 +73,8 @@ def _from_pandas(frame: Any) -> pa.Table:
 
 def _from_array(rows: npt.NDArray[Any], names: Sequence[str]) -> pa.Table:
     if rows.ndim != 2 or rows.shape[1] != len(names):
-        reason = f"an array of shape {rows.shape} has not the {len(names)} columns {', '.join(names)}"
-        raise InvalidError(reason, "give a row for each prediction, with these inputs in this order")
+        reason = f"an array of shape {rows.shape} does not have the {len(names)} columns {', '.join(names)}"
+        raise InvalidError(reason, "pass a row for each prediction, with these inputs in this order")
     return pa.table({name: array(name, column) for name, column in zip(names, rows.T, strict=True)})
 
 
@@ -89,14 +87,14 @@ def _from_mapping(columns: Mapping[Any, Any]) -> pa.Table:
         return pa.table(named)
     except pa.ArrowInvalid as error:
         raise InvalidError(
-            f"columns differ in length: {error}", "give each column a value for every row"
+            f"columns differ in length: {error}", "provide one value per row in each column"
         ) from None
 
 
 def _from_records(rows: Sequence[Any]) -> pa.Table:
     wrong = next((row for row in rows if not isinstance(row, Mapping)), None)
     if wrong is not None:
-        raise InvalidError(f"`{wrong!r}` is no row", 'give rows like {"card": "c1"}')
+        raise InvalidError(f"`{wrong!r}` is not a row", 'pass rows like {"card": "c1"}')
     names = list(dict.fromkeys(str(name) for row in rows for name in row))
     return _from_mapping({name: [row.get(name) for row in rows] for name in names} if rows else {})
 
@@ -114,7 +112,7 @@ def array(name: str, values: Any) -> pa.Array:
         OverflowError,
         TypeError,
     ) as error:
-        raise InvalidError(f"column `{name}`: {error}", "give the column values of one type") from None
+        raise InvalidError(f"column `{name}`: {error}", "use a single type for the column") from None
 
 
 def typed(table: pa.Table, types: Types | None = None) -> pa.Table:
@@ -157,7 +155,7 @@ def _plain(name: str, column: pa.ChunkedArray) -> pa.ChunkedArray:
     except pa.ArrowInvalid as error:
         raise InvalidError(f"column `{name}`: {error}", "correct the value, or drop the column") from None
     next_step = (
-        "give numbers, texts, times, bytes, true and false, or lists; drop the column if it is not needed"
+        "use numbers, strings, timestamps, bytes, booleans or lists; drop the column if it is not needed"
     )
     raise InvalidError(f"column `{name}` has values of type {kind}, which Covey does not store", next_step)
 

@@ -93,7 +93,7 @@ def ended(job: str, spec: training.JobSpec, tell: Told) -> Plan[training.Job]:
     if done.state != training.JOB_STATE_SUCCEEDED:
         is_cancelled = done.state == training.JOB_STATE_CANCELLED
         outcome = "was cancelled" if is_cancelled else f"failed: {done.reason}"
-        raise StateError(f"job `{done.id}` {outcome}", "correct what it names, and repeat")
+        raise StateError(f"job `{done.id}` {outcome}", "fix the reported problem, and retry")
     return done
 
 

@@ -1,4 +1,4 @@
-"""Compares the answers of ONNX Runtime and LightGBM for models that Covey has written with Covey's own.
+"""Compares ONNX Runtime and LightGBM predictions for exported models with Covey's predictions.
 
     python answers.py FOLDER
 
@@ -15,7 +15,7 @@ import onnxruntime as ort
 
 
 def by_onnx(path, inputs):
-    """All numbers that ONNX Runtime answers, row by row."""
+    """All numeric ONNX Runtime outputs, row by row."""
     session = ort.InferenceSession(path.read_bytes(), providers=["CPUExecutionProvider"])
     columns = {}
     for name, values in inputs.items():
@@ -30,7 +30,7 @@ def by_onnx(path, inputs):
 
 
 def by_lightgbm(path, inputs, width, margins):
-    """The answers of LightGBM, for two classes both probabilities. Its raw scores have to be these, to the last bit."""
+    """LightGBM's predictions, with both probabilities for two classes. Raw scores must be bit-identical."""
     model = lgb.Booster(model_file=path)
     indices = {name: index for index, name in enumerate(model.pandas_categorical[0])}
     columns = [
@@ -62,7 +62,7 @@ def main():
             else:
                 actual = by_lightgbm(path, known["inputs"], expected.shape[1], known["margins"][name])
             difference = np.abs(np.asarray(actual, dtype=float).reshape(rows, -1) - expected) / np.maximum(1.0, np.abs(expected))
-            # Without a function after the trees, the answers of the model that was trained are its raw scores.
+            # Without a link function, the trained model's predictions are its raw scores.
             bound = 1e-6 if is_onnx else 0 if name in ("regression", "quantile", "absolute") else 1e-14
             far += difference.max() > bound
             print(f"{path.name}: {expected.size} answers, at most {difference.max():.1e} apart")

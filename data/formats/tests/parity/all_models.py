@@ -1,4 +1,4 @@
-"""Trains and writes the models of every library, each in a folder with its version.
+"""Trains and writes the models of every library, each in a directory with its version.
 
     python all_models.py FOLDER
 
@@ -16,7 +16,7 @@ SCRIPTS = {"xgboost": "xgboost", "lightgbm": "lightgbm", "catboost": "catboost",
 
 
 def main() -> int:
-    """Writes all folders, and says which script failed."""
+    """Writes all directories and reports which script failed."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
     directory = parser.parse_args().folder

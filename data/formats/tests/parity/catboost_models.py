@@ -1,4 +1,4 @@
-"""Trains CatBoost models of every kind and writes them down with rows and the library's own answers.
+"""Trains CatBoost models of every kind and writes them down with rows and the library's predictions.
 
 For each model NAME there are two files in the folder: `NAME.json`, the model as the library saves it, and `NAME.rows.json`
 with the columns of some rows, the sums of the leaves (`raw`) and the answers. `catboost.rs` beside this script reads such a folder:
@@ -43,7 +43,7 @@ class Case:
 
 
 def make_rows(count: int, seed: int) -> pd.DataFrame:
-    """Rows with numbers, of which some are missing, and categories: few texts, many texts, whole numbers."""
+    """Rows with numbers, of which some are missing, and categories: low- and high-cardinality strings, and integers."""
     random = np.random.default_rng(seed)
     cities = ["Bern", "Zürich", "Łódź", "", "a much longer name of a city than any other city has, to fill 64 bytes"]
     cities += [f"place {index}" for index in range(30)]
@@ -208,7 +208,7 @@ def cases() -> list[Case]:
 
 
 def on_borders(rows: pd.DataFrame, model: dict[str, Any], seed: int) -> pd.DataFrame:
-    """Puts values on the borders of the model and right beside them into some rows, and categories that training never saw."""
+    """Inserts values at and next to the model's split borders, and unseen categories."""
     random = np.random.default_rng(seed)
     rows = rows.copy()
     for feature in model["features_info"].get("float_features", []):
@@ -227,7 +227,7 @@ def on_borders(rows: pd.DataFrame, model: dict[str, Any], seed: int) -> pd.DataF
 
 
 def answers(model: CatBoost, pool: Pool, loss: str) -> np.ndarray:
-    """What the library answers for this loss function by itself."""
+    """The library's default prediction for this loss function."""
     name = loss.split(":")[0]
     if name in ("Logloss", "CrossEntropy", "Focal"):
         return model.predict(pool, prediction_type="Probability")[:, 1]
@@ -274,7 +274,7 @@ def write(case: Case, folder: Path, seen: Counter[str]) -> None:
 
 
 def main() -> None:
-    """Writes all models, and tells which statistics of categories they have."""
+    """Writes all models, and reports which categorical statistics they use."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--small", action="store_true", help="only the models that are in the repository")

@@ -38,12 +38,12 @@ class Case:
     rows: int = 800
     columns: int = 5
     categories: bool = False
-    """Whether the last column has texts."""
+    """Whether the last column has strings."""
     small: bool = False
 
 
 def table(case: Case, random: np.random.Generator, count: int) -> pd.DataFrame:
-    """Rows with numbers, of which some are missing, and maybe texts."""
+    """Rows with numbers, of which some are missing, and maybe strings."""
     numbers = np.round(random.normal(size=(count, case.columns)), 3)
     numbers[random.random(numbers.shape) < 0.1] = np.nan
     rows = pd.DataFrame(numbers, columns=[f"x{index}" for index in range(case.columns)])
@@ -100,7 +100,7 @@ class Lightgbm:
         return lgb.train({**params, **case.params}, lgb.Dataset(rows, target), case.rounds)
 
     def explain(self, case: Case, model: lgb.Booster, rows: pd.DataFrame) -> np.ndarray:
-        """The values. For a random forest the library explains the sum of the trees, and answers with their mean."""
+        """The values. For a random forest the library explains the sum of the trees, but predicts their mean."""
         values = np.asarray(model.predict(rows, pred_contrib=True))
         return values / model.current_iteration() if case.params.get("boosting") == "rf" else values
 

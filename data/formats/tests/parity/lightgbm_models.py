@@ -1,4 +1,4 @@
-"""Trains LightGBM models and writes them with rows and the library's answers to them.
+"""Trains LightGBM models and writes them with rows and the library's predictions.
 
 Run it with LightGBM 2.0.12 or later, then compare:
 
@@ -46,7 +46,7 @@ class Case:
     zeros: float = 0.0
     infinite: float = 0.0
     categories: int = 0
-    """So many distinct values have the last two columns, if any."""
+    """Cardinality of the last two columns, if any."""
     stride: int = 1
     """The distance from one category to the next."""
     small: bool = False
@@ -70,7 +70,7 @@ def positive(x: np.ndarray, rng: np.random.Generator) -> np.ndarray:
 
 
 def counts(x: np.ndarray, rng: np.random.Generator) -> np.ndarray:
-    """Whole numbers from zero."""
+    """Integers from zero."""
     return rng.poisson(positive(x, rng)).astype(float)
 
 
@@ -95,7 +95,7 @@ def constant(x: np.ndarray, rng: np.random.Generator) -> np.ndarray:
 
 
 def mixed_frame(rng: np.random.Generator, rows: int) -> pd.DataFrame:
-    """Categories of texts, numbers and truths, with missing ones."""
+    """Categories of strings, numbers and booleans, with missing ones."""
     city = rng.choice(["Łódź", "Oslo", "São Paulo", "a b", "x=1", 'quote"', "none"], rows).astype(object)
     city[rng.random(rows) < 0.1] = None
     return pd.DataFrame(
@@ -123,7 +123,7 @@ def ordered_frame(rng: np.random.Generator, rows: int) -> pd.DataFrame:
 
 
 def numbers_frame(rng: np.random.Generator, rows: int) -> pd.DataFrame:
-    """No categories; `f32` and whole numbers."""
+    """No categories; `f32` and integers."""
     return pd.DataFrame(
         {
             "small": rng.normal(size=rows).astype(np.float32),
@@ -306,7 +306,7 @@ def hard_values(text: str, column: int, rng: np.random.Generator, count: int) ->
 
 
 def rows_for(case: Case, text: str, x: Data, rng: np.random.Generator, count: int) -> Data:
-    """Rows to answer: half as in training, half hard."""
+    """Test rows: half like the training data, half edge cases."""
     if not isinstance(x, pd.DataFrame):
         hard = np.column_stack([hard_values(text, column, rng, count) for column in range(x.shape[1])])
         keep = rng.random(hard.shape) < 0.5
@@ -348,7 +348,7 @@ def columns_of(rows: Data) -> list[dict[str, Any]]:
 
 
 def write(case: Case, folder: Path, count: int) -> None:
-    """Trains one model and writes it with rows and answers."""
+    """Trains one model and writes it with rows and predictions."""
     rng = np.random.default_rng(sum(case.name.encode()))
     x = table(case, rng)
     path = folder / f"{case.name}.txt"

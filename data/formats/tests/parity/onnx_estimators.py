@@ -84,13 +84,13 @@ BuiltModel = tuple[ModelProto, pd.DataFrame, Predict | None]
 
 @dataclass
 class Case:
-    """A model that is trained when it is asked for."""
+    """A model that is trained on demand."""
 
     name: str
     about: str
     make: Callable[[], BuiltModel]
     small: bool
-    # How many digits of an answer have to be right, where not all of them are.
+    # Number of digits that must match, for predictions that are not exact.
     digits: int | None = None
 
 
@@ -111,7 +111,7 @@ def numeric(classes: int, rows: int = 600, width: int = 8) -> tuple[pd.DataFrame
 
 
 def own_answers(model: Any) -> Predict:
-    """What the library itself answers."""
+    """The library's own predictions."""
 
     def prediction(rows: pd.DataFrame) -> NDArray[Any]:
         if hasattr(model, "predict_proba"):
@@ -158,7 +158,7 @@ def on_numbers(
 
 
 def customers(rows: int = 500) -> tuple[pd.DataFrame, NDArray[Any]]:
-    """Rows with numbers, some missing, and texts."""
+    """Rows with numbers, some missing, and strings."""
     random = np.random.default_rng(3)
     table = pd.DataFrame(
         {
@@ -175,7 +175,7 @@ def customers(rows: int = 500) -> tuple[pd.DataFrame, NDArray[Any]]:
 
 
 def on_customers(name: str, encoder: Any, model: Any, *, small: bool = False, labels: str = "text") -> None:
-    """Adds a pipeline that prepares numbers, whole numbers and texts each in its way."""
+    """Adds a pipeline that prepares numbers, integers and strings each in its way."""
 
     def make() -> BuiltModel:
         table, score = customers()
@@ -208,14 +208,14 @@ def with_missing(table: pd.DataFrame) -> pd.DataFrame:
 
 
 def with_categories(table: pd.DataFrame) -> pd.DataFrame:
-    """The first column has whole numbers up to 60."""
+    """The first column has integers up to 60."""
     table = table.copy()
     table["x0"] = np.minimum(np.abs(table["x0"] * 20).astype(int), 60).astype(np.float32)
     return table
 
 
 def counts(table: pd.DataFrame) -> pd.DataFrame:
-    """Whole numbers that are not negative."""
+    """Integers that are not negative."""
     return np.floor(np.abs(table) * 3).astype(np.float32)
 
 
@@ -472,7 +472,7 @@ def doubles(table: pd.DataFrame) -> pd.DataFrame:
 
 
 def wholes(table: pd.DataFrame) -> pd.DataFrame:
-    """Whole numbers."""
+    """Integers."""
     return (table * 5).astype(np.int64)
 
 
@@ -526,7 +526,7 @@ for step in [
     on_numbers(f"prepare_{kind.lower()}", make_pipeline(step, LogisticRegression()), 2, rows=300)
 on_numbers("prepare_imputer", make_pipeline(SimpleImputer(), RobustScaler(), Ridge()), change=with_missing)
 
-# Tables with texts.
+# Tables with strings.
 one_hot = OneHotEncoder(handle_unknown="ignore")
 on_customers("customers_logistic", one_hot, LogisticRegression(max_iter=500), small=True)
 on_customers("customers_forest", one_hot, RandomForestClassifier(20, max_depth=6, random_state=0), labels="three")

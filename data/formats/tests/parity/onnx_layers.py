@@ -25,7 +25,7 @@ def layer(operator: str, *inputs: tuple[int, ...] | NDArray[Any] | None, output:
 
 
 def whole(*values: int) -> NDArray[np.int64]:
-    """An input of whole numbers."""
+    """An input of integers."""
     return np.array(values, np.int64)
 
 

@@ -1,4 +1,4 @@
-"""Trains models, converts them to ONNX, and writes them with rows and the answers of ONNX Runtime.
+"""Trains models, converts them to ONNX, and writes them with rows and ONNX Runtime's predictions.
 
     python onnx_models.py FOLDER [--small] [--only PART_OF_A_NAME]
 
@@ -37,14 +37,14 @@ SMALL_ROWS = 12
 
 @dataclass
 class Answers:
-    """The answers for some rows, and the names of their columns as far as the file has them."""
+    """The predictions for some rows, and the names of their columns as far as the file has them."""
 
     values: NDArray[Any]
     names: list[str] | None
 
 
 def run(session: onnxruntime.InferenceSession, inputs: dict[str, NDArray[Any]]) -> Answers:
-    """The numeric answers of a session, those of several outputs side by side."""
+    """The numeric outputs of a session, concatenated by column."""
     columns: list[NDArray[Any]] = []
     names = None
     for output, value in zip(session.get_outputs(), session.run(None, inputs)):
@@ -68,7 +68,7 @@ def ulps(left: NDArray[Any], right: NDArray[Any]) -> int:
 
 
 def numbers(values: NDArray[Any]) -> list[Any]:
-    """Numbers with as few digits as tell them from their neighbours; what is not finite as a text."""
+    """Numbers in their shortest round-trip form, and non-finite values as strings."""
 
     def number(value: Any) -> Any:
         if not np.isfinite(value):
@@ -115,7 +115,7 @@ def extremes(rows: pd.DataFrame) -> pd.DataFrame:
 
 
 def write(case: Case, folder: Path, rows_wanted: int) -> str:
-    """Trains, converts, answers and writes one model; a line for the reader."""
+    """Trains, converts, evaluates and writes one model. Returns a summary line."""
     model, rows, own = case.make()
     usual = rows.iloc[:rows_wanted]
     # Sums of huge numbers have no right digits where they are added in another order.
@@ -128,7 +128,7 @@ def write(case: Case, folder: Path, rows_wanted: int) -> str:
     inputs = feed(session, rows)
     try:
         batch = run(session, inputs)
-    except onnxruntime.capi.onnxruntime_pybind11_state.Fail:  # the last row has missing numbers, which some operators refuse
+    except onnxruntime.capi.onnxruntime_pybind11_state.Fail:  # the last row has missing numbers, which some operators reject
         rows = rows.iloc[:-1]
         inputs = feed(session, rows)
         batch = run(session, inputs)
@@ -155,7 +155,7 @@ def write(case: Case, folder: Path, rows_wanted: int) -> str:
 
 
 def main() -> int:
-    """Writes the models that the arguments ask for."""
+    """Writes the models selected by the arguments."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--small", action="store_true", help="only the committed ones, with fewer rows")

@@ -1,4 +1,4 @@
-"""Train XGBoost models and write each with input rows and the library's own answers.
+"""Train XGBoost models and write each with input rows and the library's predictions.
 
     python xgboost_models.py FOLDER [--small]
 
@@ -21,7 +21,7 @@ import pandas as pd
 import xgboost as xgb
 
 VERSION: Tuple[int, ...] = tuple(int(part) for part in xgb.__version__.split(".")[:2])
-# What is committed of versions before 3.2.
+# Committed fixtures for versions before 3.2.
 OLD: Dict[Tuple[int, ...], Set[str]] = {
     (1, 0): {"binary-logitraw", "dart"},
     (1, 7): {"binary-logistic", "stopped"},
@@ -31,7 +31,7 @@ LOGISTIC = {"binary:logistic", "binary:logitraw", "binary:hinge"}
 
 
 class Case(NamedTuple):
-    """What is written for a model."""
+    """The fixture data for a model."""
 
     booster: Any
     columns: List[List[Any]]
@@ -47,7 +47,7 @@ def single(value: float) -> float:
 
 
 def column(values: Any) -> List[Any]:
-    """A column as JSON: numbers, or texts; null where missing."""
+    """A column as JSON: numbers, or strings; null where missing."""
     if not pd.api.types.is_numeric_dtype(pd.Series(values).dtype):
         return [None if pd.isna(value) else str(value) for value in values]
     return [None if np.isnan(value) else float(value) for value in np.asarray(values, dtype=float)]
@@ -63,7 +63,7 @@ def rows(generator: np.random.RandomState, count: int, width: int, missing: floa
 
 
 def signal(values: np.ndarray) -> np.ndarray:
-    """What the labels are made of."""
+    """The signal from which labels are derived."""
     known = np.nan_to_num(values, nan=0.7)
     return known[:, 0] * 1.5 + np.sin(known[:, 1] * 2.0) + 0.4 * np.log1p(np.abs(known[:, 2])) * np.sign(known[:, 0])
 
@@ -91,7 +91,7 @@ def labels(objective: str, values: np.ndarray, generator: np.random.RandomState,
 
 
 class Trainer:
-    """Trains models and writes them into a folder."""
+    """Trains models and writes them to a directory."""
 
     def __init__(self, folder: Path, small: bool) -> None:
         self.folder = folder
@@ -125,7 +125,7 @@ class Trainer:
 
 
 def predict_rows(booster: Any, values: np.ndarray, classes: int, types: Optional[List[str]] = None) -> Case:
-    """The answers of `Booster.predict`. For `multi:softmax` the class is a row of zeros with a one."""
+    """The predictions of `Booster.predict`. For `multi:softmax` the class is a row of zeros with a one."""
     matrix = xgb.DMatrix(values, feature_types=types) if types else xgb.DMatrix(values)
     margins = booster.predict(matrix, output_margin=True)
     predictions = booster.predict(matrix)
@@ -213,7 +213,7 @@ def coded(seed: int, asked: int, categories: int, **parameters: Any) -> Callable
 
 
 def named(seed: int, asked: int, shuffled: bool, **parameters: Any) -> Callable[[], Case]:
-    """A model of pandas categories, whose names are in the file since 3.1. Before 3.4, names that are not ASCII are damaged there.
+    """A model of pandas categories, whose names are in the file since 3.1. Before 3.4, names that are not ASCII are corrupted there.
 
     With `shuffled`, the rows to answer have their categories in another order.
     """
@@ -246,7 +246,7 @@ def named(seed: int, asked: int, shuffled: bool, **parameters: Any) -> Callable[
 
 
 def stopped(seed: int, asked: int, estimator: str, classes: int, **parameters: Any) -> Callable[[], Case]:
-    """A model of scikit-learn's interface that stopped early: its answers end at the best round."""
+    """An early-stopped scikit-learn API model, which predicts with the best iteration."""
 
     def train() -> Case:
         generator = np.random.RandomState(seed)

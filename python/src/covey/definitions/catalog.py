@@ -44,7 +44,7 @@ class Namespace:
         """Converts this definition to its protobuf message."""
         if (self.home is None) != (self.survive is None):
             raise InvalidError(
-                f"namespace `{self.name}`: `home` and `survive` belong together", "give both, or none"
+                f"namespace `{self.name}`: `home` and `survive` belong together", "pass both, or none"
             )
         survive = f"SURVIVAL_{(self.survive or 'unspecified').upper()}"
         return cluster.PutNamespaceRequest(
@@ -133,7 +133,7 @@ class Aggregate:
     def wire(self) -> features_pb2.Aggregate:
         """Converts this definition to its protobuf message."""
         if self.function not in get_args(Function):
-            reason = f"`{self.function}` of column `{self.column}` is no function"
+            reason = f"`{self.function}` of column `{self.column}` is not a supported function"
             raise InvalidError(reason, f"use one of {', '.join(get_args(Function))}")
         return features_pb2.Aggregate(
             column=self.column,
@@ -294,7 +294,7 @@ _FIELDS: dict[str, tuple[str, tuple[type, ...]]] = {
 def value(what: str, kind: str, given: object) -> common.Value:
     """A value of this type."""
     if kind not in _FIELDS:
-        raise InvalidError(f"{what} cannot be given for the type {kind}", f"use {', '.join(_FIELDS)}")
+        raise InvalidError(f"{what} is not supported for type {kind}", f"use {', '.join(_FIELDS)}")
     name, fitting = _FIELDS[kind]
     if kind == "timestamp":
         given = moment_micros(what, given)  # type: ignore[arg-type] # validated at run time

@@ -28,18 +28,18 @@ class Spine:
         since = None if self.since is None else moment_micros("since", self.since)
         until = None if self.until is None else moment_micros("until", self.until)
         if (self.view is None) == (self.deployment is None):
-            raise InvalidError("a spine has a `view` or a `deployment`", "give one of them")
+            raise InvalidError("a spine requires either `view` or `deployment`", "specify exactly one")
         if self.deployment is not None:
             if self.timestamp is not None:
-                reason = "a spine of a deployment has no `timestamp`: features are as they were served"
-                raise InvalidError(reason, "leave it out")
+                reason = "a deployment spine does not accept `timestamp`: it uses features as served"
+                raise InvalidError(reason, "omit it")
             served = features.Spine.ServedSpine(
                 deployment=self.deployment, from_micros=since, until_micros=until
             )
             return features.Spine(served=served)
         if since is None or until is None:
             raise InvalidError(
-                "a spine of a view needs `since` and `until`", "give the times of the examples"
+                "a view spine requires `since` and `until`", "specify the time range of the examples"
             )
         of_view = features.Spine.ViewSpine(
             view=self.view, timestamp=self.timestamp or "", from_micros=since, until_micros=until

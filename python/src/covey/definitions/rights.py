@@ -29,7 +29,7 @@ class Limits:
     def __post_init__(self) -> None:
         for name, limit in asdict(self).items():
             if limit is not None and limit < 1:
-                raise ValueError(f"{name} is {limit}, which would let nothing in; leave it out for no limit")
+                raise ValueError(f"{name} is {limit}, which would reject every request; omit it for no limit")
 
 
 @dataclass(frozen=True, kw_only=True)

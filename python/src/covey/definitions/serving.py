@@ -115,8 +115,8 @@ class Scaling:
         """Converts this definition to its protobuf message."""
         if [self.queue_ms, self.latency_ms, self.in_flight, self.cpu, self.processor].count(None) != 4:
             raise InvalidError(
-                "replicas that follow the load have one target",
-                "give `queue_ms`, `latency_ms`, `in_flight` or `cpu`",
+                "autoscaling requires exactly one target",
+                "pass `queue_ms`, `latency_ms`, `in_flight` or `cpu`",
             )
         return serving.Scaling(
             min=self.min,
@@ -211,7 +211,7 @@ class Deployment:
             return None
         if self.switch and self.average:
             raise InvalidError(
-                f"deployment `{self.name}` has a `switch` and an `average`", "give one of them"
+                f"deployment `{self.name}` sets both `switch` and `average`", "specify exactly one"
             )
         kinds = serving.Ensemble
         steps = [kinds.Step(input=step.input, member=step.member.wire()) for step in self.steps]
@@ -266,4 +266,4 @@ class Monitor:
 
 def _require_alias_or_version(subject: str, alias: str | None, version: int | None) -> None:
     if (alias is None) == (version is None):
-        raise InvalidError(f"{subject} has an `alias` or a `version`", "give one of them")
+        raise InvalidError(f"{subject} requires either `alias` or `version`", "specify exactly one")

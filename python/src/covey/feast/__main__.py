@@ -27,8 +27,10 @@ def main() -> int:
     )
     subcommands = options.add_subparsers(dest="verb", required=True)
     subcommand = subcommands.add_parser("import", help="write the definitions of a repository as YAML")
-    subcommand.add_argument("repository", type=Path, help="the folder with feature_store.yaml")
-    subcommand.add_argument("--to", type=Path, help="the file to write; by default the definitions are printed")
+    subcommand.add_argument("repository", type=Path, help="the directory containing feature_store.yaml")
+    subcommand.add_argument(
+        "--to", type=Path, help="the file to write; by default the definitions are printed"
+    )
     chosen = options.parse_args()
     try:
         translation = translated(read(chosen.repository))

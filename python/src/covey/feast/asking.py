@@ -77,7 +77,7 @@ class Asker:
                 found: dict[str, Any] = response.json()
                 return found
             raise _response_error(response)
-        reason = f"no node answers at {', '.join(endpoints)}: {problem}"
+        reason = f"no node is reachable at {', '.join(endpoints)}: {problem}"
         raise errors.UnavailableError(reason, "see `covey status`, and the endpoint in feature_store.yaml")
 
     def close(self) -> None:

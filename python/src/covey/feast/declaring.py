@@ -70,7 +70,7 @@ def _complete(view: features.FeatureView, project: str, table: Any) -> bool:
     origin = view.description
     if origin.startswith(_ORIGIN) and origin != f"{_ORIGIN}`{project}`":
         reason = f"view `{view.name}` is {origin}, and this is `{project}`"
-        raise InvalidError(reason, "give one of both another name: Covey keeps no projects apart")
+        raise InvalidError(reason, "rename one of the views: Covey does not isolate Feast projects")
     known = {column.name: column for column in view.columns}
     missing = []
     for column in (column.wire() for column in _columns(table)):
@@ -82,7 +82,7 @@ def _complete(view: features.FeatureView, project: str, table: Any) -> bool:
                 common.DataType.Name(each.data_type).removeprefix("DATA_TYPE_").lower()
                 for each in (existing, column)
             )
-            reason = f"column `{column.name}` of view `{view.name}` is {actual}, and Feast wants {expected}"
-            raise InvalidError(reason, "give the feature another name, or declare it in Feast as it is")
+            reason = f"column `{column.name}` of view `{view.name}` is {actual}, but Feast expects {expected}"
+            raise InvalidError(reason, "rename the feature, or declare it in Feast with the existing type")
     view.columns.extend(missing)
     return bool(missing)

@@ -23,7 +23,7 @@ def read(folder: Path) -> Any:
     """Loads a repository's definitions, inferring omitted types from its data like `feast apply`."""
     settings = folder / _SETTINGS
     if not settings.is_file():
-        next_step = "name the folder of a Feast repository"
+        next_step = "specify a Feast repository directory"
         raise InvalidError(f"`{folder}` has no {_SETTINGS}", next_step)
     with _working_in(folder), redirect_stdout(sys.stderr):
         config = load_repo_config(Path(), Path(_SETTINGS))
@@ -45,7 +45,7 @@ def _complete(view: Any, known: tuple[Any, ...]) -> None:
     except Exception as error:
         # Each source raises its own exception types.
         reason = f"the types of view `{view.name}` are not known: {error}"
-        raise InvalidError(reason, "give it a `schema`, or run this where its data can be read") from error
+        raise InvalidError(reason, "add a `schema`, or run this where its data can be read") from error
 
 
 @contextmanager

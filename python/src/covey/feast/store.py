@@ -84,7 +84,9 @@ class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types 
         for start in range(0, len(entity_keys), _ROWS_MAX):
             entities = _entities(table, entity_keys[start : start + _ROWS_MAX])
             response = http_client.features(entities, [f"{table.name}:{name}" for name in requested])
-            found += _parse_response(response, {f"{table.name}__{name}": (name, kinds[name]) for name in requested})
+            found += _parse_response(
+                response, {f"{table.name}__{name}": (name, kinds[name]) for name in requested}
+            )
         return found
 
     def update(

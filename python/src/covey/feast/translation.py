@@ -79,7 +79,7 @@ class Translation:
             return None
         others = [name for name, kind in entity.join_keys.items() if kind not in ("int64", "string")]
         if others:
-            self._unsupported(subject, f"join key `{others[0]}` is neither a whole number nor a text")
+            self._unsupported(subject, f"join key `{others[0]}` is neither an integer nor a string")
             return None
         keys = [{"name": name, "type": kind} for name, kind in entity.join_keys.items()]
         document = {"kind": "Entity", "name": entity.name, "join_keys": keys}
@@ -87,7 +87,7 @@ class Translation:
         if known["join_keys"] != keys:
             self._unsupported(
                 subject,
-                f"its entity `{entity.name}` has other join keys, or other types of them, in another view",
+                f"its entity `{entity.name}` has different join keys or key types in another view",
             )
             return None
         return entity.name
@@ -108,13 +108,13 @@ class Translation:
             function, window = _FUNCTIONS.get(aggregation.function), aggregation.time_window
             named = f"aggregation `{aggregation.function}` of `{aggregation.column}` in {subject}"
             if function is None:
-                self._unsupported(named, "Covey has no such function")
+                self._unsupported(named, "Covey does not support this function")
             elif aggregation.column not in columns:
                 self._unsupported(
                     named, "the view has no such column; add it to `schema`, and push it with the rows"
                 )
             elif not window:
-                self._unsupported(named, "Covey aggregates over windows, and it has none")
+                self._unsupported(named, "Covey requires a window for each aggregation")
             else:
                 document = {"column": aggregation.column, "function": function, "window": length(window)}
                 yield document | ({"name": aggregation.name} if aggregation.name else {})
@@ -128,13 +128,13 @@ class Translation:
         for projection in service.feature_view_projections:
             known = self._features.get(projection.name)
             if known is None:
-                self._unsupported(subject, f"it goes without `{projection.name}`, which is not translated")
+                self._unsupported(subject, f"it omits `{projection.name}`, which is not translated")
                 continue
             requested = [field.name for field in projection.features]
             existing = [name for name in requested if name in known]
             if len(existing) < len(requested):
                 lost = ", ".join(f"`{name}`" for name in requested if name not in known)
-                self._unsupported(subject, f"it goes without {lost} of `{projection.name}`")
+                self._unsupported(subject, f"it omits {lost} of `{projection.name}`")
             if existing:
                 selections.append(_selection(projection, existing))
         if not selections:
@@ -151,7 +151,7 @@ class Translation:
     def on_demand_view(self, view: Any) -> None:
         """Reports an on-demand feature view as untranslated."""
         reason = (
-            "its features are computed when they are asked for, by Python that runs in Feast only; compute "
+            "its features are computed at request time, by Python code that runs in Feast only; compute "
             "them where the request is made, and list them under `request` of the feature service"
         )
         self._unsupported(f"on-demand view `{view.name}`", reason)
@@ -162,11 +162,11 @@ class Translation:
         for entity in entities:
             if entity.name != DUMMY_ENTITY_NAME and name_of(entity.name) not in used:
                 self._unsupported(
-                    f"entity `{entity.name}`", "no translated view is about it, so its type is not known"
+                    f"entity `{entity.name}`", "no translated view references it, so its type is unknown"
                 )
             elif entity.name != DUMMY_ENTITY_NAME and (entity.tags or entity.owner):
                 self._unsupported(
-                    f"entity `{entity.name}`", "its tags and its owner are left out; those of views are kept"
+                    f"entity `{entity.name}`", "its tags and owner are omitted; those of views are kept"
                 )
         self.documents[:0] = self._entities.values()
 
@@ -178,8 +178,8 @@ class Translation:
 
 
 _WRONG_NAME = (
-    "names here have lower-case letters, digits, `-` and single `_` only, begin with a letter, and are at "
-    "most 63 long; rename it in Feast first"
+    "Covey names use lowercase letters, digits, `-` and single `_` only, begin with a letter, and are at "
+    "most 63 characters long; rename it in Feast first"
 )
 
 
@@ -229,12 +229,12 @@ def translated(contents: Any) -> Translation:
         "declare a view with the labels, and name it as the spine of a training set",
     )
     translation.others(
-        "permission", contents.permissions, "rights are roles and role bindings here; see `covey auth`"
+        "permission", contents.permissions, "Covey uses roles and role bindings (RBAC); see `covey auth`"
     )
     translation.others(
         "data source",
         contents.data_sources,
-        "definitions move no rows; push files with `covey feature push VIEW --file FILE` and others straight "
+        "data is not copied; push files with `covey feature push VIEW --file FILE` and others straight "
         "to the view, or materialize with the online store covey.feast.CoveyOnlineStore",
     )
     return translation

@@ -14,7 +14,7 @@ import polars as pl
 
 MINUTE = 60_000_000
 HOUR = 60 * MINUTE
-# The key, the length of the window and what its beginning is rounded down to, in microseconds.
+# The key, the length of the window and the granularity of its start, in microseconds.
 WINDOWS = {"origin": (3 * HOUR, 5 * MINUTE), "carrier": (24 * HOUR, HOUR), "tailnum": (7 * 24 * HOUR, HOUR)}
 KEYS = [*WINDOWS, "at"]
 
@@ -42,7 +42,7 @@ def moment(micros: pl.Expr) -> pl.Expr:
 
 
 def with_polars(folder: Path) -> pl.DataFrame:
-    """Joins with `join_asof`, which takes the last event before a moment."""
+    """Joins with `join_asof`, which takes the last event before a timestamp."""
     examples = pl.read_parquet(folder / "examples.parquet").with_columns(pl.col("at").dt.epoch("us"))
     for key, (length, step) in WINDOWS.items():
         events = pl.read_parquet(folder / f"{key}.parquet").sort("event_time")
@@ -87,7 +87,7 @@ def with_duckdb(folder: Path) -> pl.DataFrame:
 
 
 def compare(file: str, folder: Path) -> None:
-    """Compares row by row; flights of one aircraft at one moment have equal values."""
+    """Compares row by row; flights of one aircraft at one timestamp have equal values."""
     found = pl.read_parquet(file).with_columns(pl.col("at").dt.epoch("us"))
     means = {f"by_{key}__dep_delay_mean_{text}": f"mean_{key}" for key, text in zip(WINDOWS, ("3h", "1d", "7d"))}
     found = found.rename(means).select(*KEYS, *means.values()).sort(KEYS)

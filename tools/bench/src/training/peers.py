@@ -18,7 +18,7 @@ TREES = 100
 
 Floats = np.ndarray
 Trained = Callable[[Floats], Floats]
-"""Answers for rows."""
+"""Predicts for rows."""
 
 
 def lightgbm(threads: int, categories: int) -> Callable[[Floats, Floats], Trained]:

@@ -26,7 +26,7 @@ TRAINING_ROWS = 100_000
 ROWS = 200_000
 ANSWERS = 20_000
 BATCHES = 2_000
-# The best round counts: what else the machine does only ever takes time.
+# Use the best round, because background load only adds time.
 SECONDS = 1.0
 ROUND_SECONDS = 0.002
 # Some libraries compile ensembles, which takes hours if they are large.
@@ -36,7 +36,7 @@ FOLDER = Path(sys.argv[1])
 
 Floats = np.ndarray
 Peer = tuple[Callable[[Floats], object], Callable[[object], object]]
-"""Makes of some rows what the library takes, which is not measured; and scores that."""
+"""Converts rows to the library's input format (not timed), and scores them."""
 
 
 def inputs(seed: int, rows: int) -> Floats:
@@ -68,7 +68,7 @@ def size(shape: str) -> tuple[int, int]:
 
 
 def written(path: Path, write: Callable[[Path], object]) -> Path:
-    """The file, which is written if it is not there; it is never there in part."""
+    """Returns the file, writing it atomically if it does not exist."""
     if not path.exists():
         part = path.with_name(f"part-{path.name}")
         write(part)
@@ -90,7 +90,7 @@ def train(shape: str, path: Path) -> None:
 
 
 def prepare(shape: str) -> None:
-    """The ensemble, the rows column by column, and LightGBM's answers for the first of them."""
+    """The ensemble, the rows column by column, and LightGBM's predictions for the first of them."""
     import lightgbm
 
     FOLDER.mkdir(parents=True, exist_ok=True)
@@ -259,7 +259,7 @@ def answer(words: list[str]) -> float | None:
 
 
 def main() -> None:
-    # Some libraries print; only answers may go to the output.
+    # Some libraries print; stdout is reserved for responses.
     responses = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)
     for line in sys.stdin:
