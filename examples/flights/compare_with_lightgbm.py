@@ -30,8 +30,8 @@ PARAMETERS = {
 
 def auc_by_month(binary: str) -> pd.Series:
     """Trains LightGBM on January to March, and scores the features of each later month as they were served."""
-    with tempfile.TemporaryDirectory() as folder:
-        learned, after = fetched(binary, f"{SERVICE}@1", folder), served(binary, SERVICE, folder)
+    with tempfile.TemporaryDirectory() as directory:
+        learned, after = fetched(binary, f"{SERVICE}@1", directory), served(binary, SERVICE, directory)
     names = features(binary, SERVICE)
 
     def inputs(rows: pd.DataFrame) -> pd.DataFrame:
@@ -45,7 +45,7 @@ def auc_by_month(binary: str) -> pd.Series:
 
 
 def main() -> None:
-    """Reads the command line, prints the table, and says whether Covey's trees are as good."""
+    """Reads the command line, prints the table, and reports whether Covey's trees are as good."""
     options = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     options.add_argument("--covey", default="covey", help="the binary")
     options.add_argument("--report", default="covey-demo/report.json", help="what the demo has written")

@@ -23,18 +23,18 @@ class Browser:
 
     def __init__(self, folder: Path) -> None:
         commands, self._commands = os.pipe()
-        self._answers, answers = os.pipe()
-        # Chromium reads commands from descriptor 3 and answers on 4.
+        self._responses, responses = os.pipe()
+        # Chromium reads commands from descriptor 3 and responds on 4.
         options = "--headless --no-sandbox --disable-gpu --window-size=1200,900 --remote-debugging-pipe"
         options += " --disable-background-networking --disable-component-update"
-        start = f'exec "$0" {options} --user-data-dir="$1" about:blank 3<&{commands} 4>&{answers}'
+        start = f'exec "$0" {options} --user-data-dir="$1" about:blank 3<&{commands} 4>&{responses}'
         self._process = subprocess.Popen(
             ["bash", "-c", start, str(CHROMIUM), str(folder)],
-            pass_fds=(commands, answers),
+            pass_fds=(commands, responses),
             stderr=subprocess.DEVNULL,
         )
         os.close(commands)
-        os.close(answers)
+        os.close(responses)
         self._rest, self._number, self._session = b"", 0, ""
         self.problems: list[str] = []
         pages = self.call("Target.getTargets")["targetInfos"]
@@ -52,18 +52,18 @@ class Browser:
         os.write(self._commands, json.dumps(message).encode() + b"\0")
         while True:
             while b"\0" not in self._rest:
-                read = os.read(self._answers, 1 << 20)
+                read = os.read(self._responses, 1 << 20)
                 assert read, "Chromium has ended"
                 self._rest += read
-            answer, self._rest = self._rest.split(b"\0", 1)
-            found = json.loads(answer)
+            response, self._rest = self._rest.split(b"\0", 1)
+            found = json.loads(response)
             if found.get("id") == self._number:
                 assert "error" not in found, found
                 return dict(found["result"])
             self._note(found)
 
     def _note(self, event: dict[str, Any]) -> None:
-        """Keeps what went wrong: exceptions, and what the policy of the page forbade."""
+        """Records exceptions and Content Security Policy violations."""
         if event["method"] == "Runtime.exceptionThrown":
             self.problems.append(json.dumps(event["params"]))
         elif event["method"] == "Log.entryAdded":
@@ -72,43 +72,43 @@ class Browser:
 
     def run(self, script: str) -> Any:
         """The value of an expression in the page."""
-        answer = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
-        assert "exceptionDetails" not in answer, answer
-        return answer["result"].get("value")
+        response = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
+        assert "exceptionDetails" not in response, response
+        return response["result"].get("value")
 
-    def open(self, address: str, shows: str) -> str:
-        """Goes to an address, and returns the page's text as soon as it has this one."""
+    def open(self, address: str, expected_text: str) -> str:
+        """Opens a URL and returns the page text once it contains `expected_text`."""
         self.call("Page.navigate", url=address)
-        return self.until(shows)
+        return self.until(expected_text)
 
-    def until(self, shows: str) -> str:
-        """The text of the page as soon as it has this one."""
+    def until(self, expected_text: str) -> str:
+        """Returns the page text once it contains `expected_text`."""
         text = "document.getElementById('content')?.innerText ?? ''"
-        return wait(lambda: found if shows in (found := str(self.run(text))) else None, shows)
+        return wait(lambda: found if expected_text in (found := str(self.run(text))) else None, expected_text)
 
     def close(self) -> None:
         """Ends the browser."""
         os.close(self._commands)
         self._process.terminate()
         self._process.wait(20)
-        os.close(self._answers)
+        os.close(self._responses)
 
 
-def wait(look: Callable[[], str | None], what: str) -> str:
-    """What `look` finds, as soon as it finds something."""
+def wait(probe: Callable[[], str | None], description: str) -> str:
+    """Polls `probe` until it returns a result."""
     deadline = time.monotonic() + 30
-    while (found := look()) is None:
-        assert time.monotonic() < deadline, f"the page does not show {what!r}"
+    while (found := probe()) is None:
+        assert time.monotonic() < deadline, f"the page does not show {description!r}"
     return found
 
 
 def ask(address: str, method: str, request: object) -> dict[str, Any]:
-    """Makes a call as the page does."""
+    """Calls the API as the web UI does."""
     connection = http.client.HTTPConnection(address.split("/")[2])
     headers = {"content-type": "application/json"}
     connection.request("POST", f"/covey.v1.{method}", json.dumps(request), headers)
-    answer = connection.getresponse()
-    found = dict(json.load(answer))
+    response = connection.getresponse()
+    found = dict(json.load(response))
     connection.close()
-    assert answer.status == 200, found
+    assert response.status == 200, found
     return found

@@ -18,14 +18,14 @@ PREPARE = [
 
 
 def answers(reader: Reader, context: str, alias: str) -> list[Any]:
-    """What the version with this alias predicts in a cluster."""
+    """Predictions of the version with this alias in a cluster."""
     reader.type(f"covey deploy {alias} --model delays --alias {alias} --context {context}")
     reader.write("inputs.csv", "origin_departures__dep_delay_mean_3h\n-3.7\n14.1\n29\n")
     rows = reader.json(f"covey predict {alias} --raw --file inputs.csv --context {context}")
     return [each["prediction"] for each in rows]
 
 
-def test_a_copy_is_made_once_and_answers_with_the_same_bits(reader: Reader) -> None:
+def test_a_copy_is_made_once_and_predicts_identically(reader: Reader) -> None:
     del reader.environment["COVEY_ENDPOINT"]
     reader.environment["COVEY_CONTEXTS"] = str(reader.folder / "contexts.json")
     for number, name in [(2, "prod"), (1, "staging")]:
@@ -44,11 +44,11 @@ def test_a_copy_is_made_once_and_answers_with_the_same_bits(reader: Reader) -> N
     imported = reader.json("covey model copy delays@2 --to prod --set-alias imported")
     copy = reader.json("covey model copy delays@champion --to prod --set-alias champion")
     again = reader.json("covey model copy delays@1 --to prod")
-    made = [(each["version"], each["new"]) for each in (imported, copy, again)]
-    assert made == [(1, True), (2, True), (2, False)]
+    created = [(each["version"], each["new"]) for each in (imported, copy, again)]
+    assert created == [(1, True), (2, True), (2, False)]
     assert len(reader.json("covey model versions delays --context prod")) == 2
-    back = reader.json("covey model copy delays@2 --context prod --to staging")
-    assert (back["version"], back["new"]) == (1, False)
+    copied_back = reader.json("covey model copy delays@2 --context prod --to staging")
+    assert (copied_back["version"], copied_back["new"]) == (1, False)
 
     original = reader.json("covey model show delays@1")
     assert {"profile.json", "report.json"} < set(original["files"])

@@ -23,22 +23,22 @@ send_to: [manager]
 
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The folder with the programs of both packages. They are unpacked, because installing starts them."""
+    """The directory with both packages' binaries, unpacked because installing starts them."""
     if not shutil.which("apt-get"):
         pytest.skip("the packages are Debian's")
-    folder = tmp_path_factory.mktemp("debian")
-    (folder / "lists" / "partial").mkdir(parents=True)
-    apt = f"apt-get -qq -o Dir::State::Lists={folder}/lists -o Dir::Cache={folder} -o APT::Sandbox::User=root"
+    root = tmp_path_factory.mktemp("debian")
+    (root / "lists" / "partial").mkdir(parents=True)
+    apt = f"apt-get -qq -o Dir::State::Lists={root}/lists -o Dir::Cache={root} -o APT::Sandbox::User=root"
     fetch = f"{apt} update; {apt} download prometheus prometheus-alertmanager"
     unpack = "for package in *.deb; do dpkg -x $package .; done"
-    subprocess.run(["bash", "-c", f"{fetch} && {unpack}"], cwd=folder, check=True)
-    # No option says where Alertmanager's templates are, so it is made to look below its working directory.
-    manager, templates = folder / "usr/bin/prometheus-alertmanager", b"usr/share/prometheus/alertmanager"
+    subprocess.run(["bash", "-c", f"{fetch} && {unpack}"], cwd=root, check=True)
+    # Alertmanager has no template path option, so redirect it to its working directory.
+    manager, templates = root / "usr/bin/prometheus-alertmanager", b"usr/share/prometheus/alertmanager"
     manager.write_bytes(manager.read_bytes().replace(b"/" + templates, templates + b"/"))
-    return folder / "usr" / "bin"
+    return root / "usr" / "bin"
 
 
-def test_prometheus_answers_every_query_and_sees_a_node_go(reader: Reader, programs: Path) -> None:
+def test_prometheus_runs_every_query_and_detects_a_node_failure(reader: Reader, programs: Path) -> None:
     reader.type("covey start --api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 --init watched &")
     address, job = free_address(), {"targets": [reader.here("127.0.0.1:7400")]}
     settings = {
@@ -52,15 +52,15 @@ def test_prometheus_answers_every_query_and_sees_a_node_go(reader: Reader, progr
 
     def query(expression: str) -> str:
         expression = expression.replace("$instance", ".*").replace("$__rate_interval", "1m")
-        asked = shlex.quote(f"query={expression}")
-        return f"curl -s --noproxy '*' {address}/api/v1/query --data-urlencode {asked} || true"
+        parameter = shlex.quote(f"query={expression}")
+        return f"curl -s --noproxy '*' {address}/api/v1/query --data-urlencode {parameter} || true"
 
     reader.until(query("rate(covey_raft_beats_total[5m])"), '"value"')
     panels = json.loads((ROOT / "deploy" / "grafana-dashboard.json").read_text())["panels"]
     expressions = [target["expr"] for panel in panels for target in panel.get("targets", [])]
-    answers = [json.loads(reader.type(query(expression))) for expression in expressions]
-    assert [answer for answer in answers if answer["status"] != "success"] == []
-    assert sum(bool(answer["data"]["result"]) for answer in answers) >= len(answers) / 3
+    responses = [json.loads(reader.type(query(expression))) for expression in expressions]
+    assert [response for response in responses if response["status"] != "success"] == []
+    assert sum(bool(response["data"]["result"]) for response in responses) >= len(responses) / 3
     assert '"value"' not in reader.type(query('ALERTS{alertstate="firing"}'))
     reader.kill(0)
     reader.until(query("ALERTS"), "CoveyNodeDown")

@@ -22,8 +22,8 @@ import covey
 
 pytestmark = needs_chromium
 
-# Runs before the page: `answers` has what each call was answered, and `step` goes on to the next refresh.
-STEERING = """{
+# Runs before the web UI loads: `answers` records each response, and `step` triggers the next refresh.
+TEST_HOOKS = """{
   const ask = fetch;
   let [now, timer] = [Date.now(), null];
   Date.now = () => now;
@@ -56,7 +56,7 @@ class Cluster:
     clients: Sequence[covey.Client]
 
     def predict(self, requests: int) -> None:
-        """Asks the nodes in turn, for two rows each time."""
+        """Queries the nodes round-robin, with two rows each time."""
         for number in range(requests):
             self.clients[number % len(self.clients)].predict("live", {"price": [1, 2], "weight": [3, 4]})
 
@@ -88,7 +88,7 @@ def train(client: covey.Client) -> None:
 
 
 def deploy(cluster: Cluster, name: str, version: int) -> None:
-    """Returns when this version answers on every node."""
+    """Waits until every node serves this version."""
 
     def ready() -> str | None:
         (found,) = ask(cluster.address, "Serving/ListDeployments", {"name": name})["deployments"]
@@ -101,7 +101,7 @@ def deploy(cluster: Cluster, name: str, version: int) -> None:
 
 
 def replay(cluster: Cluster) -> None:
-    """Lets the deployment `past` answer on some days, and tells it what became of that."""
+    """Records several days of predictions and labels for the deployment `past`."""
     for day, (version, count, moved) in DAYS.items():
         client, rows = cluster.clients[day % 2], sales(count, moved)
         deploy(cluster, "past", version)
@@ -116,9 +116,9 @@ def replay(cluster: Cluster) -> None:
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     reader = Reader(tmp_path_factory.mktemp("cluster"))
     try:
-        for number, how in enumerate(["--init shown", "--join 127.0.0.1:7400"]):
+        for number, flags in enumerate(["--init shown", "--join 127.0.0.1:7400"]):
             ports = f"--api-listen 127.0.0.1:74{number}0 --peer-listen 127.0.0.1:74{number}1"
-            reader.type(f"covey start --data-dir {number} {ports} {how} &")
+            reader.type(f"covey start --data-dir {number} {ports} {flags} &")
         first, second = (reader.here(f"127.0.0.1:74{number}0") for number in range(2))
         with covey.connect(first, timeout=60) as one, covey.connect(second, timeout=60) as other:
             cluster = Cluster(f"http://{first}/", [one, other])
@@ -136,23 +136,23 @@ class Page:
 
     def __init__(self, browser: Browser, address: str) -> None:
         self.browser, self._address = browser, address
-        browser.call("Page.addScriptToEvaluateOnNewDocument", source=STEERING)
+        browser.call("Page.addScriptToEvaluateOnNewDocument", source=TEST_HOOKS)
 
-    def open(self, section: str, shows: str) -> None:
-        """Loads the page anew, so that it knows no earlier answers."""
+    def open(self, section: str, expected_text: str) -> None:
+        """Reloads the web UI, discarding earlier responses."""
         self.browser.open("about:blank", "")
-        self.browser.open(f"{self._address}#/{section}", shows)
+        self.browser.open(f"{self._address}#/{section}", expected_text)
 
     def step(self) -> float:
         """Lets the page refresh, and returns the seconds that have passed for it."""
         return float(self.browser.run("step()"))
 
     def answers(self, method: str) -> list[Any]:
-        """What the page was answered, the oldest first."""
+        """Responses that the web UI received, oldest first."""
         return list(self.browser.run(f"answers['covey.v1.{method}']"))
 
     def each(self, selector: str, expression: str) -> list[Any]:
-        """What an expression says about `each` element."""
+        """Evaluates an expression for `each` element."""
         return list(
             self.browser.run(f'[...document.querySelectorAll("{selector}")].map((each) => {expression})')
         )
@@ -172,10 +172,10 @@ class Page:
         head, *rows = dict(self.each(".card", f"[each.querySelector('h2').textContent, {cells}]"))[title]
         return {row[0].strip(): dict(zip(head, row, strict=True)) for row in rows}
 
-    def point(self, selector: str, place: int = 0) -> None:
+    def point(self, selector: str, index: int = 0) -> None:
         """Moves the pointer to the middle of an element."""
         self.each(selector, "each.closest('.plot').scrollIntoView({ block: 'center' })")
-        box = self.each(selector, "each.getBoundingClientRect().toJSON()")[place]
+        box = self.each(selector, "each.getBoundingClientRect().toJSON()")[index]
         middle = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
         self.browser.call("Input.dispatchMouseEvent", type="mouseMoved", **middle)
 
@@ -188,7 +188,7 @@ def page(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     assert not browser.problems
 
 
-def says(text: str, value: float) -> bool:
+def displays(text: str, value: float) -> bool:
     """Whether a text is this number: a count in full, sizes and minutes rounded, the rest to three digits."""
     digits, _, unit = text.replace(",", "").partition(" ")
     factor = {**SECONDS, **BYTES, "%": 0.01, "": 1}[unit]
@@ -200,18 +200,20 @@ def says(text: str, value: float) -> bool:
 
 
 def assert_says(texts: Mapping[str, str], numbers: Mapping[str, float]) -> None:
-    wrong = {name: (texts[name], value) for name, value in numbers.items() if not says(texts[name], value)}
+    wrong = {
+        name: (texts[name], value) for name, value in numbers.items() if not displays(texts[name], value)
+    }
     assert not wrong
 
 
 def total(records: Sequence[Any], field: str) -> Any:
-    """The sum of a field. The API writes counts as texts, and leaves out what is 0."""
+    """The sum of a field. The API writes counts as strings, and omits zeros."""
     values = [record.get(field, 0) for record in records]
     return sum(int(value) if isinstance(value, str) else value for value in values)
 
 
 def counted(activity: Any, kind: str, name: str) -> list[Any]:
-    """What each node has counted of a `call` or a `deployment`."""
+    """Each node's counters for a `call` or a `deployment`."""
     return [each for node in activity["nodes"] for each in node.get(f"{kind}s", []) if each[kind] == name]
 
 
@@ -254,19 +256,19 @@ def test_each_cell_of_the_heat_map_has_the_colour_and_the_numbers_of_its_window(
     tops, lefts = (sorted({each[axis] for each in cells}) for axis in range(2))
     assert len(cells) == sum(len(report["scores"]) for report in reports)
     assert {has_dot for *_, has_dot in cells} == {True, False}
-    for place, (top, left, opacity, has_dot) in enumerate(cells):
+    for index, (top, left, opacity, has_dot) in enumerate(cells):
         feature, report = features[tops.index(top)], reports[lefts.index(left)]
         (score,) = (each for each in report["scores"] if each["feature"] == feature)
         assert opacity == pytest.approx(min(2 * score.get("js", 0), 1), abs=0.001)
         assert has_dot == score.get("drifted", False)
-        page.point("rect.heat", place)
+        page.point("rect.heat", index)
         text = page.browser.until(f"{feature}, {minute(report['windowStartMicros'])}: ")
-        told = re.search(
+        match = re.search(
             r"Shannon (?P<js>\S+), PSI (?P<psi>\S+), (?P<rows>\S+) rows of version (?P<version>\d)", text
         )
-        assert told
+        assert match
         both = [{**report, **score}]
-        assert_says(told.groupdict(), {name: total(both, name) for name in told.groupdict()})
+        assert_says(match.groupdict(), {name: total(both, name) for name in match.groupdict()})
 
 
 def test_verdicts_alerts_and_quality_are_those_of_the_api(page: Page, cluster: Cluster) -> None:
@@ -308,8 +310,8 @@ def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, c
     seconds = page.step()
     before, now = (counted(each, "deployment", "live") for each in page.answers("Cluster/GetActivity"))
     assert len(now) == 2
-    ever = {f"Latency, {name}": value for name, value in latencies(ranges(now)).items()}
-    assert_says(page.tiles(), {"Requests": total(before, "requests") + 30, "Failed": 0, **ever})
+    cumulative = {f"Latency, {name}": value for name, value in latencies(ranges(now)).items()}
+    assert_says(page.tiles(), {"Requests": total(before, "requests") + 30, "Failed": 0, **cumulative})
     page.browser.until("p99\n")
     assert_says(page.legend("Requests per second"), {"requests": 30 / seconds})
     assert_says(page.legend("Latency"), latencies(ranges(now) - ranges(before)))
@@ -318,8 +320,8 @@ def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, c
     cluster.predict(20)
     seconds = page.step()
     before, now = (counted(each, "deployment", "live") for each in page.answers("Cluster/GetActivity"))
-    rows, lately = page.table("Deployments"), latencies(ranges(now) - ranges(before))
-    assert_says(rows["live"], {"requests per second": 20 / seconds, **lately})
+    rows, recent = page.table("Deployments"), latencies(ranges(now) - ranges(before))
+    assert_says(rows["live"], {"requests per second": 20 / seconds, **recent})
     assert_says(rows["past"], {"requests per second": 0})
 
 
@@ -331,10 +333,10 @@ def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page,
     before, now = (
         counted(each, "call", "covey.v1.Serving/Predict") for each in page.answers("Cluster/GetActivity")[-2:]
     )
-    lately = latencies(ranges(now) - ranges(before))
-    numbers = {"Reachable nodes": 2, "Requests per second": 24 / seconds, "Latency, p99": lately["p99"]}
+    recent = latencies(ranges(now) - ranges(before))
+    numbers = {"Reachable nodes": 2, "Requests per second": 24 / seconds, "Latency, p99": recent["p99"]}
     assert_says(page.tiles(), numbers)
-    assert_says(page.legend("Latency"), lately)
+    assert_says(page.legend("Latency"), recent)
     assert_says(page.table("Deployments")["live"], {"requests per second": 24 / seconds})
     # Some of its calls are made only now and then.
     while len(page.answers("Training/ListJobs")) < 3:
@@ -342,7 +344,7 @@ def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page,
         assert_says(page.tiles(), {"Requests per second": 0})
 
 
-def test_usage_is_the_sum_of_what_the_nodes_tell(page: Page) -> None:
+def test_usage_is_the_sum_over_all_nodes(page: Page) -> None:
     page.open("usage", "Callers")
     (activity,) = page.answers("Cluster/GetActivity")
     nodes = activity["nodes"]
@@ -364,7 +366,7 @@ def test_usage_is_the_sum_of_what_the_nodes_tell(page: Page) -> None:
         assert_says(page.table("Models")[name], {"requests": total(records, "requests"), **work})
 
 
-def test_usage_has_the_calls_that_took_longest_and_who_has_asked(page: Page, cluster: Cluster) -> None:
+def test_usage_has_the_calls_that_took_longest_and_their_callers(page: Page, cluster: Cluster) -> None:
     with pytest.raises(covey.Error):
         cluster.clients[1].predict("live", {"price": ["cheap"], "weight": [1]})
     page.open("usage", "Callers")

@@ -24,8 +24,8 @@ _UNKNOWN = 2**64 - 1
 def consistency(wanted: Consistency) -> Plan[common.Consistency]:
     """Converts a consistency level to its protobuf message."""
     if wanted is None:
-        kept = yield from effects.recall()
-        wanted = kept.get(_POSITIONS) or "local"
+        cache = yield from effects.recall()
+        wanted = cache.get(_POSITIONS) or "local"
     if isinstance(wanted, Mapping):
         positions = [common.LogPosition(group=group, index=index) for group, index in wanted.items()]
         return common.Consistency(at_least=common.Consistency.AtLeast(positions=positions))
@@ -34,14 +34,16 @@ def consistency(wanted: Consistency) -> Plan[common.Consistency]:
     if wanted == "linearizable":
         return common.Consistency(linearizable=common.Consistency.Linearizable())
     if not isinstance(wanted, (str, timedelta)):
-        raise InvalidError(f"`{wanted}` is no consistency", "use local, linearizable, a length or positions")
+        raise InvalidError(
+            f"`{wanted}` is not a consistency level", "use local, linearizable, a duration or positions"
+        )
     return common.Consistency(bounded_ms=micros_of("consistency", wanted) // 1_000)
 
 
 def has_written(positions: Mapping[int, int]) -> Plan[None]:
     """Records the log positions of this client's writes."""
-    kept: dict[str, Any] = yield from effects.recall()
-    known = kept.setdefault(_POSITIONS, {})
+    cache: dict[str, Any] = yield from effects.recall()
+    known = cache.setdefault(_POSITIONS, {})
     for group, index in positions.items():
         known[group] = max(index, known.get(group, 0))
 

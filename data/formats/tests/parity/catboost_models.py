@@ -1,4 +1,4 @@
-"""Trains CatBoost models of every kind and writes them down with rows and the library's own answers.
+"""Trains CatBoost models of every kind and writes them down with rows and the library's predictions.
 
 For each model NAME there are two files in the folder: `NAME.json`, the model as the library saves it, and `NAME.rows.json`
 with the columns of some rows, the sums of the leaves (`raw`) and the answers. `catboost.rs` beside this script reads such a folder:
@@ -43,10 +43,10 @@ class Case:
 
 
 def make_rows(count: int, seed: int) -> pd.DataFrame:
-    """Rows with numbers, of which some are missing, and categories: few texts, many texts, whole numbers."""
+    """Rows with numbers, of which some are missing, and categories: low- and high-cardinality strings, and integers."""
     random = np.random.default_rng(seed)
     cities = ["Bern", "Zürich", "Łódź", "", "a much longer name of a city than any other city has, to fill 64 bytes"]
-    cities += [f"place {place}" for place in range(30)]
+    cities += [f"place {index}" for index in range(30)]
     rows = pd.DataFrame(
         {
             "height": random.normal(size=count),
@@ -117,8 +117,8 @@ def renamed(old: str, new: str) -> Callable[[CatBoost, Pool], CatBoost]:
     """With another type of CTR of the same arithmetic, which only training on a GPU makes."""
 
     def change(model: CatBoost, _: Pool) -> CatBoost:
-        with TemporaryDirectory() as folder:
-            path = Path(folder) / "model.json"
+        with TemporaryDirectory() as directory:
+            path = Path(directory) / "model.json"
             model.save_model(str(path), format="json")
             path.write_text(path.read_text().replace(old, new))
             return CatBoost().load_model(str(path), format="json")
@@ -208,7 +208,7 @@ def cases() -> list[Case]:
 
 
 def on_borders(rows: pd.DataFrame, model: dict[str, Any], seed: int) -> pd.DataFrame:
-    """Puts values on the borders of the model and right beside them into some rows, and categories that training never saw."""
+    """Inserts values at and next to the model's split borders, and unseen categories."""
     random = np.random.default_rng(seed)
     rows = rows.copy()
     for feature in model["features_info"].get("float_features", []):
@@ -216,9 +216,9 @@ def on_borders(rows: pd.DataFrame, model: dict[str, Any], seed: int) -> pd.DataF
         column = rows.columns[feature["flat_feature_index"]]
         at = rows.index[random.random(len(rows)) < 0.4]
         values = random.choice(borders, len(at))
-        beside = np.nextafter(values.astype(np.float32), np.float32(np.inf)).astype(float)
+        adjacent = np.nextafter(values.astype(np.float32), np.float32(np.inf)).astype(float)
         # The last of these is nearer to the border than to the next `f32`, so it counts as the border.
-        choices = np.stack([values, beside, values + (beside - values) * 0.3, np.full(len(at), np.nan)])
+        choices = np.stack([values, adjacent, values + (adjacent - values) * 0.3, np.full(len(at), np.nan)])
         rows.loc[at, column] = choices[random.integers(0, 4, len(at)), np.arange(len(at))]
     for column in [column for column in CATEGORIES if column in rows]:
         at = rows.index[random.random(len(rows)) < 0.1]
@@ -227,7 +227,7 @@ def on_borders(rows: pd.DataFrame, model: dict[str, Any], seed: int) -> pd.DataF
 
 
 def answers(model: CatBoost, pool: Pool, loss: str) -> np.ndarray:
-    """What the library answers for this loss function by itself."""
+    """The library's default prediction for this loss function."""
     name = loss.split(":")[0]
     if name in ("Logloss", "CrossEntropy", "Focal"):
         return model.predict(pool, prediction_type="Probability")[:, 1]
@@ -260,21 +260,21 @@ def write(case: Case, folder: Path, seen: Counter[str]) -> None:
     for ctr in saved["features_info"].get("ctrs", []):
         seen.update([ctr["ctr_type"], *(element["combination_element"] for element in ctr["elements"])])
 
-    asked = on_borders(make_rows(60 if case.small else 400, SEED + 1)[case.columns], saved, SEED)
-    pool = Pool(asked, cat_features=categories)
+    test_rows = on_borders(make_rows(60 if case.small else 400, SEED + 1)[case.columns], saved, SEED)
+    pool = Pool(test_rows, cat_features=categories)
     raw = model.predict(pool, prediction_type="RawFormulaVal")
-    columns = [{"name": name, "values": plain(asked[name].tolist())} for name in case.columns]
+    columns = [{"name": name, "values": plain(test_rows[name].tolist())} for name in case.columns]
     content = {
         "loss": case.loss,
         "columns": columns,
-        "raw": [plain(row) for row in raw.reshape(len(asked), -1).tolist()],
-        "answers": [plain(row) for row in answers(model, pool, case.loss).reshape(len(asked), -1).tolist()],
+        "raw": [plain(row) for row in raw.reshape(len(test_rows), -1).tolist()],
+        "answers": [plain(row) for row in answers(model, pool, case.loss).reshape(len(test_rows), -1).tolist()],
     }
     (folder / f"{case.name}.rows.json").write_text(json.dumps(content, ensure_ascii=False) + "\n")
 
 
 def main() -> None:
-    """Writes all models, and tells which statistics of categories they have."""
+    """Writes all models, and reports which categorical statistics they use."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=Path)
     parser.add_argument("--small", action="store_true", help="only the models that are in the repository")

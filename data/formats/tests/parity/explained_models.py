@@ -38,15 +38,15 @@ class Case:
     rows: int = 800
     columns: int = 5
     categories: bool = False
-    """Whether the last column has texts."""
+    """Whether the last column has strings."""
     small: bool = False
 
 
 def table(case: Case, random: np.random.Generator, count: int) -> pd.DataFrame:
-    """Rows with numbers, of which some are missing, and maybe texts."""
+    """Rows with numbers, of which some are missing, and maybe strings."""
     numbers = np.round(random.normal(size=(count, case.columns)), 3)
     numbers[random.random(numbers.shape) < 0.1] = np.nan
-    rows = pd.DataFrame(numbers, columns=[f"x{place}" for place in range(case.columns)])
+    rows = pd.DataFrame(numbers, columns=[f"x{index}" for index in range(case.columns)])
     if case.categories:
         rows["town"] = pd.Categorical(random.choice(TOWNS, count), categories=TOWNS)
     return rows
@@ -100,7 +100,7 @@ class Lightgbm:
         return lgb.train({**params, **case.params}, lgb.Dataset(rows, target), case.rounds)
 
     def explain(self, case: Case, model: lgb.Booster, rows: pd.DataFrame) -> np.ndarray:
-        """The values. For a random forest the library explains the sum of the trees, and answers with their mean."""
+        """The values. For a random forest the library explains the sum of the trees, but predicts their mean."""
         values = np.asarray(model.predict(rows, pred_contrib=True))
         return values / model.current_iteration() if case.params.get("boosting") == "rf" else values
 
@@ -206,11 +206,11 @@ def write(library: Any, case: Case, folder: Path, count: int) -> None:
     model = library.train(case, rows, labels(case, rows, random))
     name = f"{type(library).__name__.lower()}-{case.name}"
     library.save(model, folder / f"{name}.{library.end}")
-    asked = table(case, random, count)
-    values = np.asarray(library.explain(case, model, asked)).reshape(count, -1, asked.shape[1] + 1)
+    test_rows = table(case, random, count)
+    values = np.asarray(library.explain(case, model, test_rows)).reshape(count, -1, test_rows.shape[1] + 1)
     content = {
         "model": f"{name}.{library.end}",
-        "columns": [column(name, asked[name]) for name in asked],
+        "columns": [column(name, test_rows[name]) for name in test_rows],
         "margins": values.shape[1],
         "values": words(values),
     }
