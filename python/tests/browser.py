@@ -1,4 +1,4 @@
-"""Chromium, and the calls of the API as a page in it makes them."""
+"""A headless Chromium driver and an HTTP API helper for web UI tests."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from typing import Any
 import pytest
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
-needs_chromium = pytest.mark.skipif(CHROMIUM is None, reason="there is no Chromium on this machine")
+needs_chromium = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 
 
 class Browser:
-    """A page in Chromium, steered over a pipe by the DevTools protocol."""
+    """A Chromium tab, controlled through the DevTools protocol over a pipe."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         commands, self._commands = os.pipe()
         self._responses, responses = os.pipe()
         # Chromium reads commands from descriptor 3 and responds on 4.
@@ -29,14 +29,14 @@ class Browser:
         options += " --disable-background-networking --disable-component-update"
         start = f'exec "$0" {options} --user-data-dir="$1" about:blank 3<&{commands} 4>&{responses}'
         self._process = subprocess.Popen(
-            ["bash", "-c", start, str(CHROMIUM), str(folder)],
+            ["bash", "-c", start, str(CHROMIUM), str(directory)],
             pass_fds=(commands, responses),
             stderr=subprocess.DEVNULL,
         )
         os.close(commands)
         os.close(responses)
-        self._rest, self._number, self._session = b"", 0, ""
-        self.problems: list[str] = []
+        self._buffer, self._request_id, self._session = b"", 0, ""
+        self.errors: list[str] = []
         pages = self.call("Target.getTargets")["targetInfos"]
         page = next(target["targetId"] for target in pages if target["type"] == "page")
         self._session = self.call("Target.attachToTarget", targetId=page, flatten=True)["sessionId"]
@@ -44,31 +44,31 @@ class Browser:
             self.call(f"{domain}.enable")
 
     def call(self, method: str, **parameters: object) -> dict[str, Any]:
-        """Makes a call of the protocol."""
-        self._number += 1
-        message: dict[str, object] = {"id": self._number, "method": method, "params": parameters}
+        """Sends a DevTools command and returns its result."""
+        self._request_id += 1
+        message: dict[str, object] = {"id": self._request_id, "method": method, "params": parameters}
         if self._session:
             message["sessionId"] = self._session
         os.write(self._commands, json.dumps(message).encode() + b"\0")
         while True:
-            while b"\0" not in self._rest:
-                read = os.read(self._responses, 1 << 20)
-                assert read, "Chromium has ended"
-                self._rest += read
-            response, self._rest = self._rest.split(b"\0", 1)
-            found = json.loads(response)
-            if found.get("id") == self._number:
-                assert "error" not in found, found
-                return dict(found["result"])
-            self._note(found)
+            while b"\0" not in self._buffer:
+                chunk = os.read(self._responses, 1 << 20)
+                assert chunk, "Chromium exited"
+                self._buffer += chunk
+            response, self._buffer = self._buffer.split(b"\0", 1)
+            result = json.loads(response)
+            if result.get("id") == self._request_id:
+                assert "error" not in result, result
+                return dict(result["result"])
+            self._record_event(result)
 
-    def _note(self, event: dict[str, Any]) -> None:
+    def _record_event(self, event: dict[str, Any]) -> None:
         """Records exceptions and Content Security Policy violations."""
         if event["method"] == "Runtime.exceptionThrown":
-            self.problems.append(json.dumps(event["params"]))
+            self.errors.append(json.dumps(event["params"]))
         elif event["method"] == "Log.entryAdded":
             text = event["params"]["entry"]["text"]
-            self.problems += [text] if "Content Security Policy" in text else []
+            self.errors += [text] if "Content Security Policy" in text else []
 
     def run(self, script: str) -> Any:
         """The value of an expression in the page."""
@@ -79,36 +79,38 @@ class Browser:
     def open(self, address: str, expected_text: str) -> str:
         """Opens a URL and returns the page text once it contains `expected_text`."""
         self.call("Page.navigate", url=address)
-        return self.until(expected_text)
+        return self.wait_for(expected_text)
 
-    def until(self, expected_text: str) -> str:
+    def wait_for(self, expected_text: str) -> str:
         """Returns the page text once it contains `expected_text`."""
         text = "document.getElementById('content')?.innerText ?? ''"
-        return wait(lambda: found if expected_text in (found := str(self.run(text))) else None, expected_text)
+        return poll(
+            lambda: result if expected_text in (result := str(self.run(text))) else None, expected_text
+        )
 
     def close(self) -> None:
-        """Ends the browser."""
+        """Terminates the browser."""
         os.close(self._commands)
         self._process.terminate()
         self._process.wait(20)
         os.close(self._responses)
 
 
-def wait(probe: Callable[[], str | None], description: str) -> str:
+def poll(probe: Callable[[], str | None], description: str) -> str:
     """Polls `probe` until it returns a result."""
     deadline = time.monotonic() + 30
-    while (found := probe()) is None:
+    while (result := probe()) is None:
         assert time.monotonic() < deadline, f"the page does not show {description!r}"
-    return found
+    return result
 
 
-def ask(address: str, method: str, request: object) -> dict[str, Any]:
+def call_api(address: str, method: str, request: object) -> dict[str, Any]:
     """Calls the API as the web UI does."""
     connection = http.client.HTTPConnection(address.split("/")[2])
     headers = {"content-type": "application/json"}
     connection.request("POST", f"/covey.v1.{method}", json.dumps(request), headers)
     response = connection.getresponse()
-    found = dict(json.load(response))
+    result = dict(json.load(response))
     connection.close()
-    assert response.status == 200, found
-    return found
+    assert response.status == 200, result
+    return result

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from manual import Reader
+from manual import Shell
 
 import covey
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _no_settings_of_this_machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+def _isolated_settings(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """Isolates the tests from the user's endpoint and tokens."""
     with pytest.MonkeyPatch.context() as patch:
         for name in ("ENDPOINT", "CONTEXT", "TOKEN", "CA", "CERT", "KEY", "USER", "TIMEOUT"):
@@ -23,14 +23,14 @@ def _no_settings_of_this_machine(tmp_path_factory: pytest.TempPathFactory) -> It
 
 @pytest.fixture(scope="session")
 def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[covey.Client]:
-    """A client of a node with nothing in it."""
+    """A client for a shared, initially empty node."""
     with covey.start(tmp_path_factory.mktemp("nodes") / "node", timeout=60) as client:
         yield client
 
 
 @pytest.fixture
-def reader(tmp_path: Path) -> Iterator[Reader]:
-    """Somebody who types the commands of the manual, and whose nodes end with the test."""
-    reader = Reader(tmp_path)
-    yield reader
-    reader.stop()
+def shell(tmp_path: Path) -> Iterator[Shell]:
+    """A shell for documented commands. Its background processes are killed after the test."""
+    shell = Shell(tmp_path)
+    yield shell
+    shell.stop()

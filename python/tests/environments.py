@@ -1,4 +1,4 @@
-"""Environments for clients whose requirements are not those of the other tests."""
+"""Separate virtual environments for clients with their own dependencies."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from pathlib import Path
 INSTALL = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
 
 
-def kept(name: str, requirements: Sequence[str]) -> Path:
-    """The Python of an environment with these requirements, which is kept for later runs."""
+def cached(name: str, requirements: Sequence[str]) -> Path:
+    """Returns the interpreter of a cached virtual environment with these requirements."""
     directory = Path(sys.prefix).parent / name
     python, installed = directory / "environment" / "bin" / "python", directory / "installed.txt"
     requested = "\n".join(requirements)

@@ -2,7 +2,7 @@
 
     python feast_sdk.py ENDPOINT
 
-It prints what Feast has read as JSON, and ends with an error if Feast has one.
+Prints the results as JSON, and fails if Feast raises an unexpected error.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import pandas as pd
 from feast import Entity, FeatureService, FeatureStore, FeatureView, Field, FileSource, RepoConfig, ValueType
 from feast.types import Array, Bool, Float32, Int32, Int64, String, UnixTimestamp
 
-# Long ago: Feast shows old values, too.
+# Older than the TTL: Feast also returns expired values.
 AT = datetime(2026, 3, 1, 12, 30, 15, 250_000, tzinfo=timezone.utc)
 DRIVER = Entity(name="driver", join_keys=["driver_id"], value_type=ValueType.INT64)
 ZONE = Entity(name="zone", join_keys=["zone_id"], value_type=ValueType.STRING)
@@ -34,7 +34,7 @@ TYPES = {
 
 
 def rows() -> pd.DataFrame:
-    """Three rows of two drivers; the later one of a driver counts."""
+    """Three rows for two drivers. Each driver's latest row wins."""
     return pd.DataFrame(
         {
             "driver_id": [1001, 1002, 1001],
@@ -50,24 +50,24 @@ def rows() -> pd.DataFrame:
     )
 
 
-def store(folder: Path, online_store: dict[str, Any]) -> FeatureStore:
+def store(directory: Path, online_store: dict[str, Any]) -> FeatureStore:
     """A feature store with its registry in this directory, and rows in a file."""
     config = RepoConfig(
         project="rides",
         provider="local",
-        registry=str(folder / "registry.db"),
+        registry=str(directory / "registry.db"),
         online_store=online_store,
         entity_key_serialization_version=3,
     )
     return FeatureStore(config=config)
 
 
-def definitions(folder: Path) -> list[Any]:
+def definitions(directory: Path) -> list[Any]:
     """A view with every type, one about two entities, and a service."""
     frame = rows()
-    frame.to_parquet(folder / "drivers.parquet")
+    frame.to_parquet(directory / "drivers.parquet")
     drivers = FileSource(
-        path=str(folder / "drivers.parquet"),
+        path=str(directory / "drivers.parquet"),
         timestamp_field="event_timestamp",
         created_timestamp_column="created",
     )
@@ -94,15 +94,15 @@ def definitions(folder: Path) -> list[Any]:
 def read(feature_store: FeatureStore, features: Any, drivers: list[int]) -> dict[str, Any]:
     """The response to a request, with its event times if Feast gives them."""
     response = feature_store.get_online_features(features, [{"driver_id": driver} for driver in drivers])
-    found: dict[str, Any] = response.to_dict(include_event_timestamps=True)
-    return found
+    result: dict[str, Any] = response.to_dict(include_event_timestamps=True)
+    return result
 
 
-def plug_in(endpoint: str, folder: Path) -> dict[str, Any]:
+def plugin(endpoint: str, directory: Path) -> dict[str, Any]:
     """Applies, materializes, writes and reads through the online store of the package."""
-    feature_store = store(folder, {"type": "covey.feast.CoveyOnlineStore", "endpoint": endpoint})
-    feature_store.apply(definitions(folder))
-    feature_store.apply(definitions(folder))
+    feature_store = store(directory, {"type": "covey.feast.CoveyOnlineStore", "endpoint": endpoint})
+    feature_store.apply(definitions(directory))
+    feature_store.apply(definitions(directory))
     for _ in range(2):
         feature_store.materialize(
             AT - timedelta(days=1), AT + timedelta(days=1), feature_views=["driver_stats"]
@@ -129,30 +129,30 @@ def plug_in(endpoint: str, folder: Path) -> dict[str, Any]:
     }
 
 
-def remote(endpoint: str, folder: Path) -> dict[str, Any]:
-    """Writes and reads through Feast's own client of its feature server; the views are there already."""
-    feature_store = store(folder, {"type": "remote", "path": f"http://{endpoint}"})
-    feature_store.apply(definitions(folder))
+def remote(endpoint: str, directory: Path) -> dict[str, Any]:
+    """Writes and reads through Feast's remote online store. The views must already exist."""
+    feature_store = store(directory, {"type": "remote", "path": f"http://{endpoint}"})
+    feature_store.apply(definitions(directory))
     newer = rows().tail(1).assign(trips=5, event_timestamp=AT + timedelta(minutes=1))
     for _ in range(2):
         feature_store.write_to_online_store("driver_stats", df=newer)
     return {
         "read": read(feature_store, ["driver_stats:trips", "driver_stats:city"], [1001, 1003]),
-        "materialize": refusal(lambda: feature_store.materialize(AT, AT + timedelta(days=1))),
-        "unknown": refusal(lambda: read(feature_store, ["made_up:trips"], [1001])),
+        "materialize": capture_error(lambda: feature_store.materialize(AT, AT + timedelta(days=1))),
+        "unknown": capture_error(lambda: read(feature_store, ["made_up:trips"], [1001])),
     }
 
 
-def refusal(act: Callable[[], object]) -> dict[str, str]:
+def capture_error(action: Callable[[], object]) -> dict[str, str]:
     """The exception that Feast raises."""
     try:
-        act()
+        action()
     except Exception as error:
         return {"class": type(error).__name__, "message": str(error)}
-    raise SystemExit("it was not refused")
+    raise SystemExit("expected an exception")
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as place:
-        told = {each.__name__: each(sys.argv[1], Path(place)) for each in (plug_in, remote)}
-    sys.stdout.write(json.dumps(told, default=str))
+    with tempfile.TemporaryDirectory() as temp_dir:
+        results = {each.__name__: each(sys.argv[1], Path(temp_dir)) for each in (plugin, remote)}
+    sys.stdout.write(json.dumps(results, default=str))

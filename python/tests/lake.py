@@ -1,6 +1,6 @@
-"""Writes tables and messages with the libraries of their makers, for `test_sources.py`.
+"""Writes Delta, Iceberg and Kafka test data with the official libraries, for `test_sources.py`.
 
-It runs in an environment of its own: `python lake.py VERB ARGUMENT...`.
+Runs in a separate virtual environment: `python lake.py SUBCOMMAND ARGUMENT...`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from datetime import date, datetime, timedelta, timezone
 
 import pyarrow as pa
 
-BEGIN = datetime(2026, 1, 1, tzinfo=timezone.utc)
+START = datetime(2026, 1, 1, tzinfo=timezone.utc)
 
 
 def payments(first: str, end: str) -> pa.Table:
@@ -21,7 +21,7 @@ def payments(first: str, end: str) -> pa.Table:
     return pa.table(
         {
             "card_id": [f"c{number % 7}" for number in numbers],
-            "event_time": [BEGIN + timedelta(seconds=number) for number in numbers],
+            "event_time": [START + timedelta(seconds=number) for number in numbers],
             "amount": [float(number) for number in numbers],
             "shop": [["a b", "x/y=%", None][number % 3] for number in numbers],
             "day": [date(2026, 1, 1 + number % 2) for number in numbers],
@@ -61,8 +61,8 @@ def iceberg(address: str, step: str, *numbers: str) -> None:
             schema.rename_column("amount", "price")
 
 
-def spoil(step: str, key: str) -> None:
-    """Deletes an object of the bucket `lake`, or writes something else into it."""
+def corrupt(step: str, key: str) -> None:
+    """Deletes or overwrites an object in the bucket `lake`."""
     import boto3
 
     if step == "delete":
@@ -72,12 +72,12 @@ def spoil(step: str, key: str) -> None:
 
 
 def brokers() -> None:
-    """Runs the three brokers that librdkafka has for tests, and prints their addresses."""
+    """Runs three librdkafka mock brokers and prints their addresses."""
     from confluent_kafka import Producer
 
     producer = Producer({"test.mock.num.brokers": 3})
-    found = producer.list_topics(timeout=30).brokers.values()
-    print("brokers", ",".join(f"{broker.host}:{broker.port}" for broker in found), flush=True)
+    result = producer.list_topics(timeout=30).brokers.values()
+    print("brokers", ",".join(f"{broker.host}:{broker.port}" for broker in result), flush=True)
     signal.pause()
 
 
@@ -88,7 +88,7 @@ def produce(servers: str, compression: str, count: str) -> None:
     producer = Producer(
         {"bootstrap.servers": servers, "compression.type": compression, "batch.num.messages": 500}
     )
-    at = int(BEGIN.timestamp() * 1000) + int(count)
+    at = int(START.timestamp() * 1000) + int(count)
     for number in range(int(count)):
         card = f"c{number % 50}"
         producer.produce("payments", json.dumps({"card_id": card, "amount": 1}), card, timestamp=at)

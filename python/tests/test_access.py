@@ -16,19 +16,19 @@ from covey.access import access
 def contexts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     path = tmp_path / "contexts.json"
     prod = {"endpoint": "https://10.0.0.1:7400", "token": "covey_1", "ca": "/etc/covey/ca.crt"}
-    known = {"current": "prod", "contexts": {"prod": prod, "laptop": {"endpoint": "http://127.0.0.1:7400"}}}
-    path.write_text(json.dumps(known))
+    config = {"current": "prod", "contexts": {"prod": prod, "laptop": {"endpoint": "http://127.0.0.1:7400"}}}
+    path.write_text(json.dumps(config))
     path.chmod(0o600)
     monkeypatch.setenv("COVEY_CONTEXTS", str(path))
     return path
 
 
-def test_the_current_context_counts_when_nothing_is_said(contexts: Path) -> None:
-    found = access()
-    assert (found.endpoints, found.token) == (("https://10.0.0.1:7400",), "covey_1")
-    assert found.ca == Path("/etc/covey/ca.crt")
+def test_the_current_context_is_the_default(contexts: Path) -> None:
+    settings = access()
+    assert (settings.endpoints, settings.token) == (("https://10.0.0.1:7400",), "covey_1")
+    assert settings.ca == Path("/etc/covey/ca.crt")
     assert access(context="laptop").token is None
-    assert "covey_1" not in repr(found)
+    assert "covey_1" not in repr(settings)
     assert contexts.exists()
 
 
@@ -43,10 +43,14 @@ def test_arguments_override_environment_variables(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setenv("COVEY_ENDPOINT", "http://10.0.0.3:7410")
     monkeypatch.setenv("COVEY_TOKEN", "covey_2")
     monkeypatch.setenv("COVEY_TIMEOUT", "90s")
-    found = access()
-    assert (found.endpoints, found.token, found.timeout) == (("http://10.0.0.3:7410",), "covey_2", 90.0)
-    found = access("host", token="covey_3", timeout=5)
-    assert (found.endpoints, found.token, found.timeout) == (("http://host:7400",), "covey_3", 5.0)
+    settings = access()
+    assert (settings.endpoints, settings.token, settings.timeout) == (
+        ("http://10.0.0.3:7410",),
+        "covey_2",
+        90.0,
+    )
+    settings = access("host", token="covey_3", timeout=5)
+    assert (settings.endpoints, settings.token, settings.timeout) == (("http://host:7400",), "covey_3", 5.0)
 
 
 def test_contexts_that_others_can_read_are_not_used(contexts: Path) -> None:
@@ -56,7 +60,7 @@ def test_contexts_that_others_can_read_are_not_used(contexts: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("given", "named"),
+    ("arguments", "expected"),
     [
         ({"endpoint": "http://"}, "http://"),
         ({"endpoint": "host:port"}, "host:port"),
@@ -69,7 +73,7 @@ def test_contexts_that_others_can_read_are_not_used(contexts: Path) -> None:
         ({"context": "test"}, "`test`"),
     ],
 )
-def test_invalid_values_are_rejected_by_name(given: dict[str, Any], named: str) -> None:
+def test_invalid_values_are_rejected_by_name(arguments: dict[str, Any], expected: str) -> None:
     with pytest.raises(InvalidError) as rejected:
-        access(**given)
-    assert named in rejected.value.reason
+        access(**arguments)
+    assert expected in rejected.value.reason

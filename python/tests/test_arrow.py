@@ -9,7 +9,7 @@ from pathlib import Path
 import grpc
 import pyarrow as pa
 import pytest
-from test_security import guard
+from test_security import enable_auth
 
 import covey
 from covey import columns
@@ -34,10 +34,10 @@ def ride(rider: int) -> pa.Table:
     return pa.table({"rider": [rider], "event_time": [AT], "fare": [2.5], "phone": ["555"]})
 
 
-def test_a_stream_of_pushes_and_an_erasure_do_not_pass_over_rows_that_are_arrow(rides: covey.Client) -> None:
+def test_streaming_push_and_erasure_accept_arrow_rows(rides: covey.Client) -> None:
     assert rides.node
-    pushes = [features.PushRequest(view="rides", rows=columns.message(ride(rider))) for rider in (1, 2, 3)]
-    erasure = features.EraseEntitiesRequest(entities=columns.message(pa.table({"rider": [2]})))
+    pushes = [features.PushRequest(view="rides", rows=columns.encode(ride(rider))) for rider in (1, 2, 3)]
+    erasure = features.EraseEntitiesRequest(entities=columns.encode(pa.table({"rider": [2]})))
     with grpc.insecure_channel(rides.node.endpoint) as channel:
         push: grpc.StreamUnaryMultiCallable[bytes, bytes] = channel.stream_unary(
             "/covey.v1.Features/PushStream"
@@ -48,16 +48,16 @@ def test_a_stream_of_pushes_and_an_erasure_do_not_pass_over_rows_that_are_arrow(
         pushed = features.PushReply.FromString(push(each.SerializeToString() for each in pushes))
         assert pushed.accepted == 3
         erase(erasure.SerializeToString())
-    found = rides.features("rides", {"rider": [1, 2, 3]}, consistency="linearizable")
-    assert found["rides__fare"].to_pylist() == [2.5, None, 2.5]
+    result = rides.features("rides", {"rider": [1, 2, 3]}, consistency="linearizable")
+    assert result["rides__fare"].to_pylist() == [2.5, None, 2.5]
 
 
 def test_personal_data_is_masked_in_arrow_too(rides: covey.Client, tmp_path: Path) -> None:
     assert rides.node
     rides.push("rides", ride(1))
-    tokens = guard(rides.node.endpoint, {"ann": "scientist"}, tmp_path)
+    tokens = enable_auth(rides.node.endpoint, {"ann": "scientist"}, tmp_path)
     for name, phone, status in [("root", "555", "present"), ("ann", None, "masked")]:
         with covey.connect(rides.node.endpoint, token=tokens[name]) as client:
-            found = client.features("rides", {"rider": [1]})
-        assert found.to_pylist() == [{"rides__fare": 2.5, "rides__phone": phone}]
-        assert found.statuses["rides__phone"].to_pylist() == [status]
+            result = client.features("rides", {"rider": [1]})
+        assert result.to_pylist() == [{"rides__fare": 2.5, "rides__phone": phone}]
+        assert result.statuses["rides__phone"].to_pylist() == [status]

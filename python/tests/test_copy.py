@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from manual import Reader
+from manual import Shell
 from test_manual import start, write_flights
 
 PREPARE = [
@@ -17,46 +17,46 @@ PREPARE = [
 ]
 
 
-def answers(reader: Reader, context: str, alias: str) -> list[Any]:
+def predictions(shell: Shell, context: str, alias: str) -> list[Any]:
     """Predictions of the version with this alias in a cluster."""
-    reader.type(f"covey deploy {alias} --model delays --alias {alias} --context {context}")
-    reader.write("inputs.csv", "origin_departures__dep_delay_mean_3h\n-3.7\n14.1\n29\n")
-    rows = reader.json(f"covey predict {alias} --raw --file inputs.csv --context {context}")
+    shell.run(f"covey deploy {alias} --model delays --alias {alias} --context {context}")
+    shell.write("inputs.csv", "origin_departures__dep_delay_mean_3h\n-3.7\n14.1\n29\n")
+    rows = shell.json(f"covey predict {alias} --raw --file inputs.csv --context {context}")
     return [each["prediction"] for each in rows]
 
 
-def test_a_copy_is_made_once_and_predicts_identically(reader: Reader) -> None:
-    del reader.environment["COVEY_ENDPOINT"]
-    reader.environment["COVEY_CONTEXTS"] = str(reader.folder / "contexts.json")
+def test_a_copy_is_made_once_and_predicts_identically(shell: Shell) -> None:
+    del shell.environment["COVEY_ENDPOINT"]
+    shell.environment["COVEY_CONTEXTS"] = str(shell.directory / "contexts.json")
     for number, name in [(2, "prod"), (1, "staging")]:
-        start(reader, number, f"--data-dir {name} --init {name}")
-        reader.type(f"covey login {name} --endpoint http://127.0.0.1:74{number - 1}0 < /dev/null")
-    write_flights(reader)
-    for words in ["apply -f definitions.yaml", *PREPARE]:
-        reader.type(f"covey {words}")
+        start(shell, number, f"--data-dir {name} --init {name}")
+        shell.run(f"covey login {name} --endpoint http://127.0.0.1:74{number - 1}0 < /dev/null")
+    write_flights(shell)
+    for arguments in ["apply -f definitions.yaml", *PREPARE]:
+        shell.run(f"covey {arguments}")
 
-    assert "`nowhere` does not exist" in reader.type("covey model copy delays --to nowhere", code=1)
-    assert "delays@none" in reader.type("covey model copy delays@none --to prod", code=1)
-    assert "covey apply" in reader.type("covey model copy delays --to prod", code=1)
-    assert reader.json("covey model list --context prod") == []
-    reader.type("covey apply -f definitions.yaml --context prod")
+    assert "`nowhere` does not exist" in shell.run("covey model copy delays --to nowhere", code=1)
+    assert "delays@none" in shell.run("covey model copy delays@none --to prod", code=1)
+    assert "covey apply" in shell.run("covey model copy delays --to prod", code=1)
+    assert shell.json("covey model list --context prod") == []
+    shell.run("covey apply -f definitions.yaml --context prod")
 
-    imported = reader.json("covey model copy delays@2 --to prod --set-alias imported")
-    copy = reader.json("covey model copy delays@champion --to prod --set-alias champion")
-    again = reader.json("covey model copy delays@1 --to prod")
+    imported = shell.json("covey model copy delays@2 --to prod --set-alias imported")
+    copy = shell.json("covey model copy delays@champion --to prod --set-alias champion")
+    again = shell.json("covey model copy delays@1 --to prod")
     created = [(each["version"], each["new"]) for each in (imported, copy, again)]
     assert created == [(1, True), (2, True), (2, False)]
-    assert len(reader.json("covey model versions delays --context prod")) == 2
-    copied_back = reader.json("covey model copy delays@2 --context prod --to staging")
+    assert len(shell.json("covey model versions delays --context prod")) == 2
+    copied_back = shell.json("covey model copy delays@2 --context prod --to staging")
     assert (copied_back["version"], copied_back["new"]) == (1, False)
 
-    original = reader.json("covey model show delays@1")
+    original = shell.json("covey model show delays@1")
     assert {"profile.json", "report.json"} < set(original["files"])
     for field in ("files", "inputs", "metrics", "service", "schema_versions"):
         assert copy[field] == original[field], field
     assert (copy["dataset"], copy["job"]) == ("staging/delays_2013@1", f"staging/{original['job']}")
-    report = reader.json("covey model report delays@1")
-    assert reader.json("covey model report delays@2 --context prod") == report | {"version": 2}
-    reader.type("covey model alias set delays imported 2")
+    report = shell.json("covey model report delays@1")
+    assert shell.json("covey model report delays@2 --context prod") == report | {"version": 2}
+    shell.run("covey model alias set delays imported 2")
     for alias in ("champion", "imported"):
-        assert answers(reader, "prod", alias) == answers(reader, "staging", alias)
+        assert predictions(shell, "prod", alias) == predictions(shell, "staging", alias)

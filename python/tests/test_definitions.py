@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import covey
-from covey.node import find_program
+from covey.node import find_binary
 
 DOCS = Path(__file__).parents[2] / "docs"
 PAGES = [*sorted((DOCS / "reference" / "yaml").glob("*.md")), DOCS / "guides" / "vector-search.md"]
@@ -105,10 +105,10 @@ def documents() -> list[str]:
 def test_python_definitions_match_the_manuals_yaml(client: covey.Client, tmp_path: Path) -> None:
     assert client.node
     client.apply(*PAYMENTS)
-    written = documents()
-    assert len(written) == len(PAYMENTS)
-    (tmp_path / "all.yaml").write_text("---\n".join(written))
-    command = [find_program(), "apply", "-f", str(tmp_path), "--dry-run", "--output", "json"]
+    documented = documents()
+    assert len(documented) == len(PAYMENTS)
+    (tmp_path / "all.yaml").write_text("---\n".join(documented))
+    command = [find_binary(), "apply", "-f", str(tmp_path), "--dry-run", "--output", "json"]
     command += ["--endpoint", f"http://{client.node.endpoint}"]
     output = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
     assert {each["name"]: each["change"] for each in output} == {each["name"]: "unchanged" for each in output}
@@ -132,7 +132,7 @@ def test_several_models_become_one_message() -> None:
 
 
 @pytest.mark.parametrize(
-    ("wrong", "named"),
+    ("convert", "expected"),
     [
         (lambda: covey.Entity(name="a", join_keys={"a": "text"}).wire(), "`text`"),  # type: ignore[dict-item]
         (lambda: covey.Aggregate("a", "median", "1h").wire(), "`median`"),  # type: ignore[arg-type]
@@ -144,11 +144,11 @@ def test_several_models_become_one_message() -> None:
         (lambda: covey.Namespace(name="a", home="eu").wire(), "`survive`"),
     ],
 )
-def test_invalid_values_are_rejected_by_name(wrong: object, named: str) -> None:
-    assert callable(wrong)
+def test_invalid_values_are_rejected_by_name(convert: object, expected: str) -> None:
+    assert callable(convert)
     with pytest.raises(covey.InvalidError) as rejected:
-        wrong()
-    assert named in rejected.value.reason
+        convert()
+    assert expected in rejected.value.reason
 
 
 def test_cpu_and_processor_are_the_same_scaling_target() -> None:

@@ -1,4 +1,4 @@
-"""The first commands and the Python of the manual run as they stand, one after the other."""
+"""Runs the README, API and Python examples as written, in order."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from manual import ROOT, blocks, free_address
 EXAMPLE = ROOT / "examples" / "quickstart"
 _DEFAULT = "127.0.0.1:7400"
 # Commands that create the test environment or run the tests.
-_RUN_ALREADY = ("make ", "python3 -m venv ", "pip install ")
+_SETUP_COMMANDS = ("make ", "python3 -m venv ", "pip install ")
 
 
 def _commands(page: str) -> list[str]:
@@ -30,7 +30,7 @@ def _commands(page: str) -> list[str]:
     return commands
 
 
-def _answers(text: str) -> list[dict[str, Any]]:
+def _json_objects(text: str) -> list[dict[str, Any]]:
     """The JSON objects in a text."""
     responses, decoder, start = [], json.JSONDecoder(), text.find("{")
     while start >= 0:
@@ -40,10 +40,10 @@ def _answers(text: str) -> list[dict[str, Any]]:
     return responses
 
 
-def test_every_block_of_the_page_about_python_runs(tmp_path: Path) -> None:
-    texts = [text for _, text in blocks("docs/reference/python.md", "python")]
-    assert len(texts) > 5
-    (tmp_path / "page.py").write_text("\n".join(texts))
+def test_python_reference_examples_run(tmp_path: Path) -> None:
+    snippets = [text for _, text in blocks("docs/reference/python.md", "python")]
+    assert len(snippets) > 5
+    (tmp_path / "page.py").write_text("\n".join(snippets))
     run = subprocess.run(
         [sys.executable, "page.py"], cwd=tmp_path, capture_output=True, text=True, check=False
     )
@@ -52,17 +52,17 @@ def test_every_block_of_the_page_about_python_runs(tmp_path: Path) -> None:
     assert "risk" in run.stdout
 
 
-def test_the_first_prediction_and_the_calls_without_a_client_run_as_they_stand(tmp_path: Path) -> None:
+def test_readme_and_api_examples_run(tmp_path: Path) -> None:
     commands = _commands("README.md") + _commands("docs/reference/api.md")
-    here = [command for command in commands if not command.startswith(_RUN_ALREADY)]
-    assert len(here) == len(commands) - 5, commands
+    runnable = [command for command in commands if not command.startswith(_SETUP_COMMANDS)]
+    assert len(runnable) == len(commands) - 5, commands
     # Running the example again must not duplicate its rows.
-    here += [command for command in here if command.startswith(("covey apply", "python - "))]
+    runnable += [command for command in runnable if command.startswith(("covey apply", "python - "))]
     for view in ("card_payments", "outcomes"):
-        here.append(f"covey sql 'select count(*) as stored from history.{view}' --output json")
+        runnable.append(f"covey sql 'select count(*) as stored from history.{view}' --output json")
     (tmp_path / "examples").symlink_to(ROOT / "examples")
     address = free_address()
-    script = "\n".join(["set -e", "trap 'kill $(jobs -p)' EXIT", *here]).replace(_DEFAULT, address)
+    script = "\n".join(["set -e", "trap 'kill $(jobs -p)' EXIT", *runnable]).replace(_DEFAULT, address)
     environment = os.environ | {
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         "COVEY_API_LISTEN": address,
@@ -73,7 +73,7 @@ def test_the_first_prediction_and_the_calls_without_a_client_run_as_they_stand(t
         ["bash", "-c", script], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
     )
     assert run.returncode == 0, run.stderr
-    short, full, models, description, *counts = _answers(run.stdout)
+    short, full, models, description, *counts = _json_objects(run.stdout)
     payments = len((EXAMPLE / "payments.csv").read_text().splitlines()) - 1
     assert counts == [{"stored": payments}] * 2
     for response in (short, full):
@@ -85,11 +85,11 @@ def test_the_first_prediction_and_the_calls_without_a_client_run_as_they_stand(t
 def test_every_make_target_of_the_manual_exists() -> None:
     targets = re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(), re.MULTILINE)
     pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]
-    named = {name for page in pages for name in re.findall(r"(?:`|\$ )make ([a-z-]+)", page.read_text())}
-    assert {"demo", "test", "wheel"} <= named
-    assert named <= set(targets), named
+    documented = {name for page in pages for name in re.findall(r"(?:`|\$ )make ([a-z-]+)", page.read_text())}
+    assert {"demo", "test", "wheel"} <= documented
+    assert documented <= set(targets), documented
 
 
-def test_the_payments_of_the_example_are_those_that_its_script_makes() -> None:
-    created = runpy.run_path(str(EXAMPLE / "make_payments.py"))
-    assert created["text"]() == (EXAMPLE / "payments.csv").read_text()
+def test_example_payments_match_their_generator() -> None:
+    script = runpy.run_path(str(EXAMPLE / "make_payments.py"))
+    assert script["text"]() == (EXAMPLE / "payments.csv").read_text()

@@ -12,7 +12,7 @@ import pytest
 
 import covey
 
-NEVER = "1970-01-01T00:00:00Z"
+EPOCH = "1970-01-01T00:00:00Z"
 
 
 def post(client: covey.Client, path: str, request: object) -> Any:
@@ -24,7 +24,7 @@ def post(client: covey.Client, path: str, request: object) -> Any:
         return json.loads(response.read() or b"null")
 
 
-def refusal(client: covey.Client, path: str, request: object) -> tuple[int, dict[str, str]]:
+def post_error(client: covey.Client, path: str, request: object) -> tuple[int, dict[str, str]]:
     """The status and the error that Feast's client raises."""
     with pytest.raises(urllib.error.HTTPError) as rejected:
         post(client, path, request)
@@ -55,7 +55,7 @@ def rides(client: covey.Client) -> covey.Client:
     return client
 
 
-def test_vectors_come_column_by_column_with_their_statuses_and_times(rides: covey.Client) -> None:
+def test_responses_are_columnar_with_statuses_and_timestamps(rides: covey.Client) -> None:
     frame = {
         "rider_id": [1, 2],
         "fare": [3, 4.5],
@@ -63,37 +63,37 @@ def test_vectors_come_column_by_column_with_their_statuses_and_times(rides: cove
         "event_timestamp": ["2026-03-01T12:00:00.123456", "2026-03-01T13:00:00+01:00"],
         "created": [None, None],
     }
-    written = {
+    write_request = {
         "feature_view_name": "rides",
         "df": frame,
         "allow_registry_cache": False,
         "transform_on_write": True,
     }
-    assert post(rides, "write-to-online-store", written) is None
+    assert post(rides, "write-to-online-store", write_request) is None
     old = {"rider_id": [1], "fare": ["low"], "event_timestamp": ["2026-03-01"]}
     post(rides, "push", {"push_source_name": "riders", "df": old, "to": "online_and_offline"})
     requested = ["rides:fare", "rides:paid", "riders:fare"]
     request = {"entities": {"rider_id": [2, 1, 3], "note": ["a", "b", "c"]}, "features": requested}
-    found = post(
+    result = post(
         rides, "get-online-features", request | {"full_feature_names": True, "feature_service": None}
     )
-    assert found["metadata"] == {"feature_names": ["rider_id", "rides__fare", "rides__paid", "riders__fare"]}
-    key, fare, paid, old_fare = found["results"]
-    assert key == {"values": [2, 1, 3], "statuses": ["PRESENT"] * 3, "event_timestamps": [NEVER] * 3}
+    assert result["metadata"] == {"feature_names": ["rider_id", "rides__fare", "rides__paid", "riders__fare"]}
+    key, fare, paid, old_fare = result["results"]
+    assert key == {"values": [2, 1, 3], "statuses": ["PRESENT"] * 3, "event_timestamps": [EPOCH] * 3}
     assert fare == {
         "values": [4.5, 3.0, None],
         "statuses": ["PRESENT", "PRESENT", "NOT_FOUND"],
-        "event_timestamps": ["2026-03-01T12:00:00Z", "2026-03-01T12:00:00.123456Z", NEVER],
+        "event_timestamps": ["2026-03-01T12:00:00Z", "2026-03-01T12:00:00.123456Z", EPOCH],
     }
     assert (paid["values"], paid["statuses"][0]) == ([None, 1_772_366_400, None], "NULL_VALUE")
     assert old_fare["statuses"] == ["NOT_FOUND", "OUTSIDE_MAX_AGE", "NOT_FOUND"]
     request = {"entities": {"rider_id": [1], "hour": [7]}, "feature_service": "rides"}
-    found = post(rides, "get-online-features", request)
-    assert found["metadata"]["feature_names"] == ["rider_id", "fare", "hour"]
-    assert [vector["values"] for vector in found["results"]] == [[1], [3.0], [7]]
+    result = post(rides, "get-online-features", request)
+    assert result["metadata"]["feature_names"] == ["rider_id", "fare", "hour"]
+    assert [vector["values"] for vector in result["results"]] == [[1], [3.0], [7]]
 
 
-def test_a_write_that_is_sent_again_counts_once(rides: covey.Client) -> None:
+def test_a_retried_write_is_deduplicated(rides: covey.Client) -> None:
     # Two equal rides are two rides, however often a client sends them.
     recent = datetime.now(timezone.utc) - timedelta(minutes=1)
     frame = {"rider_id": [9, 9], "fare": [5, 5], "event_timestamp": [recent.isoformat()] * 2}
@@ -175,7 +175,7 @@ def test_errors_name_the_problem_and_feasts_exception(rides: covey.Client) -> No
         ),
         ("search", {"features": [], "top_k": 1}, 501, "FeastError", "similar vectors"),
     ]:
-        status, detail = refusal(rides, path, request)
+        status, detail = post_error(rides, path, request)
         assert (status, detail["class"].startswith(kind)) == (code, True), detail
         assert reason in detail["message"], detail
 

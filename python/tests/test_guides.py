@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pandas as pd
-from manual import ROOT, Reader, block, commands
+from manual import ROOT, Shell, block, commands
 
 QUICKSTART = "docs/getting-started/quickstart.md"
 GUIDES = {
@@ -31,25 +31,25 @@ TESTED_PAGES = {
 }
 
 
-def test_the_quickstart_and_the_guides_run_as_written(reader: Reader) -> None:
-    (reader.folder / "examples").symlink_to(ROOT / "examples")
+def test_the_quickstart_and_the_guides_run_as_written(shell: Shell) -> None:
+    (shell.directory / "examples").symlink_to(ROOT / "examples")
     payments = pd.read_csv(ROOT / "examples" / "quickstart" / "payments.csv")
-    reader.environment["COVEY_API_LISTEN"] = reader.here("127.0.0.1:7400")
-    reader.environment["COVEY_PEER_LISTEN"] = reader.here("127.0.0.1:7401")
-    reader.write("monitor.yaml", block(GUIDES["drift-monitoring"], "yaml", "kind: Monitor"))
-    reader.write("pipeline.yaml", block("docs/reference/yaml/pipeline.md", "yaml", "kind: Pipeline"))
+    shell.environment["COVEY_API_LISTEN"] = shell.localize("127.0.0.1:7400")
+    shell.environment["COVEY_PEER_LISTEN"] = shell.localize("127.0.0.1:7401")
+    shell.write("monitor.yaml", block(GUIDES["drift-monitoring"], "yaml", "kind: Monitor"))
+    shell.write("pipeline.yaml", block("docs/reference/yaml/pipeline.md", "yaml", "kind: Pipeline"))
 
     *setup, predict = commands(QUICKSTART)
     for command in setup:
-        reader.type(command)
-    assert reader.json(predict)[0]["prediction"] > 0.5
+        shell.run(command)
+    assert shell.json(predict)[0]["prediction"] > 0.5
 
-    output = {name: "".join(map(reader.type, commands(page))) for name, page in GUIDES.items()}
+    output = {name: "".join(map(shell.run, commands(page))) for name, page in GUIDES.items()}
     for name in ("train", "drift-monitoring", "explanations"):
         assert "card_payments__amount_mean_7d" in output[name], name
-    assert len(pd.read_parquet(reader.folder / "january.parquet")) == len(payments)
-    scores = pd.read_parquet(reader.folder / "scores.parquet")
+    assert len(pd.read_parquet(shell.directory / "january.parquet")) == len(payments)
+    scores = pd.read_parquet(shell.directory / "scores.parquet")
     assert scores["prediction"][payments["fraud"]].mean() > 0.5
     assert scores["prediction"][~payments["fraud"]].mean() < 0.1
-    assert len(reader.json("covey model versions imported")) == 1
-    assert len(reader.json("covey model versions fraud")) == 3
+    assert len(shell.json("covey model versions imported")) == 1
+    assert len(shell.json("covey model versions fraud")) == 3

@@ -1,4 +1,4 @@
-"""Plain HTTP, judged by others: by a validator of OpenAPI, and by protobuf's own JSON."""
+"""Checks the HTTP API against an OpenAPI validator and protobuf's JSON mapping."""
 
 from __future__ import annotations
 
@@ -25,21 +25,23 @@ def _request(client: covey.Client, path: str, content_type: str = "", body: byte
         return bytes(response.read())
 
 
-def _both(client: covey.Client, call: str, request: Message, reply: type[Message]) -> tuple[Any, Any]:
-    """The response as JSON, read by protobuf, and as a message."""
+def _call_json_and_proto(
+    client: covey.Client, call: str, request: Message, reply: type[Message]
+) -> tuple[Any, Any]:
+    """Calls an RPC with JSON and binary encoding, and returns both decoded responses."""
     sent = json_format.MessageToJson(request).encode()
-    read = json_format.Parse(_request(client, call, "application/json", sent), reply())
-    encoded = _request(client, call, "application/proto", request.SerializeToString())
-    return read, reply.FromString(encoded)
+    from_json = json_format.Parse(_request(client, call, "application/json", sent), reply())
+    from_proto = _request(client, call, "application/proto", request.SerializeToString())
+    return from_json, reply.FromString(from_proto)
 
 
-def test_the_description_of_the_api_is_valid(client: covey.Client) -> None:
+def test_the_openapi_spec_is_valid(client: covey.Client) -> None:
     description = json.loads(_request(client, "/openapi.json"))
     errors = [str(error) for error in OpenAPIV31SpecValidator(description).iter_errors()]
     assert not errors, errors[:3]
 
 
-def test_messages_are_those_of_protobufs_own_json(client: covey.Client) -> None:
+def test_json_follows_the_protobuf_mapping(client: covey.Client) -> None:
     client.apply(
         covey.Entity(name="till", join_keys={"till_id": "string"}),
         covey.FeatureView(
@@ -50,11 +52,11 @@ def test_messages_are_those_of_protobufs_own_json(client: covey.Client) -> None:
         ),
         covey.FeatureService(name="tills", views=[covey.Selection("sales")]),
     )
-    read, encoded = _both(
+    from_json, from_proto = _call_json_and_proto(
         client, "/covey.v1.Features/GetCatalog", features.GetCatalogRequest(), features.Catalog
     )
-    assert read == encoded
-    assert [view.definition.name for view in read.views if view.definition.name == "sales"] == ["sales"]
+    assert from_json == from_proto
+    assert [view.definition.name for view in from_json.views if view.definition.name == "sales"] == ["sales"]
 
     def column(name: str, *values: Value) -> TableColumn:
         return TableColumn(name=name, values=values)
@@ -67,15 +69,15 @@ def test_messages_are_those_of_protobufs_own_json(client: covey.Client) -> None:
         column("event_time", at, at),
     ]
     push = features.PushRequest(view="sales", rows=Table(columns=rows), producer="http", sequence=1)
-    read, encoded = _both(client, "/covey.v1.Features/Push", push, features.PushReply)
-    assert (read.accepted, len(read.positions)) == (encoded.accepted, len(encoded.positions))
-    assert (read.accepted, list(read.refused)) == (2, [])
+    from_json, from_proto = _call_json_and_proto(client, "/covey.v1.Features/Push", push, features.PushReply)
+    assert (from_json.accepted, len(from_json.positions)) == (from_proto.accepted, len(from_proto.positions))
+    assert (from_json.accepted, list(from_json.refused)) == (2, [])
     request = features.GetOnlineFeaturesRequest(service="tills", entities=Table(columns=rows[:1]))
-    request.consistency.at_least.positions.extend(read.positions)
+    request.consistency.at_least.positions.extend(from_json.positions)
     call = "/covey.v1.Features/GetOnlineFeatures"
-    read, encoded = _both(client, call, request, features.GetOnlineFeaturesReply)
-    assert (read.features, read.statuses) == (encoded.features, encoded.statuses)
-    assert read.features.columns[0].values[1].float64_value == 1e200
+    from_json, from_proto = _call_json_and_proto(client, call, request, features.GetOnlineFeaturesReply)
+    assert (from_json.features, from_json.statuses) == (from_proto.features, from_proto.statuses)
+    assert from_json.features.columns[0].values[1].float64_value == 1e200
 
 
 def test_a_rejection_is_an_http_error_with_its_reason(client: covey.Client) -> None:

@@ -1,11 +1,11 @@
-"""The job of the manual runs a script with scikit-learn and MLflow that knows nothing of Covey."""
+"""The documented custom job runs an unmodified scikit-learn and MLflow script."""
 
 from __future__ import annotations
 
 import re
 
 import environments
-from manual import Reader, block
+from manual import Shell, block
 
 LIBRARIES = ["mlflow-skinny==3.17.2", "scikit-learn==1.9.1", "skops==0.16.0", "pandas==3.1.2"]
 SCRIPT = """
@@ -23,16 +23,16 @@ print("trained")
 """
 
 
-def test_a_script_logs_its_run_and_its_model_with_the_token_of_its_job(reader: Reader) -> None:
-    reader.environment["PATH"] = f"{environments.kept('job', LIBRARIES).parent}:{reader.environment['PATH']}"
+def test_a_script_logs_its_run_and_its_model_with_the_token_of_its_job(shell: Shell) -> None:
+    shell.environment["PATH"] = f"{environments.cached('job', LIBRARIES).parent}:{shell.environment['PATH']}"
     ports = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-    reader.type(f"covey start {ports} --init jobs --allow-job-commands &")
-    output = reader.type("covey token create root --role admin --expires 1d")
-    reader.environment["COVEY_TOKEN"] = re.findall(r"covey_\S+", output)[0]
-    reader.type("covey auth enable")
-    reader.write("train.py", SCRIPT)
-    reader.write("job.yaml", block("docs/guides/custom-jobs.md", "yaml", "kind: Job"))
-    reader.type("covey apply -f job.yaml || { covey job logs churn-7; false; }")
-    assert "trained" in reader.type("covey job logs churn-7")
-    assert len(reader.json("covey model versions churn")) == 1
-    assert "accuracy" in reader.type("covey run list churn --output json")
+    shell.run(f"covey start {ports} --init jobs --allow-job-commands &")
+    output = shell.run("covey token create root --role admin --expires 1d")
+    shell.environment["COVEY_TOKEN"] = re.findall(r"covey_\S+", output)[0]
+    shell.run("covey auth enable")
+    shell.write("train.py", SCRIPT)
+    shell.write("job.yaml", block("docs/guides/custom-jobs.md", "yaml", "kind: Job"))
+    shell.run("covey apply -f job.yaml || { covey job logs churn-7; false; }")
+    assert "trained" in shell.run("covey job logs churn-7")
+    assert len(shell.json("covey model versions churn")) == 1
+    assert "accuracy" in shell.run("covey run list churn --output json")

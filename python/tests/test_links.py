@@ -30,13 +30,13 @@ def prose(page: Path) -> str:
 def anchors(page: Path) -> set[str]:
     """Explicit anchors, and those that GitHub generates for headings."""
     text = prose(page)
-    found = set(re.findall(r'<a (?:id|name)="([^"]+)"', text))
+    result = set(re.findall(r'<a (?:id|name)="([^"]+)"', text))
     counts: Counter[str] = Counter()
     for heading in re.findall(r"^#+ (.*)", text, re.MULTILINE):
         slug = re.sub(r"\]\(.*?\)|[^\w -]", "", heading.strip().lower()).replace(" ", "-")
-        found.add(f"{slug}-{counts[slug]}" if counts[slug] else slug)
+        result.add(f"{slug}-{counts[slug]}" if counts[slug] else slug)
         counts[slug] += 1
-    return found
+    return result
 
 
 def links(page: Path) -> Iterator[tuple[Path, str]]:

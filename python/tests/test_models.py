@@ -13,7 +13,7 @@ import pandas as pd
 import pytest
 from catboost import CatBoostClassifier
 from lightgbm import LGBMClassifier, LGBMRegressor
-from manual import Reader
+from manual import Shell
 from sklearn.compose import make_column_transformer
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.pipeline import make_pipeline
@@ -29,7 +29,7 @@ FRAUD = (ROWS["amount"] + ROWS["hour"] > 70).astype(int)
 NUMBERS = ROWS[["amount", "hour"]].astype(float)
 
 
-def mixed() -> Any:
+def mixed_type_pipeline() -> Any:
     columns = make_column_transformer(
         (StandardScaler(), ["amount", "hour"]), (OneHotEncoder(handle_unknown="ignore"), ["channel"])
     )
@@ -46,7 +46,7 @@ def mixed() -> Any:
         (lambda: CatBoostClassifier(iterations=10, verbose=False, allow_writing_files=False), NUMBERS),
         (lambda: make_pipeline(StandardScaler(), LogisticRegression()), NUMBERS),
         (lambda: LinearRegression(), NUMBERS),
-        (mixed, ROWS),
+        (mixed_type_pipeline, ROWS),
     ],
     ids=[
         "xgboost",
@@ -59,7 +59,7 @@ def mixed() -> Any:
         "columns",
     ],
 )
-def test_a_model_goes_to_a_served_prediction(
+def test_served_predictions_match_the_source_library(
     client: covey.Client, make: Callable[[], Any], rows: pd.DataFrame, request: pytest.FixtureRequest
 ) -> None:
     name = request.node.callspec.id
@@ -67,16 +67,16 @@ def test_a_model_goes_to_a_served_prediction(
     logged = client.log_model(model, name=name, alias="champion", example=rows)
     assert logged.inputs == list(rows.columns)
     client.apply(covey.Deployment(name=name, model=name, alias="champion"))
-    responses = client.predict(name, rows)
+    predictions = client.predict(name, rows)
     expected = model.predict_proba(rows)[:, 1] if hasattr(model, "predict_proba") else model.predict(rows)
     # scikit-learn is served as ONNX, whose sums are in another order.
-    assert np.allclose(responses["prediction"].to_numpy(), expected, rtol=1e-5, atol=1e-6)
-    assert (responses.model, responses.version) == (name, logged.version)
+    assert np.allclose(predictions["prediction"].to_numpy(), expected, rtol=1e-5, atol=1e-6)
+    assert (predictions.model, predictions.version) == (name, logged.version)
 
 
 def test_a_pipeline_that_names_columns_needs_their_types(client: covey.Client) -> None:
     with pytest.raises(covey.InvalidError, match="channel") as rejected:
-        client.log_model(mixed().fit(ROWS, FRAUD), name="untyped")
+        client.log_model(mixed_type_pipeline().fit(ROWS, FRAUD), name="untyped")
     assert "example" in rejected.value.next_step
 
 
@@ -85,8 +85,8 @@ def test_a_model_trained_on_an_array_accepts_an_array(client: covey.Client) -> N
     model = LogisticRegression().fit(numbers, FRAUD)
     assert client.log_model(model, name="array", alias="champion").inputs == ["x0", "x1"]
     client.apply(covey.Deployment(name="array", model="array", alias="champion"))
-    responses = client.predict("array", numbers)
-    assert np.allclose(responses["prediction"].to_numpy(), model.predict_proba(numbers)[:, 1], atol=1e-5)
+    predictions = client.predict("array", numbers)
+    assert np.allclose(predictions["prediction"].to_numpy(), model.predict_proba(numbers)[:, 1], atol=1e-5)
     assert client.predict("array", numbers[:0])["prediction"].to_pylist() == []
     with pytest.raises(covey.InvalidError, match="x0, x1"):
         client.predict("array", numbers[:, :1])
@@ -124,7 +124,7 @@ def shop(client: covey.Client) -> covey.Client:
     return client
 
 
-def test_a_training_set_is_built_once_and_comes_as_a_frame(shop: covey.Client) -> None:
+def test_a_training_set_is_built_once_and_downloads_as_a_frame(shop: covey.Client) -> None:
     examples = shop.dataset("returns")
     assert (examples.version, examples.label, len(examples)) == (1, "returned", 3_000)
     frame = examples.to_pandas()
@@ -143,7 +143,7 @@ def test_training_reports_progress_and_its_model_is_served(shop: covey.Client) -
         algorithm="logistic_regression",
         model="returns",
         alias="champion",
-        progress=lambda label, done, total: labels.append(label),  # noqa: ARG005 (callback signature)
+        progress=lambda label, process, total: labels.append(label),  # noqa: ARG005 (callback signature)
     )
     assert trained.version == 1
     assert trained.metrics["accuracy"] > 0.95
@@ -153,10 +153,10 @@ def test_training_reports_progress_and_its_model_is_served(shop: covey.Client) -
         covey.Monitor(name="returns", deployment="returns", window="1d"),
     )
     rows = pd.DataFrame({"price": [10.0, 95.0] * 200, "order": [f"o{number}" for number in range(400)]})
-    responses = shop.predict("returns", rows, ids="order", features=True, explain=True)
-    assert responses["prediction"].to_pylist()[0] < 0.5 < responses["prediction"].to_pylist()[1]
-    assert responses["price"].to_pylist() == rows["price"].to_list()
-    assert responses.explanations.columns == ["price", "expected"]
+    predictions = shop.predict("returns", rows, ids="order", features=True, explain=True)
+    assert predictions["prediction"].to_pylist()[0] < 0.5 < predictions["prediction"].to_pylist()[1]
+    assert predictions["price"].to_pylist() == rows["price"].to_list()
+    assert predictions.explanations.columns == ["price", "expected"]
     drift = shop.drift("returns", flush=True).to_pandas()
     assert drift["rows"].max() == 400
     assert "price" in set(drift["feature"])
@@ -164,7 +164,7 @@ def test_training_reports_progress_and_its_model_is_served(shop: covey.Client) -
     assert (labelled.joined, labelled.unmatched) == (400, 0)
 
 
-def test_classes_have_their_names_in_predictions_and_labels_and_a_report(shop: covey.Client) -> None:
+def test_class_names_appear_in_predictions_labels_and_reports(shop: covey.Client) -> None:
     shop.apply(
         covey.Entity(name="parcel", join_keys={"parcel": "int64"}),
         covey.FeatureView(
@@ -190,16 +190,16 @@ def test_classes_have_their_names_in_predictions_and_labels_and_a_report(shop: c
     assert report.importance["feature"].to_pylist() == ["weight"]
     assert (report.dataset, report.metrics["accuracy"] > 0.9) == ("parcels@1", True)
     shop.apply(covey.Deployment(name="parcels", model="parcels", alias="champion", log_predictions=True))
-    responses = shop.predict("parcels", {"weight": [1.0, 15.0, 29.0]}, ids=["a", "b", "c"])
-    assert responses["label"].to_pylist() == ["small", "medium", "large"]
-    # A node writes predictions down some at a time.
+    predictions = shop.predict("parcels", {"weight": [1.0, 15.0, 29.0]}, ids=["a", "b", "c"])
+    assert predictions["label"].to_pylist() == ["small", "medium", "large"]
+    # The prediction log is buffered, so flush it.
     shop.drift("parcels", flush=True)
     assert shop.label("parcels", ["a", "b"], ["small", "large"]).joined == 2
     with pytest.raises(covey.InvalidError, match="`huge`"):
         shop.label("parcels", ["c"], ["huge"])
 
 
-def test_a_job_predicts_as_the_deployment_does(shop: covey.Client) -> None:
+def test_batch_predictions_match_online_predictions(shop: covey.Client) -> None:
     rows = pd.DataFrame({"price": RANDOM.random(20_000) * 100, "order": range(20_000)})
     scored = shop.predict_all("returns", rows)
     assert scored["order"].to_pylist() == rows["order"].to_list()
@@ -209,13 +209,13 @@ def test_a_job_predicts_as_the_deployment_does(shop: covey.Client) -> None:
         shop.predict_all("returns")
 
 
-def test_threads_share_a_client_and_asyncio_has_the_same_verbs(shop: covey.Client) -> None:
+def test_threads_share_a_client_and_asyncio_has_the_same_methods(shop: covey.Client) -> None:
     prices = [float(price) for price in range(100)]
     expected = shop.predict("returns", {"price": prices})["prediction"].to_pylist()
 
     def score(price: float) -> float | None:
-        found: float | None = shop.predict("returns", {"price": price})["prediction"][0].as_py()
-        return found
+        result: float | None = shop.predict("returns", {"price": price})["prediction"][0].as_py()
+        return result
 
     with ThreadPoolExecutor(8) as threads:
         assert list(threads.map(score, prices)) == expected
@@ -224,10 +224,10 @@ def test_threads_share_a_client_and_asyncio_has_the_same_verbs(shop: covey.Clien
         async with await covey.connect_async(endpoint) as client:
             model = LGBMClassifier(n_estimators=5, verbose=-1).fit(NUMBERS, FRAUD)
             logged = await client.log_model(model, name="awaited", example=NUMBERS)
-            done = await client.train("returns", algorithm="decision_tree", model="awaited_tree")
+            process = await client.train("returns", algorithm="decision_tree", model="awaited_tree")
             examples = await client.dataset("returns")
             scored = await client.predict_all("returns", {"price": prices})
-            return logged.version, done.version + len(examples), scored["prediction"].to_pylist()
+            return logged.version, process.version + len(examples), scored["prediction"].to_pylist()
 
     assert shop.node
     assert asyncio.run(trained(shop.node.endpoint)) == (1, 1 + 3_000, expected)
@@ -238,9 +238,9 @@ def test_each_row_names_its_model_where_they_differ(shop: covey.Client) -> None:
     seven = covey.Case(7.0, covey.Member("seven", version=1))
     switch = covey.Switch("price", [seven])
     shop.apply(covey.Deployment(name="switched", model="returns", version=1, switch=switch))
-    responses = shop.predict("switched", {"price": [7.0, 8.0]})
-    assert responses["answered_by"].to_pylist() == ["seven/1", "returns/1"]
-    assert not responses.fallback
+    predictions = shop.predict("switched", {"price": [7.0, 8.0]})
+    assert predictions["answered_by"].to_pylist() == ["seven/1", "returns/1"]
+    assert not predictions.fallback
 
 
 def test_a_training_that_fails_reports_why(shop: covey.Client) -> None:
@@ -254,21 +254,21 @@ def test_a_row_that_cannot_be_scored_is_rejected_or_gets_its_reason(shop: covey.
     rows = pd.DataFrame({"price": ["1", "a"]})
     with pytest.raises(covey.InvalidError, match="price"):
         shop.predict("returns", rows)
-    responses = shop.predict("returns", rows, row_by_row=True)
-    assert responses["prediction"].null_count == 2
-    assert all("price" in reason for reason in responses["reason"].to_pylist())
+    predictions = shop.predict("returns", rows, row_by_row=True)
+    assert predictions["prediction"].null_count == 2
+    assert all("price" in reason for reason in predictions["reason"].to_pylist())
 
 
 def test_a_reference_file_is_the_drift_baseline_and_scores_go_into_a_view(
-    client: covey.Client, reader: Reader
+    client: covey.Client, shell: Shell
 ) -> None:
     assert client.node
-    reader.environment["COVEY_ENDPOINT"] = f"http://{client.node.endpoint}"
+    shell.environment["COVEY_ENDPOINT"] = f"http://{client.node.endpoint}"
     random = np.random.default_rng(2)
-    usual = pd.DataFrame(random.normal(size=(2000, 2)), columns=["steady", "moved"])
-    usual.to_parquet(reader.folder / "usual.parquet")
-    LGBMRegressor(verbose=-1).fit(usual, usual["steady"]).booster_.save_model(reader.folder / "m.txt")
-    reader.type("covey model import referred --file m.txt --reference usual.parquet --alias champion")
+    baseline = pd.DataFrame(random.normal(size=(2000, 2)), columns=["steady", "moved"])
+    baseline.to_parquet(shell.directory / "usual.parquet")
+    LGBMRegressor(verbose=-1).fit(baseline, baseline["steady"]).booster_.save_model(shell.directory / "m.txt")
+    shell.run("covey model import referred --file m.txt --reference usual.parquet --alias champion")
     client.apply(
         covey.Deployment(name="referred", model="referred", alias="champion"),
         covey.Monitor(name="referred", deployment="referred", window="1d"),
@@ -276,16 +276,16 @@ def test_a_reference_file_is_the_drift_baseline_and_scores_go_into_a_view(
         covey.FeatureView(name="scores", entity="row", columns=[covey.Column("prediction", "float64")]),
         covey.FeatureService(name="scores", views=[covey.Selection("scores")]),
     )
-    later = usual.assign(moved=usual["moved"] + 2)
-    online = client.predict("referred", later)["prediction"]
-    verdicts = client.drift("referred", flush=True).to_pandas()
-    assert set(verdicts["feature"][verdicts["drifted"]]) == {"moved"}
+    shifted = baseline.assign(moved=baseline["moved"] + 2)
+    online = client.predict("referred", shifted)["prediction"]
+    drift = client.drift("referred", flush=True).to_pandas()
+    assert set(drift["feature"][drift["drifted"]]) == {"moved"}
 
-    later.assign(number=later.index, paid_at=pd.Timestamp("2026-04-01", tz="UTC")).to_parquet(
-        reader.folder / "in.parquet"
+    shifted.assign(number=shifted.index, paid_at=pd.Timestamp("2026-04-01", tz="UTC")).to_parquet(
+        shell.directory / "in.parquet"
     )
-    reader.type("covey predict referred --raw --file in.parquet --to scores.parquet")
+    shell.run("covey predict referred --raw --file in.parquet --to scores.parquet")
     push = "covey feature push scores --file scores.parquet --rename paid_at=event_time"
-    assert [reader.json(push)["accepted"] for _ in range(2)] == [2000, 0]
+    assert [shell.json(push)["accepted"] for _ in range(2)] == [2000, 0]
     stored = client.features("scores", {"number": list(range(2000))}, consistency="linearizable")
     assert stored["scores__prediction"].to_pylist() == online.to_pylist()

@@ -1,4 +1,4 @@
-"""A node of one's own lives as long as the process that started it, unless it is to stay."""
+"""A local node stops with its parent process unless `stays` is set."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ import pytest
 import covey
 from covey.node import _is_locked
 
-ENDED_WITHIN = 30.0
+STOP_TIMEOUT = 30.0
 
 
-def wait_ended(folder: Path) -> None:
-    until = time.monotonic() + ENDED_WITHIN
-    while _is_locked(folder):
-        assert time.monotonic() < until, "the node still runs"
+def wait_stopped(directory: Path) -> None:
+    deadline = time.monotonic() + STOP_TIMEOUT
+    while _is_locked(directory):
+        assert time.monotonic() < deadline, "the node still runs"
         time.sleep(0.05)
 
 
@@ -31,7 +31,7 @@ def test_a_directory_keeps_its_data_and_has_one_node_at_a_time(tmp_path: Path) -
             assert other.node
             assert client.node
             assert other.node.endpoint == client.node.endpoint
-        # The other client did not start it, and so does not end it.
+        # Only the client that started the node stops it.
         assert _is_locked(directory)
     assert not _is_locked(directory)
     with covey.start(directory) as client:
@@ -39,8 +39,8 @@ def test_a_directory_keeps_its_data_and_has_one_node_at_a_time(tmp_path: Path) -
         assert client.apply(view)[0].version == 1
 
 
-@pytest.mark.parametrize("end", [signal.SIGKILL, signal.SIGTERM, signal.SIGINT])
-def test_the_node_ends_with_its_process_however_that_ends(tmp_path: Path, end: signal.Signals) -> None:
+@pytest.mark.parametrize("stop_signal", [signal.SIGKILL, signal.SIGTERM, signal.SIGINT])
+def test_the_node_stops_when_its_parent_is_killed(tmp_path: Path, stop_signal: signal.Signals) -> None:
     directory = tmp_path / "node"
     script = f"import covey, time; covey.start({str(directory)!r}); print('up', flush=True); time.sleep(600)"
     process = subprocess.Popen(
@@ -49,12 +49,12 @@ def test_the_node_ends_with_its_process_however_that_ends(tmp_path: Path, end: s
     assert process.stdout
     assert process.stdout.readline() == b"up\n"
     assert _is_locked(directory)
-    process.send_signal(end)
-    process.wait(ENDED_WITHIN)
-    wait_ended(directory)
+    process.send_signal(stop_signal)
+    process.wait(STOP_TIMEOUT)
+    wait_stopped(directory)
 
 
-def test_a_client_that_is_closed_twice_ends_its_own_node_only(tmp_path: Path) -> None:
+def test_closing_twice_does_not_stop_a_newer_node(tmp_path: Path) -> None:
     directory = tmp_path / "node"
     first = covey.start(directory)
     first.close()
@@ -63,7 +63,7 @@ def test_a_client_that_is_closed_twice_ends_its_own_node_only(tmp_path: Path) ->
         assert _is_locked(directory)
 
 
-def test_a_node_that_is_to_stay_stays_until_it_is_stopped(tmp_path: Path) -> None:
+def test_a_detached_node_runs_until_stopped(tmp_path: Path) -> None:
     directory = tmp_path / "node"
     script = f"import covey; covey.start({str(directory)!r}, stays=True)"
     subprocess.run([sys.executable, "-c", script], check=True)

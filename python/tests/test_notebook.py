@@ -10,25 +10,25 @@ from pathlib import Path
 import pandas as pd
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "flights"
-# Printed behind the cells: how much more often risky flights are late, and how far the features moved.
-VERDICT = """
+# Runs after the cells. Prints the relative delay rate of high-risk flights and the maximum PSI.
+SUMMARY = """
 risks = february.groupby(february["risk"] > february["risk"].median())["late"].mean()
 print(risks[True] / risks[False], drift["psi"].max())
 """
 
 
-def test_the_notebook_runs_and_its_model_knows_late_flights(tmp_path: Path) -> None:
+def test_the_notebook_runs_and_predicts_late_flights(tmp_path: Path) -> None:
     (tmp_path / "data").mkdir()
     flights = pd.read_parquet(EXAMPLE / "data" / "flights.parquet")
-    is_near = (flights["origin"] == "EWR") & (flights["month"] <= 2) & (flights["day"] <= 12)
-    flights[is_near].to_parquet(tmp_path / "data" / "flights.parquet")
+    in_sample = (flights["origin"] == "EWR") & (flights["month"] <= 2) & (flights["day"] <= 12)
+    flights[in_sample].to_parquet(tmp_path / "data" / "flights.parquet")
     cells = json.loads((EXAMPLE / "flights.ipynb").read_text())["cells"]
     code = ["".join(cell["source"]) for cell in cells if cell["cell_type"] == "code"]
-    (tmp_path / "notebook.py").write_text("\n\n".join([*code, VERDICT]))
+    (tmp_path / "notebook.py").write_text("\n\n".join([*code, SUMMARY]))
     run = subprocess.run(
         [sys.executable, "notebook.py"], cwd=tmp_path, capture_output=True, text=True, check=False
     )
     assert run.returncode == 0, run.stderr
-    ratio, moved = map(float, run.stdout.split()[-2:])
+    ratio, max_psi = map(float, run.stdout.split()[-2:])
     assert ratio > 1.2
-    assert moved > 0.25
+    assert max_psi > 0.25

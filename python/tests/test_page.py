@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from browser import Browser, ask, needs_chromium
+from browser import Browser, call_api, needs_chromium
 
 import covey
 
@@ -27,22 +27,22 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
 
 @pytest.fixture(scope="module")
 def address(client: covey.Client) -> str:
-    """Where the page is."""
+    """The web UI's URL."""
     assert client.node
     return f"http://{client.node.endpoint}/"
 
 
 def test_the_web_ui_matches_the_api(browser: Browser, address: str) -> None:
-    status = ask(address, "Cluster/GetStatus", {})
+    status = call_api(address, "Cluster/GetStatus", {})
     text = browser.open(address, "Needs attention")
     assert text.startswith(status["name"])
     assert f"of {status['membersWanted']}" in text
-    replicas = ask(address, "Cluster/ListGroups", {"allNodes": True})["replicas"]
+    replicas = call_api(address, "Cluster/ListGroups", {"allNodes": True})["replicas"]
     groups = browser.open(f"{address}#/cluster", "Groups")
     assert all(f"g{replica.get('group', 0)}" in groups for replica in replicas)
     browser.run("document.dispatchEvent(new KeyboardEvent('keydown', { key: '8', bubbles: true }))")
-    assert browser.until("CPU time").startswith("Usage")
-    assert not browser.problems
+    assert browser.wait_for("CPU time").startswith("Usage")
+    assert not browser.errors
 
 
 def test_a_view_has_its_newest_row_and_its_distributions(
@@ -55,7 +55,7 @@ def test_a_view_has_its_newest_row_and_its_distributions(
     )
     rows = {"shown": ["a", "b", "c"], "amount": [1.0, 2.0, 9.5], "kind": ["x", "x", "y"]}
     client.push("shown", rows, event_time="2026-01-01T12:00:00Z")
-    profile = ask(address, "Features/ProfileView", {"view": "shown"})
+    profile = call_api(address, "Features/ProfileView", {"view": "shown"})
     assert (profile["entities"], profile["complete"]) == ("3", True)
     text = browser.open(f"{address}#/features/shown", "Rejected rows")
     assert "9.5" in text
@@ -63,17 +63,17 @@ def test_a_view_has_its_newest_row_and_its_distributions(
     assert browser.run("document.querySelectorAll('.bins rect').length") == len(profile["columns"][0]["bins"])
 
 
-def test_the_numbers_of_a_model_its_deployment_and_its_run_are_those_of_the_api(
+def test_model_deployment_and_run_metrics_match_the_api(
     browser: Browser, client: covey.Client, address: str
 ) -> None:
-    def shown(selector: str) -> dict[str, str]:
+    def displayed(selector: str) -> dict[str, str]:
         pair = "(each) => [each.children[0].textContent, each.children[1].textContent]"
         return dict(browser.run(f"[...document.querySelectorAll('{selector}')].map({pair})"))
 
-    def assert_equal(texts: dict[str, str], numbers: dict[str, float]) -> None:
+    def assert_equal(cells: dict[str, str], numbers: dict[str, float]) -> None:
         assert numbers
-        found = {name: float(texts[name].replace(",", "")) for name in numbers}
-        assert found == pytest.approx(numbers, rel=0.006, abs=1e-4)
+        result = {name: float(cells[name].replace(",", "")) for name in numbers}
+        assert result == pytest.approx(numbers, rel=0.006, abs=1e-4)
 
     columns = [covey.Column("price", "float64"), covey.Column("sold", "bool")]
     client.apply(
@@ -93,31 +93,31 @@ def test_the_numbers_of_a_model_its_deployment_and_its_run_are_those_of_the_api(
         client.predict("counted", {"price": prices[:3]})
 
     browser.open(f"{address}#/models/counted/1", "Metrics")
-    report = ask(address, "Registry/GetReport", {"model": "counted", "number": 1})
-    assert_equal(shown("dl div"), report["metrics"])
+    report = call_api(address, "Registry/GetReport", {"model": "counted", "number": 1})
+    assert_equal(displayed("dl div"), report["metrics"])
 
     browser.open(f"{address}#/deployments/counted", "Traffic by version")
-    deployments = ask(address, "Cluster/GetActivity", {})["nodes"][0]["deployments"]
+    deployments = call_api(address, "Cluster/GetActivity", {})["nodes"][0]["deployments"]
     counted = next(each for each in deployments if each["deployment"] == "counted")
-    assert_equal(shown(".tile"), {"Requests": int(counted["requests"]), "Failed": 0})
+    assert_equal(displayed(".tile"), {"Requests": int(counted["requests"]), "Failed": 0})
     assert browser.run("document.querySelector('.shares small').textContent") == "21"
 
     metrics = {"loss": 0.123_45, "rows": 12_345.0}
-    run = ask(address, "Tracking/CreateRun", {"name": "counted"})["id"]
+    run = call_api(address, "Tracking/CreateRun", {"name": "counted"})["id"]
     points = [{"metric": name, "value": value} for name, value in metrics.items()]
-    ask(address, "Tracking/LogBatch", {"run": run, "points": points})
+    call_api(address, "Tracking/LogBatch", {"run": run, "points": points})
     browser.open(f"{address}#/runs/Default/{run}", "last values")
-    assert_equal(shown("tbody tr"), metrics)
-    assert not browser.problems
+    assert_equal(displayed("tbody tr"), metrics)
+    assert not browser.errors
 
 
 def test_user_strings_are_escaped(browser: Browser, address: str) -> None:
-    ask(address, "Registry/CreateModel", {"name": "page", "description": MARKUP})
-    run = ask(address, "Tracking/CreateRun", {"name": MARKUP, "params": {"given": MARKUP}})
+    call_api(address, "Registry/CreateModel", {"name": "page", "description": MARKUP})
+    run = call_api(address, "Tracking/CreateRun", {"name": MARKUP, "params": {"given": MARKUP}})
     browser.open(f"{address}#/models/page", MARKUP)
     assert browser.open(f"{address}#/runs/Default/{run['id']}", "Parameters").count(MARKUP) > 2
     assert browser.run("document.querySelectorAll('#content img').length") == 0
-    assert not browser.problems
+    assert not browser.errors
 
 
 def test_a_secured_web_ui_requires_a_token_and_keeps_it_for_the_tab(browser: Browser, tmp_path: Path) -> None:
@@ -128,14 +128,16 @@ def test_a_secured_web_ui_requires_a_token_and_keeps_it_for_the_tab(browser: Bro
             browser.open(f"{address}#/{section}", command)
         secret = hashlib.sha256(b"page").digest()
         digest = hashlib.sha256(secret).hexdigest()
-        ends = {"expiresAtMicros": str(int((time.time() + 3600) * 1e6))}
-        ask(address, "Access/CreateToken", {"name": "root", "role": "admin", "secretSha256": digest, **ends})
-        ask(address, "Access/SetAccessSettings", {"authentication": True})
+        expiry = {"expiresAtMicros": str(int((time.time() + 3600) * 1e6))}
+        call_api(
+            address, "Access/CreateToken", {"name": "root", "role": "admin", "secretSha256": digest, **expiry}
+        )
+        call_api(address, "Access/SetAccessSettings", {"authentication": True})
         assert "covey token create" in browser.open(address, "Sign in")
         field, button = "document.getElementById('token')", "document.querySelector('#content button')"
         browser.run(f"{field}.value = 'covey_made-up'; {button}.click()")
-        browser.until("token")
+        browser.wait_for("token")
         browser.run(f"{field}.value = 'covey_{secret.hex()}'; {button}.click()")
-        browser.until("Needs attention")
+        browser.wait_for("Needs attention")
         assert browser.run("localStorage.length") == 0
         assert browser.open(f"{address}#/audit", "access").startswith("Audit")

@@ -1,7 +1,7 @@
-"""The page's numbers of drift, latency and usage are those of the API, on two nodes that have predicted.
+"""The web UI's drift, latency and usage figures match the API on a two-node cluster with traffic.
 
-Counts move while they are read, so the page is compared with the very answers that it has got. Its clock
-stands still until a test lets it refresh.
+Counters change between reads, so the UI is compared with the responses that it received. Its clock
+is frozen until a test triggers a refresh.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from typing import Any
 
 import numpy as np
 import pytest
-from browser import Browser, ask, needs_chromium, wait
-from manual import Reader
+from browser import Browser, call_api, needs_chromium, poll
+from manual import Shell
 
 import covey
 
 pytestmark = needs_chromium
 
-# Runs before the web UI loads: `answers` records each response, and `step` triggers the next refresh.
+# Runs before the web UI loads: `responses` records each response, and `step` triggers the next refresh.
 TEST_HOOKS = """{
-  const ask = fetch;
+  const originalFetch = fetch;
   let [now, timer] = [Date.now(), null];
   Date.now = () => now;
   window.setTimeout = (run, milliseconds) => void (timer = { run, milliseconds });
@@ -34,23 +34,23 @@ TEST_HOOKS = """{
     await run();
     return milliseconds / 1e3;
   };
-  window.answers = {};
+  window.responses = {};
   window.fetch = async (path, request) => {
-    const response = await ask(path, request);
-    (answers[path] ??= []).push(await response.clone().json());
+    const response = await originalFetch(path, request);
+    (responses[path] ??= []).push(await response.clone().json());
     return response;
   };
 }"""
 
 SECONDS = {"µs": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0}
 BYTES = {"bytes": 1, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30}
-# For each day of February: the version that serves, the number of rows, and how far prices have moved.
+# For each day of February: the served version, the row count and the price shift.
 DAYS = {1: (1, 300, 0.0), 2: (1, 400, 6.0), 3: (2, 500, 30.0)}
 
 
 @dataclass(frozen=True)
 class Cluster:
-    """Where its page is, and a client of each node."""
+    """The web UI's URL and a client for each node."""
 
     address: str
     clients: Sequence[covey.Client]
@@ -61,15 +61,15 @@ class Cluster:
             self.clients[number % len(self.clients)].predict("live", {"price": [1, 2], "weight": [3, 4]})
 
 
-def sales(rows: int, moved: float) -> dict[str, Any]:
-    """Rows of which the cheap ones are mostly sold."""
+def sales(rows: int, shift: float) -> dict[str, Any]:
+    """Generates rows in which cheaper items are more likely to sell."""
     random = np.random.default_rng(rows)
-    price, weight = random.normal(50 + moved, 10, rows), random.normal(5, 1, rows)
-    return {"price": price, "weight": weight, "sold": price < random.normal(50 + moved, 10, rows)}
+    price, weight = random.normal(50 + shift, 10, rows), random.normal(5, 1, rows)
+    return {"price": price, "weight": weight, "sold": price < random.normal(50 + shift, 10, rows)}
 
 
 def train(client: covey.Client) -> None:
-    """Makes two versions of a model."""
+    """Trains two model versions."""
     columns = [
         covey.Column("price", "float64"),
         covey.Column("weight", "float64"),
@@ -91,19 +91,19 @@ def deploy(cluster: Cluster, name: str, version: int) -> None:
     """Waits until every node serves this version."""
 
     def ready() -> str | None:
-        (found,) = ask(cluster.address, "Serving/ListDeployments", {"name": name})["deployments"]
-        replicas = [(each.get("state"), each.get("version")) for each in found.get("replicas", [])]
+        (result,) = call_api(cluster.address, "Serving/ListDeployments", {"name": name})["deployments"]
+        replicas = [(each.get("state"), each.get("version")) for each in result.get("replicas", [])]
         return name if replicas == [("ready", str(version))] * 2 else None
 
     spec = covey.Deployment(name=name, model="sales", version=version, replicas=2, log_predictions=True)
     cluster.clients[0].apply(spec)
-    wait(ready, f"version {version} of {name}")
+    poll(ready, f"version {version} of {name}")
 
 
 def replay(cluster: Cluster) -> None:
     """Records several days of predictions and labels for the deployment `past`."""
-    for day, (version, count, moved) in DAYS.items():
-        client, rows = cluster.clients[day % 2], sales(count, moved)
+    for day, (version, count, shift) in DAYS.items():
+        client, rows = cluster.clients[day % 2], sales(count, shift)
         deploy(cluster, "past", version)
         client.apply(covey.Monitor(name="past", deployment="past", window="1d"))
         ids = [f"{day}-{number}" for number in range(count)]
@@ -114,12 +114,12 @@ def replay(cluster: Cluster) -> None:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    reader = Reader(tmp_path_factory.mktemp("cluster"))
+    shell = Shell(tmp_path_factory.mktemp("cluster"))
     try:
         for number, flags in enumerate(["--init shown", "--join 127.0.0.1:7400"]):
             ports = f"--api-listen 127.0.0.1:74{number}0 --peer-listen 127.0.0.1:74{number}1"
-            reader.type(f"covey start --data-dir {number} {ports} {flags} &")
-        first, second = (reader.here(f"127.0.0.1:74{number}0") for number in range(2))
+            shell.run(f"covey start --data-dir {number} {ports} {flags} &")
+        first, second = (shell.localize(f"127.0.0.1:74{number}0") for number in range(2))
         with covey.connect(first, timeout=60) as one, covey.connect(second, timeout=60) as other:
             cluster = Cluster(f"http://{first}/", [one, other])
             train(one)
@@ -128,11 +128,11 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             cluster.predict(10)
             yield cluster
     finally:
-        reader.stop()
+        shell.stop()
 
 
 class Page:
-    """The page of a cluster, as somebody reads it."""
+    """A page object for the web UI."""
 
     def __init__(self, browser: Browser, address: str) -> None:
         self.browser, self._address = browser, address
@@ -144,38 +144,42 @@ class Page:
         self.browser.open(f"{self._address}#/{section}", expected_text)
 
     def step(self) -> float:
-        """Lets the page refresh, and returns the seconds that have passed for it."""
+        """Triggers a refresh and returns the simulated elapsed seconds."""
         return float(self.browser.run("step()"))
 
-    def answers(self, method: str) -> list[Any]:
+    def responses(self, method: str) -> list[Any]:
         """Responses that the web UI received, oldest first."""
-        return list(self.browser.run(f"answers['covey.v1.{method}']"))
+        return list(self.browser.run(f"responses['covey.v1.{method}']"))
 
-    def each(self, selector: str, expression: str) -> list[Any]:
+    def map_elements(self, selector: str, expression: str) -> list[Any]:
         """Evaluates an expression for `each` element."""
         return list(
             self.browser.run(f'[...document.querySelectorAll("{selector}")].map((each) => {expression})')
         )
 
     def tiles(self) -> dict[str, str]:
-        """The numbers at the top, by their names."""
-        return dict(self.each(".tile", "[each.children[0].textContent, each.children[1].textContent]"))
+        """Returns the summary tiles' values by label."""
+        return dict(
+            self.map_elements(".tile", "[each.children[0].textContent, each.children[1].textContent]")
+        )
 
     def legend(self, chart: str) -> dict[str, str]:
-        """The values above a chart, by their lines."""
+        """Returns a chart's legend values by series."""
         pair = "[each.firstChild.textContent, each.lastChild.textContent]"
-        return dict(self.each(f".plot[aria-label='{chart}'] li:not(.at)", pair))
+        return dict(self.map_elements(f".plot[aria-label='{chart}'] li:not(.at)", pair))
 
     def table(self, title: str) -> dict[str, dict[str, str]]:
         """The rows of a table by their first cells, and the cells by their columns."""
         cells = "[...each.querySelectorAll('tr')].map((row) => [...row.cells].map((cell) => cell.innerText))"
-        head, *rows = dict(self.each(".card", f"[each.querySelector('h2').textContent, {cells}]"))[title]
+        head, *rows = dict(self.map_elements(".card", f"[each.querySelector('h2').textContent, {cells}]"))[
+            title
+        ]
         return {row[0].strip(): dict(zip(head, row, strict=True)) for row in rows}
 
-    def point(self, selector: str, index: int = 0) -> None:
+    def hover(self, selector: str, index: int = 0) -> None:
         """Moves the pointer to the middle of an element."""
-        self.each(selector, "each.closest('.plot').scrollIntoView({ block: 'center' })")
-        box = self.each(selector, "each.getBoundingClientRect().toJSON()")[index]
+        self.map_elements(selector, "each.closest('.plot').scrollIntoView({ block: 'center' })")
+        box = self.map_elements(selector, "each.getBoundingClientRect().toJSON()")[index]
         middle = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
         self.browser.call("Input.dispatchMouseEvent", type="mouseMoved", **middle)
 
@@ -185,11 +189,11 @@ def page(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator
     browser = Browser(tmp_path_factory.mktemp("browser"))
     yield Page(browser, cluster.address)
     browser.close()
-    assert not browser.problems
+    assert not browser.errors
 
 
 def displays(text: str, value: float) -> bool:
-    """Whether a text is this number: a count in full, sizes and minutes rounded, the rest to three digits."""
+    """Whether `text` shows `value`: counts exactly, sizes and minutes rounded, others to three digits."""
     digits, _, unit = text.replace(",", "").partition(" ")
     factor = {**SECONDS, **BYTES, "%": 0.01, "": 1}[unit]
     if unit in BYTES or unit == "min":
@@ -199,11 +203,11 @@ def displays(text: str, value: float) -> bool:
     return float(digits) * factor == pytest.approx(value, rel=0.051 if "e" in digits else 0.0051)
 
 
-def assert_says(texts: Mapping[str, str], numbers: Mapping[str, float]) -> None:
-    wrong = {
-        name: (texts[name], value) for name, value in numbers.items() if not displays(texts[name], value)
+def assert_displays(cells: Mapping[str, str], numbers: Mapping[str, float]) -> None:
+    mismatches = {
+        name: (cells[name], value) for name, value in numbers.items() if not displays(cells[name], value)
     }
-    assert not wrong
+    assert not mismatches
 
 
 def total(records: Sequence[Any], field: str) -> Any:
@@ -212,28 +216,28 @@ def total(records: Sequence[Any], field: str) -> Any:
     return sum(int(value) if isinstance(value, str) else value for value in values)
 
 
-def counted(activity: Any, kind: str, name: str) -> list[Any]:
+def counters(activity: Any, kind: str, name: str) -> list[Any]:
     """Each node's counters for a `call` or a `deployment`."""
     return [each for node in activity["nodes"] for each in node.get(f"{kind}s", []) if each[kind] == name]
 
 
-def ranges(records: Sequence[Any]) -> Counter[float]:
-    """The requests by the longest duration of their range."""
-    found: Counter[float] = Counter()
+def histogram(records: Sequence[Any]) -> Counter[float]:
+    """Returns request counts by latency bucket upper bound."""
+    result: Counter[float] = Counter()
     for record in records:
         for each in record.get("durations", {}).get("ranges", []):
-            found[each["secondsMax"]] += int(each["requests"])
-    return found
+            result[each["secondsMax"]] += int(each["requests"])
+    return result
 
 
 def latencies(requests: Counter[float]) -> dict[str, float]:
-    """The quantiles, if the requests of a range are spread evenly over it."""
-    ends = sorted(requests.elements())
+    """Estimates p50 and p99 by linear interpolation within buckets."""
+    upper_bounds = sorted(requests.elements())
 
-    def quantile(share: float) -> float:
-        rank = share * len(ends)
-        end = ends[int(np.ceil(rank)) - 1]
-        return float(np.interp(rank - ends.index(end), [0, requests[end]], [end / 2, end]))
+    def quantile(level: float) -> float:
+        rank = level * len(upper_bounds)
+        upper = upper_bounds[int(np.ceil(rank)) - 1]
+        return float(np.interp(rank - upper_bounds.index(upper), [0, requests[upper]], [upper / 2, upper]))
 
     return {"p50": quantile(0.5), "p99": quantile(0.99)}
 
@@ -242,17 +246,15 @@ def minute(micros: str) -> str:
     return datetime.fromtimestamp(int(micros) / 1e6, timezone.utc).strftime("%Y-%m-%d %H:%M")
 
 
-def test_each_cell_of_the_heat_map_has_the_colour_and_the_numbers_of_its_window(
-    page: Page, cluster: Cluster
-) -> None:
-    reports = ask(cluster.address, "Monitoring/ListDrift", {"deployment": "past"})["reports"]
+def test_heat_map_cells_match_their_drift_windows(page: Page, cluster: Cluster) -> None:
+    reports = call_api(cluster.address, "Monitoring/ListDrift", {"deployment": "past"})["reports"]
     assert [(int(each["version"]), int(each["rows"])) for each in reports] == [
         day[:2] for day in DAYS.values()
     ]
     page.open("drift/past", "A dot marks")
-    features = page.each("text.name title", "each.textContent")
+    features = page.map_elements("text.name title", "each.textContent")
     cell = "['y', 'x', 'fill-opacity'].map((name) => Number(each.getAttribute(name)))"
-    cells = page.each("rect.heat", f"[...{cell}, each.nextSibling?.matches('.drifted') ?? false]")
+    cells = page.map_elements("rect.heat", f"[...{cell}, each.nextSibling?.matches('.drifted') ?? false]")
     tops, lefts = (sorted({each[axis] for each in cells}) for axis in range(2))
     assert len(cells) == sum(len(report["scores"]) for report in reports)
     assert {has_dot for *_, has_dot in cells} == {True, False}
@@ -261,21 +263,21 @@ def test_each_cell_of_the_heat_map_has_the_colour_and_the_numbers_of_its_window(
         (score,) = (each for each in report["scores"] if each["feature"] == feature)
         assert opacity == pytest.approx(min(2 * score.get("js", 0), 1), abs=0.001)
         assert has_dot == score.get("drifted", False)
-        page.point("rect.heat", index)
-        text = page.browser.until(f"{feature}, {minute(report['windowStartMicros'])}: ")
+        page.hover("rect.heat", index)
+        text = page.browser.wait_for(f"{feature}, {minute(report['windowStartMicros'])}: ")
         match = re.search(
             r"Shannon (?P<js>\S+), PSI (?P<psi>\S+), (?P<rows>\S+) rows of version (?P<version>\d)", text
         )
         assert match
         both = [{**report, **score}]
-        assert_says(match.groupdict(), {name: total(both, name) for name in match.groupdict()})
+        assert_displays(match.groupdict(), {name: total(both, name) for name in match.groupdict()})
 
 
-def test_verdicts_alerts_and_quality_are_those_of_the_api(page: Page, cluster: Cluster) -> None:
-    def listed(method: str, field: str) -> list[Any]:
-        return list(ask(cluster.address, f"Monitoring/{method}", {"deployment": "past"}).get(field, []))
+def test_drift_status_alerts_and_quality_match_the_api(page: Page, cluster: Cluster) -> None:
+    def fetch(method: str, field: str) -> list[Any]:
+        return list(call_api(cluster.address, f"Monitoring/{method}", {"deployment": "past"}).get(field, []))
 
-    scores = listed("ListDrift", "reports")[-1]["scores"]
+    scores = fetch("ListDrift", "reports")[-1]["scores"]
     page.open("drift", "most drifted feature")
     row = page.table("Deployments")["past"]
     assert (row["status"], row["drifted features"]) == (
@@ -283,46 +285,48 @@ def test_verdicts_alerts_and_quality_are_those_of_the_api(page: Page, cluster: C
         f"{total(scores, 'drifted')} of {len(scores)}",
     )
 
-    wait(lambda: "raised" if listed("ListAlerts", "alerts") else None, "an alert")
+    poll(lambda: "raised" if fetch("ListAlerts", "alerts") else None, "an alert")
     page.open("drift/past", "A dot marks")
-    alerts = page.answers("Monitoring/ListAlerts")[-1]["alerts"]
+    alerts = page.responses("Monitoring/ListAlerts")[-1]["alerts"]
     assert {window: (row["features"], row["version"]) for window, row in page.table("Alerts").items()} == {
         minute(each["windowStartMicros"]): (", ".join(each["features"]), f"sales {each['version']}")
         for each in alerts
     }
-    _, middle, last = listed("GetPerformance", "windows")
+    _, middle, last = fetch("GetPerformance", "windows")
     for chart, field in {"AUC": "auc", "Log loss": "logLoss"}.items():
-        assert_says(page.legend(chart), {chart: last[field]})
-        page.point(f".plot[aria-label='{chart}'] svg")
-        assert_says(page.legend(chart), {chart: middle[field]})
+        assert_displays(page.legend(chart), {chart: last[field]})
+        page.hover(f".plot[aria-label='{chart}'] svg")
+        assert_displays(page.legend(chart), {chart: middle[field]})
 
 
 def test_a_deployment_has_the_latency_and_the_traffic_of_all_nodes(page: Page, cluster: Cluster) -> None:
     page.open("deployments/past", "Traffic by version")
-    assert page.each(".shares li", "[each.firstChild.textContent, each.lastChild.textContent]") == [
+    assert page.map_elements(".shares li", "[each.firstChild.textContent, each.lastChild.textContent]") == [
         ["version 2", "500"],
         ["version 1", "700"],
     ]
-    assert page.each(".shares .fill", "each.width.baseVal.value") == pytest.approx([500 / 12, 700 / 12])
+    assert page.map_elements(".shares .fill", "each.width.baseVal.value") == pytest.approx(
+        [500 / 12, 700 / 12]
+    )
 
     page.open("deployments/live", "Traffic by version")
     cluster.predict(30)
     seconds = page.step()
-    before, now = (counted(each, "deployment", "live") for each in page.answers("Cluster/GetActivity"))
+    before, now = (counters(each, "deployment", "live") for each in page.responses("Cluster/GetActivity"))
     assert len(now) == 2
-    cumulative = {f"Latency, {name}": value for name, value in latencies(ranges(now)).items()}
-    assert_says(page.tiles(), {"Requests": total(before, "requests") + 30, "Failed": 0, **cumulative})
-    page.browser.until("p99\n")
-    assert_says(page.legend("Requests per second"), {"requests": 30 / seconds})
-    assert_says(page.legend("Latency"), latencies(ranges(now) - ranges(before)))
+    cumulative = {f"Latency, {name}": value for name, value in latencies(histogram(now)).items()}
+    assert_displays(page.tiles(), {"Requests": total(before, "requests") + 30, "Failed": 0, **cumulative})
+    page.browser.wait_for("p99\n")
+    assert_displays(page.legend("Requests per second"), {"requests": 30 / seconds})
+    assert_displays(page.legend("Latency"), latencies(histogram(now) - histogram(before)))
 
     page.open("deployments", "trend")
     cluster.predict(20)
     seconds = page.step()
-    before, now = (counted(each, "deployment", "live") for each in page.answers("Cluster/GetActivity"))
-    rows, recent = page.table("Deployments"), latencies(ranges(now) - ranges(before))
-    assert_says(rows["live"], {"requests per second": 20 / seconds, **recent})
-    assert_says(rows["past"], {"requests per second": 0})
+    before, now = (counters(each, "deployment", "live") for each in page.responses("Cluster/GetActivity"))
+    rows, recent = page.table("Deployments"), latencies(histogram(now) - histogram(before))
+    assert_displays(rows["live"], {"requests per second": 20 / seconds, **recent})
+    assert_displays(rows["past"], {"requests per second": 0})
 
 
 def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page, cluster: Cluster) -> None:
@@ -331,48 +335,49 @@ def test_the_overview_counts_the_requests_of_clients_and_not_its_own(page: Page,
     cluster.predict(24)
     seconds = page.step()
     before, now = (
-        counted(each, "call", "covey.v1.Serving/Predict") for each in page.answers("Cluster/GetActivity")[-2:]
+        counters(each, "call", "covey.v1.Serving/Predict")
+        for each in page.responses("Cluster/GetActivity")[-2:]
     )
-    recent = latencies(ranges(now) - ranges(before))
+    recent = latencies(histogram(now) - histogram(before))
     numbers = {"Reachable nodes": 2, "Requests per second": 24 / seconds, "Latency, p99": recent["p99"]}
-    assert_says(page.tiles(), numbers)
-    assert_says(page.legend("Latency"), recent)
-    assert_says(page.table("Deployments")["live"], {"requests per second": 24 / seconds})
-    # Some of its calls are made only now and then.
-    while len(page.answers("Training/ListJobs")) < 3:
+    assert_displays(page.tiles(), numbers)
+    assert_displays(page.legend("Latency"), recent)
+    assert_displays(page.table("Deployments")["live"], {"requests per second": 24 / seconds})
+    # The UI makes some calls only every few refreshes.
+    while len(page.responses("Training/ListJobs")) < 3:
         page.step()
-        assert_says(page.tiles(), {"Requests per second": 0})
+        assert_displays(page.tiles(), {"Requests per second": 0})
 
 
 def test_usage_is_the_sum_over_all_nodes(page: Page) -> None:
     page.open("usage", "Callers")
-    (activity,) = page.answers("Cluster/GetActivity")
+    (activity,) = page.responses("Cluster/GetActivity")
     nodes = activity["nodes"]
     sums = {
         "CPU time": total(nodes, "processorSeconds"),
         "Memory": total(nodes, "memoryBytes"),
-        "Stored": total(page.answers("Cluster/ListGroups")[-1]["replicas"], "bytes"),
+        "Stored": total(page.responses("Cluster/ListGroups")[-1]["replicas"], "bytes"),
         "Requests": total([call for node in nodes for call in node["calls"]], "requests"),
     }
-    assert_says(page.tiles(), sums)
+    assert_displays(page.tiles(), sums)
     for node, row in zip(nodes, page.table("Nodes").values(), strict=True):
-        running, computing = node["runningSeconds"], node["processorSeconds"]
-        times = {"uptime": running, "CPU time": computing, "CPU usage": computing / running}
-        assert_says(row, {**times, "memory": int(node["memoryBytes"])})
+        uptime, cpu_time = node["runningSeconds"], node["processorSeconds"]
+        times = {"uptime": uptime, "CPU time": cpu_time, "CPU usage": cpu_time / uptime}
+        assert_displays(row, {**times, "memory": int(node["memoryBytes"])})
     for name in ("past", "live"):
-        records = counted(activity, "deployment", name)
+        records = counters(activity, "deployment", name)
         versions = [version for record in records for version in record.get("versions", [])]
         work = {"rows": total(versions, "rows"), "inference time": total(versions, "computedSeconds")}
-        assert_says(page.table("Models")[name], {"requests": total(records, "requests"), **work})
+        assert_displays(page.table("Models")[name], {"requests": total(records, "requests"), **work})
 
 
-def test_usage_has_the_calls_that_took_longest_and_their_callers(page: Page, cluster: Cluster) -> None:
+def test_usage_lists_calls_by_total_time_and_their_callers(page: Page, cluster: Cluster) -> None:
     with pytest.raises(covey.Error):
         cluster.clients[1].predict("live", {"price": ["cheap"], "weight": [1]})
     page.open("usage", "Callers")
-    (activity,) = page.answers("Cluster/GetActivity")
+    (activity,) = page.responses("Cluster/GetActivity")
     names = {call["call"] for node in activity["nodes"] for call in node["calls"]}
-    calls = {name.removeprefix("covey.v1."): counted(activity, "call", name) for name in names}
+    calls = {name.removeprefix("covey.v1."): counters(activity, "call", name) for name in names}
     seconds = {name: total([each["durations"] for each in calls[name]], "seconds") for name in calls}
     rows = page.table("Calls")
     assert [seconds[name] for name in rows] == sorted(seconds.values(), reverse=True)[:15]
@@ -381,17 +386,17 @@ def test_usage_has_the_calls_that_took_longest_and_their_callers(page: Page, clu
             "requests": total(calls[name], "requests"),
             "rejected or failed": total(calls[name], "failed"),
         }
-        assert_says(row, {**counts, **latencies(ranges(calls[name])), "total time": seconds[name]})
-    records = page.answers("Audit/ListNewestAudit")[-1]["records"]
+        assert_displays(row, {**counts, **latencies(histogram(calls[name])), "total time": seconds[name]})
+    records = page.responses("Audit/ListNewestAudit")[-1]["records"]
     callers = {
         by: total([each for each in records if each["by"] == by], "times")
         for by in {each["by"] for each in records}
     }
-    assert_says({name: row["requests"] for name, row in page.table("Callers").items()}, callers)
+    assert_displays({name: row["requests"] for name, row in page.table("Callers").items()}, callers)
 
 
-def test_a_size_just_below_a_round_number_is_written_out(page: Page) -> None:
+def test_sizes_near_rounding_boundaries_have_no_exponent(page: Page) -> None:
     page.open("usage", "Callers")
     sizes = {1023: "1023 bytes", 1536: "1.5 KiB", 102_300: "100 KiB", 1010 * 2**20: "1010 MiB"}
-    written = page.browser.run(f"import('./page/words.js').then(({{ bytes }}) => {list(sizes)}.map(bytes))")
-    assert written == list(sizes.values())
+    formatted = page.browser.run(f"import('./page/words.js').then(({{ bytes }}) => {list(sizes)}.map(bytes))")
+    assert formatted == list(sizes.values())

@@ -1,4 +1,4 @@
-"""Requests go to another node when one is gone, and wait for a busy one, always under one id."""
+"""Requests fail over from unavailable nodes and retry overloaded ones, with the same request ID."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from covey import access, api, connection, effects
 from covey.asyncio_connection import AsyncConnection
 from covey.v1 import access_pb2
 
-Answer = Callable[[grpc.ServicerContext], bytes]
+Handler = Callable[[grpc.ServicerContext], bytes]
 
 
 class Server(grpc.GenericRpcHandler):
     """An in-process server that returns scripted responses in order."""
 
-    def __init__(self, *responses: Answer) -> None:
+    def __init__(self, *responses: Handler) -> None:
         self.ids: list[str] = []
         self._responses = iter(responses)
         self._server = grpc.server(ThreadPoolExecutor(2))
@@ -40,14 +40,14 @@ class Server(grpc.GenericRpcHandler):
         self._server.stop(None)
 
 
-def fine(_context: grpc.ServicerContext) -> bytes:
+def succeed(_context: grpc.ServicerContext) -> bytes:
     return access_pb2.Identity().SerializeToString()
 
 
-def refusing(code: grpc.StatusCode, *trailers: tuple[str, str]) -> Answer:
+def fail_with(code: grpc.StatusCode, *trailers: tuple[str, str]) -> Handler:
     def response(context: grpc.ServicerContext) -> bytes:
         context.set_trailing_metadata(trailers)
-        context.abort(code, "told so")
+        context.abort(code, "scripted error")
 
     return response
 
@@ -56,7 +56,7 @@ def refusing(code: grpc.StatusCode, *trailers: tuple[str, str]) -> Answer:
 def serve() -> Iterator[Callable[..., Server]]:
     servers: list[Server] = []
 
-    def start(*responses: Answer) -> Server:
+    def start(*responses: Handler) -> Server:
         servers.append(Server(*responses))
         return servers[-1]
 
@@ -66,31 +66,31 @@ def serve() -> Iterator[Callable[..., Server]]:
 
 
 def who_am_i(*servers: Server, is_async: bool) -> access_pb2.Identity:
-    found = access.access([server.endpoint for server in servers], timeout=10)
-    plan = effects.ask(api.WHO_AM_I, access_pb2.WhoAmIRequest())
+    settings = access.access([server.endpoint for server in servers], timeout=10)
+    plan = effects.call(api.WHO_AM_I, access_pb2.WhoAmIRequest())
 
-    async def awaited() -> access_pb2.Identity:
-        client = AsyncConnection(found)
+    async def run_async() -> access_pb2.Identity:
+        client = AsyncConnection(settings)
         try:
             return await client.run(plan)
         finally:
             await client.close()
 
-    return asyncio.run(awaited()) if is_async else connection.Connection(found).run(plan)
+    return asyncio.run(run_async()) if is_async else connection.Connection(settings).run(plan)
 
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_another_node_is_tried_with_the_same_id(serve: Callable[..., Server], is_async: bool) -> None:
-    gone, other = serve(refusing(grpc.StatusCode.UNAVAILABLE)), serve(fine)
-    who_am_i(gone, other, is_async=is_async)
-    assert len(gone.ids) == 1
-    assert gone.ids == other.ids
+    unavailable, other = serve(fail_with(grpc.StatusCode.UNAVAILABLE)), serve(succeed)
+    who_am_i(unavailable, other, is_async=is_async)
+    assert len(unavailable.ids) == 1
+    assert unavailable.ids == other.ids
 
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_busy_node_is_retried(serve: Callable[..., Server], is_async: bool) -> None:
-    busy = refusing(grpc.StatusCode.RESOURCE_EXHAUSTED, ("retry-after-ms", "5"))
-    node, other = serve(busy, busy, fine), serve(fine)
+    busy = fail_with(grpc.StatusCode.RESOURCE_EXHAUSTED, ("retry-after-ms", "5"))
+    node, other = serve(busy, busy, succeed), serve(succeed)
     who_am_i(node, other, is_async=is_async)
     assert len(node.ids) == 3
     assert len(set(node.ids)) == 1
@@ -99,10 +99,10 @@ def test_a_busy_node_is_retried(serve: Callable[..., Server], is_async: bool) ->
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_rejection_is_final_and_has_its_reason(serve: Callable[..., Server], is_async: bool) -> None:
-    node = serve(refusing(grpc.StatusCode.NOT_FOUND, ("covey-code", "not_found")), fine)
+    node = serve(fail_with(grpc.StatusCode.NOT_FOUND, ("covey-code", "not_found")), succeed)
     with pytest.raises(covey.NotFoundError) as rejected:
         who_am_i(node, is_async=is_async)
-    assert (rejected.value.reason, rejected.value.code) == ("told so", "not_found")
+    assert (rejected.value.reason, rejected.value.code) == ("scripted error", "not_found")
     assert "next: " in str(rejected.value)
     assert len(node.ids) == 1
 
@@ -113,19 +113,19 @@ def test_a_connection_failure_is_reported_with_the_endpoint(serve: Callable[...,
     start_time = time.monotonic()
     with pytest.raises(covey.UnavailableError, match=server.endpoint):
         covey.connect(server.endpoint, timeout=60)
-    assert time.monotonic() - start_time < 30, "it is told at once"
+    assert time.monotonic() - start_time < 30, "it must fail fast"
 
 
 def test_an_older_release_need_not_support_authentication(serve: Callable[..., Server]) -> None:
-    response = refusing(grpc.StatusCode.UNIMPLEMENTED)
+    response = fail_with(grpc.StatusCode.UNIMPLEMENTED)
     client = covey.connect(serve(response, response).endpoint)
-    with pytest.raises(covey.UnsupportedError, match="told so"):
+    with pytest.raises(covey.UnsupportedError, match="scripted error"):
         client.drift("fraud")
     client.close()
 
 
 def test_a_closed_client_raises(serve: Callable[..., Server]) -> None:
-    client = covey.connect(serve(fine).endpoint)
+    client = covey.connect(serve(succeed).endpoint)
     client.close()
     with pytest.raises(covey.StateError, match="closed"):
         client.drift("fraud")

@@ -9,9 +9,9 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 import pytest
-from manual import Reader, block, commands
+from manual import Shell, block, commands
 from pyarrow import flight
-from test_security import guard
+from test_security import enable_auth
 
 import covey
 
@@ -26,66 +26,66 @@ c3,never,3
 """
 
 
-def start(reader: Reader) -> Path:
-    """A node with the view of the manual. Returns the directory that it may read."""
-    lake = reader.folder / "var" / "lake"
+def start(shell: Shell) -> Path:
+    """Starts a node with the documented view and returns its allowed source directory."""
+    lake = shell.directory / "var" / "lake"
     (lake / "payments").mkdir(parents=True)
     listen = "--api-listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401"
-    reader.type(f"covey start --data-dir n1 --init rows {listen} --allow-source {lake} &")
-    reader.write("view.yaml", block(PAGE, "yaml", "kind: Entity"))
-    reader.type("covey apply -f view.yaml")
+    shell.run(f"covey start --data-dir n1 --init rows {listen} --allow-source {lake} &")
+    shell.write("view.yaml", block(PAGE, "yaml", "kind: Entity"))
+    shell.run("covey apply -f view.yaml")
     return lake
 
 
-def declare(reader: Reader, address: object, *, code: int = 0) -> str:
+def declare(shell: Shell, address: object, *, code: int = 0) -> str:
     source = block(PAGE, "yaml", "kind: Source").replace("/var/lake/payments", str(address))
-    reader.write("source.yaml", source.replace("10s", "1s"))
-    return reader.type("covey apply -f source.yaml", code=code)
+    shell.write("source.yaml", source.replace("10s", "1s"))
+    return shell.run("covey apply -f source.yaml", code=code)
 
 
-def test_the_page_as_it_stands(reader: Reader) -> None:
-    directory = start(reader) / "payments"
+def test_ingestion_sql_and_flight_examples_run(shell: Shell) -> None:
+    directory = start(shell) / "payments"
     (directory / "first.csv").write_text(PAYMENTS)
-    declare(reader, directory)
-    reader.until("covey source list --output json", '"rows": 2')
-    _, listed, newest, days, letters = map(reader.json, commands(PAGE) + commands(SQL_PAGE))
+    declare(shell, directory)
+    shell.wait_for("covey source list --output json", '"rows": 2')
+    _, listed, newest, days, dead_letters = map(shell.json, commands(PAGE) + commands(SQL_PAGE))
     assert (listed[0]["refused"], listed[0]["last_unreadable"]) == (2, f"line 5 of {directory}/first.csv")
     assert newest == [{"card_id": "c1", "amount": 7}]
     assert [list(day.values()) for day in days] == [["2026-01-01", 5], ["2026-01-02", 7]]
-    assert [letter["card"] for letter in letters] == ["c2"]
-    reader.write("fly.py", reader.here(block(FLIGHT_PAGE, "python", "flight")))
-    printed = reader.type(f"{sys.executable} fly.py")
-    assert '"accepted":1' in printed
-    assert "12.5" in printed
+    assert [letter["card"] for letter in dead_letters] == ["c2"]
+    shell.write("fly.py", shell.localize(block(FLIGHT_PAGE, "python", "flight")))
+    output = shell.run(f"{sys.executable} fly.py")
+    assert '"accepted":1' in output
+    assert "12.5" in output
 
 
-def test_a_broken_file_holds_up_no_other_and_a_changed_one_adds_what_is_new(reader: Reader) -> None:
-    lake = start(reader)
-    assert "--allow-source" in declare(reader, reader.folder / "n1", code=1)
+def test_a_corrupt_file_blocks_no_others_and_a_changed_file_adds_new_rows(shell: Shell) -> None:
+    lake = start(shell)
+    assert "--allow-source" in declare(shell, shell.directory / "n1", code=1)
     (lake / "payments" / "a.parquet").write_text("PAR1")
     (lake / "payments" / "b.csv").write_text(PAYMENTS)
-    declare(reader, lake / "payments")
-    assert "cannot change" in declare(reader, lake, code=1)
-    reader.until("covey source list", "a.parquet")
+    declare(shell, lake / "payments")
+    assert "cannot change" in declare(shell, lake, code=1)
+    shell.wait_for("covey source list", "a.parquet")
     (lake / "payments" / "a.parquet").unlink()
     (lake / "payments" / "_b.csv").write_text(PAYMENTS + "c4,2026-01-03T10:00:00Z,9\n" * 2)
     (lake / "payments" / "_b.csv").rename(lake / "payments" / "b.csv")
-    reader.until("covey source list --output json", '"rows": 6')
-    reader.until("covey source list --output json", '"trouble": ""')
-    reader.write("cards.yaml", "kind: FeatureService\nname: cards\nviews: [{view: card_payments}]")
-    reader.type("covey apply -f cards.yaml")
-    with covey.connect(reader.environment["COVEY_ENDPOINT"]) as client:
+    shell.wait_for("covey source list --output json", '"rows": 6')
+    shell.wait_for("covey source list --output json", '"trouble": ""')
+    shell.write("cards.yaml", "kind: FeatureService\nname: cards\nviews: [{view: card_payments}]")
+    shell.run("covey apply -f cards.yaml")
+    with covey.connect(shell.environment["COVEY_ENDPOINT"]) as client:
         request = {"card_id": ["c1", "c4"], "at": ["2026-01-02T12:00:00Z", "2026-01-03T12:00:00Z"]}
         sums = client.features("cards", request, as_of="at")["card_payments__amount_sum_1d"]
         assert sums.to_pylist() == [7, 18]
-    reader.type("covey source remove payments")
-    assert reader.json("covey source list") == []
+    shell.run("covey source remove payments")
+    assert shell.json("covey source list") == []
 
 
-def test_a_query_changes_nothing_and_ends_at_its_limits(reader: Reader) -> None:
-    start(reader)
-    reader.write("rows.csv", PAYMENTS)
-    reader.type("covey feature push card_payments --file rows.csv --rename paid_at=event_time")
+def test_queries_are_read_only_and_bounded(shell: Shell) -> None:
+    start(shell)
+    shell.write("rows.csv", PAYMENTS)
+    shell.run("covey feature push card_payments --file rows.csv --rename paid_at=event_time")
     endless = "with recursive n(i) as (select 1 union all select i + 1 from n)"
     for query, options, reason in [
         ("delete from card_payments", "", "only reads"),
@@ -98,13 +98,13 @@ def test_a_query_changes_nothing_and_ends_at_its_limits(reader: Reader) -> None:
         ("select * from history.card_payments", "--max-rows 1", "more than 1 rows"),
         (f"{endless} select max(i) from n", "--timeout 2s", "--timeout"),
     ]:
-        assert reason in reader.type(f"covey sql '{query}' {options}", code=1), query
-    assert not (reader.folder / "made.db").exists()
-    assert reader.json(f"covey sql '{endless} select i, i from n' --limit 1") == [{"i": 1, "i:2": 1}]
+        assert reason in shell.run(f"covey sql '{query}' {options}", code=1), query
+    assert not (shell.directory / "made.db").exists()
+    assert shell.json(f"covey sql '{endless} select i, i from n' --limit 1") == [{"i": 1, "i:2": 1}]
     joined = "select count(*) as n from history.card_payments, card_payments, json_each(json_array(1, 2, 3))"
-    assert reader.json(f"covey sql '{joined}'") == [{"n": 2 * 1 * 3}]
+    assert shell.json(f"covey sql '{joined}'") == [{"n": 2 * 1 * 3}]
     later = "covey sql 'select event_time from history.card_payments' --from 2026-01-02"
-    assert reader.json(later) == [{"event_time": "2026-01-02 10:00:00"}]
+    assert shell.json(later) == [{"event_time": "2026-01-02 10:00:00"}]
 
 
 def put(node: flight.FlightClient, rows: pa.Table, options: flight.FlightCallOptions | None = None) -> object:
@@ -117,7 +117,7 @@ def put(node: flight.FlightClient, rows: pa.Table, options: flight.FlightCallOpt
     return json.loads(result.to_pybytes())
 
 
-def test_flight_brings_back_what_it_was_given_to_those_who_may_see_it(tmp_path: Path) -> None:
+def test_flight_round_trips_rows_and_enforces_permissions(tmp_path: Path) -> None:
     count = 60_000
     rows = pa.table(
         {
@@ -150,7 +150,7 @@ def test_flight_brings_back_what_it_was_given_to_those_who_may_see_it(tmp_path: 
         with pytest.raises(pa.ArrowInvalid, match="column `id`"):
             put(node, rows.drop_columns("id").slice(0, 1))
 
-        tokens = guard(client.node.endpoint, {"ann": "scientist", "shop": "service"}, tmp_path)
+        tokens = enable_auth(client.node.endpoint, {"ann": "scientist", "shop": "service"}, tmp_path)
         ann, shop = (
             flight.FlightCallOptions(headers=[(b"authorization", f"Bearer {tokens[name]}".encode())])
             for name in ("ann", "shop")

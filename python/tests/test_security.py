@@ -15,20 +15,20 @@ import covey
 from covey import node
 
 
-def run(*words: str | Path, folder: Path) -> str:
-    command = [node.find_program(), *map(str, words)]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def run(*arguments: str | Path, directory: Path) -> str:
+    command = [node.find_binary(), *map(str, arguments)]
+    process = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stderr
+    return process.stdout
 
 
 @pytest.fixture(scope="module")
-def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, str]]:
+def tls_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, str]]:
     """The certificate directory and the endpoint of a TLS-only node."""
     directory = tmp_path_factory.mktemp("guarded")
-    run("cert", "create-ca", "--cluster", "shop", folder=directory)
-    run("cert", "create-node", "n1", "--host", "127.0.0.1", folder=directory)
-    run("cert", "create-client", "alice", folder=directory)
+    run("cert", "create-ca", "--cluster", "shop", directory=directory)
+    run("cert", "create-node", "n1", "--host", "127.0.0.1", directory=directory)
+    run("cert", "create-client", "alice", directory=directory)
     certificates = directory / "covey-certs"
     options = ["--tls-ca", certificates / "ca.crt", "--tls-cert", certificates / "n1.crt"]
     options += ["--tls-key", certificates / "n1.key"]
@@ -37,8 +37,8 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Path, st
     running.stop()
 
 
-def test_a_cluster_with_certificates_is_believed_by_its_authority(guarded: tuple[Path, str]) -> None:
-    certificates, endpoint = guarded
+def test_a_tls_connection_requires_the_cluster_ca(tls_node: tuple[Path, str]) -> None:
+    certificates, endpoint = tls_node
     ca, cert, key = (certificates / name for name in ("ca.crt", "alice.crt", "alice.key"))
     with covey.connect(endpoint, ca=ca, cert=cert, key=key) as client:
         assert client.apply(covey.Entity(name="card", join_keys={"card": "string"}))[0].name == "card"
@@ -46,49 +46,49 @@ def test_a_cluster_with_certificates_is_believed_by_its_authority(guarded: tuple
         covey.connect(endpoint, timeout=1)
 
 
-def guard(endpoint: str, roles: dict[str, str], folder: Path) -> dict[str, str]:
+def enable_auth(endpoint: str, roles: dict[str, str], directory: Path) -> dict[str, str]:
     """Enables authentication and creates a token for each name and role."""
-    reach = ("--endpoint", f"http://{endpoint}", "--output", "json")
+    options = ("--endpoint", f"http://{endpoint}", "--output", "json")
     tokens = {}
     for name, role in {"root": "admin", **roles}.items():
-        output = run("token", "create", name, "--role", role, *reach, folder=folder)
+        output = run("token", "create", name, "--role", role, *options, directory=directory)
         tokens[name] = next(word for word in output.replace('"', " ").split() if word.startswith("covey_"))
-    run("auth", "enable", "--token", tokens["root"], *reach, folder=folder)
+    run("auth", "enable", "--token", tokens["root"], *options, directory=directory)
     return tokens
 
 
 def test_a_token_has_its_roles_permissions(tmp_path: Path) -> None:
-    with covey.start(tmp_path / "node") as open_to_all:
-        assert open_to_all.node
-        endpoint = open_to_all.node.endpoint
-        open_to_all.apply(
+    with covey.start(tmp_path / "node") as anonymous:
+        assert anonymous.node
+        endpoint = anonymous.node.endpoint
+        anonymous.apply(
             covey.Entity(name="card", join_keys={"card": "string"}),
             covey.FeatureView(name="cards", entity="card", columns=[covey.Column("limit", "int64")]),
             covey.FeatureService(name="cards", views=[covey.Selection("cards")]),
         )
-        open_to_all.push("cards", {"card": "a", "limit": 7}, event_time="2026-01-01")
-        tokens = guard(endpoint, {"shop": "service"}, tmp_path)
+        anonymous.push("cards", {"card": "a", "limit": 7}, event_time="2026-01-01")
+        tokens = enable_auth(endpoint, {"shop": "service"}, tmp_path)
         with pytest.raises(covey.UnauthenticatedError) as rejected:
             covey.connect(endpoint)
         assert "token" in rejected.value.next_step
         with covey.connect(endpoint, token=tokens["shop"]) as service:
-            # This role does not see definitions, so the columns go as they are given.
+            # This role cannot read definitions, so the columns are sent without a schema.
             assert service.features("cards", {"card": ["a"]})["cards__limit"].to_pylist() == [7]
             with pytest.raises(covey.PermissionDeniedError):
                 service.push("cards", {"card": "a", "limit": 8}, event_time="2026-01-02")
 
 
-def test_feasts_clients_see_personal_data_only_with_the_right_to_it(tmp_path: Path) -> None:
-    with covey.start(tmp_path / "node") as open_to_all:
-        assert open_to_all.node
-        endpoint = open_to_all.node.endpoint
+def test_feast_clients_need_permission_to_read_pii(tmp_path: Path) -> None:
+    with covey.start(tmp_path / "node") as anonymous:
+        assert anonymous.node
+        endpoint = anonymous.node.endpoint
         columns = [covey.Column("fare", "float64"), covey.Column("phone", "string", pii=True)]
-        open_to_all.apply(
+        anonymous.apply(
             covey.Entity(name="rider", join_keys={"rider": "int64"}),
             covey.FeatureView(name="rides", entity="rider", columns=columns),
         )
-        open_to_all.push("rides", {"rider": 1, "fare": 2.5, "phone": "555"}, event_time="2026-01-01")
-        tokens = guard(endpoint, {"ann": "scientist", "shop": "service"}, tmp_path)
+        anonymous.push("rides", {"rider": 1, "fare": 2.5, "phone": "555"}, event_time="2026-01-01")
+        tokens = enable_auth(endpoint, {"ann": "scientist", "shop": "service"}, tmp_path)
 
         def read(name: str) -> list[tuple[object, str]]:
             query = {"entities": {"rider": [1]}, "features": ["rides:fare", "rides:phone"]}
@@ -106,27 +106,27 @@ def test_feasts_clients_see_personal_data_only_with_the_right_to_it(tmp_path: Pa
 
 
 def test_a_role_or_a_view_that_ends_with_an_underscore_shows_no_personal_data(tmp_path: Path) -> None:
-    with covey.start(tmp_path / "node") as open_to_all:
-        assert open_to_all.node
+    with covey.start(tmp_path / "node") as anonymous:
+        assert anonymous.node
         phone = [covey.Column("phone", "string", pii=True)]
         views = [covey.Selection("rides_"), covey.Selection("rides_", role="driver_")]
-        open_to_all.apply(
+        anonymous.apply(
             covey.Entity(name="rider", join_keys={"rider": "int64"}),
             covey.FeatureView(name="rides_", entity="rider", columns=phone),
             covey.FeatureService(name="rides", views=views),
         )
-        open_to_all.push("rides_", {"rider": 1, "phone": "555"}, event_time="2026-01-01")
-        tokens = guard(open_to_all.node.endpoint, {"ann": "engineer"}, tmp_path)
-        for name, seen in [("root", "555"), ("ann", None)]:
-            with covey.connect(open_to_all.node.endpoint, token=tokens[name]) as client:
-                found = client.features("rides", {"rider": [1]})
+        anonymous.push("rides_", {"rider": 1, "phone": "555"}, event_time="2026-01-01")
+        tokens = enable_auth(anonymous.node.endpoint, {"ann": "engineer"}, tmp_path)
+        for name, expected in [("root", "555"), ("ann", None)]:
+            with covey.connect(anonymous.node.endpoint, token=tokens[name]) as client:
+                result = client.features("rides", {"rider": [1]})
                 for feature in ("rides___phone", "driver___rides___phone"):
-                    assert found[feature].to_pylist() == [seen], feature
+                    assert result[feature].to_pylist() == [expected], feature
         leaking_service = covey.FeatureService(
             name="it", views=views, transformations={"n": "length(rides___phone)"}
         )
         with (
-            covey.connect(open_to_all.node.endpoint, token=tokens["ann"]) as ann,
+            covey.connect(anonymous.node.endpoint, token=tokens["ann"]) as ann,
             pytest.raises(covey.PermissionDeniedError, match="transformation `n`"),
         ):
             ann.apply(leaking_service)
@@ -147,7 +147,7 @@ def test_a_training_set_with_pii_is_denied_with_the_names_of_its_columns(tmp_pat
         admin.push("trips", {"rider": 1, "late": True}, event_time="2026-01-02")
         spine = covey.Spine(view="trips", since="2026-01-01", until="2026-02-01")
         admin.apply(covey.Dataset(name="rides", service="rides", spine=spine, label="late"))
-        tokens = guard(admin.node.endpoint, {"ann": "scientist"}, tmp_path)
+        tokens = enable_auth(admin.node.endpoint, {"ann": "scientist"}, tmp_path)
         with (
             covey.connect(admin.node.endpoint, token=tokens["ann"]) as ann,
             pytest.raises(covey.PermissionDeniedError, match="rides__phone"),

@@ -1,4 +1,4 @@
-"""Tables of Delta Lake and Iceberg, a store that speaks S3, and a topic, written by their own libraries."""
+"""Ingestion from Delta Lake, Iceberg, S3 and Kafka, with data written by the official libraries."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import environments
 import pytest
-from manual import Reader
+from manual import Shell
 
 import covey
 
@@ -41,142 +41,140 @@ STORE = "127.0.0.1:7490"
 
 
 def python() -> Path:
-    return environments.kept("lake", LAKE)
+    return environments.cached("lake", LAKE)
 
 
-def lake(reader: Reader, words: str) -> None:
-    reader.type(f"{python()} {Path(__file__).with_name('lake.py')} {words}")
+def lake(shell: Shell, arguments: str) -> None:
+    shell.run(f"{python()} {Path(__file__).with_name('lake.py')} {arguments}")
 
 
-def start(reader: Reader, number: int, more: str) -> None:
+def start(shell: Shell, number: int, flags: str) -> None:
     listen = f"--api-listen 127.0.0.1:74{number}0 --peer-listen 127.0.0.1:74{number}1"
-    reader.type(f"covey start --data-dir n{number} {listen} {more} &")
+    shell.run(f"covey start --data-dir n{number} {listen} {flags} &")
 
 
-def declare(reader: Reader, address: str | None) -> None:
+def declare(shell: Shell, address: str | None) -> None:
     source = f"---\nkind: Source\nname: lake\nview: payments\nfrom: {address}\nevery: 1s\n" if address else ""
-    reader.write("all.yaml", VIEW + source)
-    reader.type("covey apply -f all.yaml")
+    shell.write("all.yaml", VIEW + source)
+    shell.run("covey apply -f all.yaml")
 
 
-def counted(reader: Reader, numbers: range) -> None:
+def assert_ingested(shell: Shell, numbers: range) -> None:
     """Waits for the last payment, and asserts that each is stored once with its shop and day."""
-    reader.until(
+    shell.wait_for(
         "covey sql 'select count(*) as n from history.payments' --output json", f'"n": {len(numbers)}\n'
     )
-    rows = reader.json("covey sql 'select amount, shop, day from history.payments order by 1'")
+    rows = shell.json("covey sql 'select amount, shop, day from history.payments order by 1'")
     shops = ["a b", "x/y=%", None]
     assert rows == [{"amount": n, "shop": shops[n % 3], "day": f"2026-01-0{1 + n % 2}"} for n in numbers]
-    assert total(reader) == len(numbers)
+    assert total(shell) == len(numbers)
 
 
-def total(reader: Reader) -> int:
-    """The payments of all cards, as windows count them: one that was stored twice counts twice."""
-    with covey.connect(reader.environment["COVEY_ENDPOINT"]) as client:
+def total(shell: Shell) -> int:
+    """Counts all payments through window aggregates, which include duplicates."""
+    with covey.connect(shell.environment["COVEY_ENDPOINT"]) as client:
         cards = {"card_id": [f"c{card}" for card in range(50)]}
-        found = client.features("counts", cards, as_of="2026-01-01T12:00:00Z", consistency="linearizable")
-    return sum(found["payments__amount_count_1d"].to_pylist())
+        result = client.features("counts", cards, as_of="2026-01-01T12:00:00Z", consistency="linearizable")
+    return sum(result["payments__amount_count_1d"].to_pylist())
 
 
 @pytest.fixture
-def bucket(reader: Reader) -> str:
-    """An empty bucket, which the reader's programs find."""
-    endpoint = f"http://{reader.here(STORE)}"
-    reader.environment |= {"AWS_ENDPOINT_URL": endpoint, "AWS_ALLOW_HTTP": "true", "AWS_REGION": "us-east-1"}
-    reader.environment |= {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
-    reader.type(f"{python()} -m moto.server -H 127.0.0.1 -p {endpoint.rsplit(':', 1)[1]} &")
-    reader.until("cat node-0.log", "Running on")
+def bucket(shell: Shell) -> str:
+    """An empty mock S3 bucket, configured in the shell's environment."""
+    endpoint = f"http://{shell.localize(STORE)}"
+    shell.environment |= {"AWS_ENDPOINT_URL": endpoint, "AWS_ALLOW_HTTP": "true", "AWS_REGION": "us-east-1"}
+    shell.environment |= {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "test"}
+    shell.run(f"{python()} -m moto.server -H 127.0.0.1 -p {endpoint.rsplit(':', 1)[1]} &")
+    shell.wait_for("cat node-0.log", "Running on")
     urllib.request.urlopen(urllib.request.Request(f"{endpoint}/lake", method="PUT"), timeout=30).close()  # noqa: S310
     return "s3://lake"
 
 
-def test_a_delta_table_in_a_store_is_followed_through_deletions_and_a_compaction(
-    reader: Reader, bucket: str
-) -> None:
+def test_delta_ingestion_from_s3_handles_deletes_and_compaction(shell: Shell, bucket: str) -> None:
     table = f"{bucket}/payments"
-    lake(reader, f"delta {table} append 0 100")
-    lake(reader, f"delta {table} delete 10")
-    start(reader, 0, f"--init lake --allow-source {bucket}")
-    declare(reader, table)
-    counted(reader, range(10, 100))
-    lake(reader, f"delta {table} append 100 200")
-    lake(reader, f"delta {table} compact")
-    lake(reader, f"delta {table} append 200 300")
-    counted(reader, range(10, 300))
-    pushed = reader.json(f"covey feature push payments --file {table}")
+    lake(shell, f"delta {table} append 0 100")
+    lake(shell, f"delta {table} delete 10")
+    start(shell, 0, f"--init lake --allow-source {bucket}")
+    declare(shell, table)
+    assert_ingested(shell, range(10, 100))
+    lake(shell, f"delta {table} append 100 200")
+    lake(shell, f"delta {table} compact")
+    lake(shell, f"delta {table} append 200 300")
+    assert_ingested(shell, range(10, 300))
+    pushed = shell.json(f"covey feature push payments --file {table}")
     assert pushed["accepted"] == 0, pushed
-    assert "no files with rows" in reader.type(f"covey feature push payments --file {bucket}/none", code=1)
+    assert "no files with rows" in shell.run(f"covey feature push payments --file {bucket}/none", code=1)
 
-    url = f"{reader.environment['AWS_ENDPOINT_URL']}/lake/one%20more.csv"
+    url = f"{shell.environment['AWS_ENDPOINT_URL']}/lake/one%20more.csv"
     one = urllib.request.Request(url, b"card_id,event_time,amount\nc1,2026-01-01,0\n", method="PUT")  # noqa: S310
     one.add_header("Content-Type", "text/csv")
     urllib.request.urlopen(one, timeout=30).close()  # noqa: S310
-    assert reader.json(f"covey feature push payments --file '{bucket}/one more.csv'")["accepted"] == 1
+    assert shell.json(f"covey feature push payments --file '{bucket}/one more.csv'")["accepted"] == 1
 
 
-def test_an_iceberg_table_is_read_as_its_snapshot_has_it_until_a_column_is_renamed(reader: Reader) -> None:
-    table = reader.folder / "payments"
+def test_iceberg_ingestion_follows_snapshots_until_a_column_is_renamed(shell: Shell) -> None:
+    table = shell.directory / "payments"
     for step in ("append 0 100", "delete 10", "partition", "append 100 200"):
-        lake(reader, f"iceberg file://{table} {step}")
-    start(reader, 0, f"--init lake --allow-source {table}")
-    declare(reader, None)
-    assert reader.json("covey feature push payments --file payments")["accepted"] == 190
-    declare(reader, str(table))
-    lake(reader, f"iceberg file://{table} append 200 300")
-    counted(reader, range(10, 300))
-    lake(reader, f"iceberg file://{table} rename")
-    reader.until("covey source list", "`price` that was renamed")
+        lake(shell, f"iceberg file://{table} {step}")
+    start(shell, 0, f"--init lake --allow-source {table}")
+    declare(shell, None)
+    assert shell.json("covey feature push payments --file payments")["accepted"] == 190
+    declare(shell, str(table))
+    lake(shell, f"iceberg file://{table} append 200 300")
+    assert_ingested(shell, range(10, 300))
+    lake(shell, f"iceberg file://{table} rename")
+    shell.wait_for("covey source list", "`price` that was renamed")
 
 
-def start_brokers(reader: Reader) -> str:
-    reader.type(f"{python()} {Path(__file__).with_name('lake.py')} brokers &")
-    reader.until("cat node-0.log", "brokers 127.")
-    (brokers,) = re.findall(r"brokers (127\S+)", reader.type("cat node-0.log"))
+def start_brokers(shell: Shell) -> str:
+    shell.run(f"{python()} {Path(__file__).with_name('lake.py')} brokers &")
+    shell.wait_for("cat node-0.log", "brokers 127.")
+    (brokers,) = re.findall(r"brokers (127\S+)", shell.run("cat node-0.log"))
     return str(brokers)
 
 
-def test_every_message_counts_once_although_the_readers_are_killed(reader: Reader) -> None:
-    brokers = start_brokers(reader)
+def test_kafka_ingestion_is_exactly_once_across_node_crashes(shell: Shell) -> None:
+    brokers = start_brokers(shell)
     allowed = f"--allow-source kafka://{brokers}"
-    start(reader, 0, f"--init lake {allowed}")
+    start(shell, 0, f"--init lake {allowed}")
     for number in (1, 2):
-        start(reader, number, f"--join 127.0.0.1:7400 {allowed}")
-        reader.type(f"covey node wait n{number + 1}")
-    lake(reader, f"produce {brokers} none 100")
-    declare(reader, f"kafka://{brokers}/payments")
-    reader.until("covey source list --output json", '"rows": 100,')
-    # Each node is killed once, so the reader is among them, while messages wait.
+        start(shell, number, f"--join 127.0.0.1:7400 {allowed}")
+        shell.run(f"covey node wait n{number + 1}")
+    lake(shell, f"produce {brokers} none 100")
+    declare(shell, f"kafka://{brokers}/payments")
+    shell.wait_for("covey source list --output json", '"rows": 100,')
+    # Kill each node once while messages are pending, so that the consumer is among them.
     for number, compression in enumerate(["gzip", "zstd", "lz4"]):
-        lake(reader, f"produce {brokers} {compression} 30000")
-        reader.kill(1 + number)
-        start(reader, number, allowed)
-    reader.until("covey source list --output json", '"rows": 90100,', progress=r'"rows": \d+')
-    reader.until("covey source list --output json", '"refused": 8,')
-    assert total(reader) == 90_100
+        lake(shell, f"produce {brokers} {compression} 30000")
+        shell.kill(1 + number)
+        start(shell, number, allowed)
+    shell.wait_for("covey source list --output json", '"rows": 90100,', progress=r'"rows": \d+')
+    shell.wait_for("covey source list --output json", '"refused": 8,')
+    assert total(shell) == 90_100
 
 
-def test_connections_to_brokers_do_not_fill_the_log(reader: Reader) -> None:
-    brokers = start_brokers(reader)
-    start(reader, 0, f"--init lake --allow-source kafka://{brokers}")
-    lake(reader, f"produce {brokers} none 10")
-    declare(reader, f"kafka://{brokers}/payments")
-    reader.until("covey source list --output json", '"rows": 10,')
-    assert "INFO rskafka" not in reader.type("cat node-1.log")
+def test_connections_to_brokers_do_not_fill_the_log(shell: Shell) -> None:
+    brokers = start_brokers(shell)
+    start(shell, 0, f"--init lake --allow-source kafka://{brokers}")
+    lake(shell, f"produce {brokers} none 10")
+    declare(shell, f"kafka://{brokers}/payments")
+    shell.wait_for("covey source list --output json", '"rows": 10,')
+    assert "INFO rskafka" not in shell.run("cat node-1.log")
 
 
-def test_a_restored_cluster_takes_what_it_lacks_of_a_topic_and_nothing_twice(reader: Reader) -> None:
-    brokers = start_brokers(reader)
+def test_a_restored_cluster_resumes_a_topic_without_duplicates(shell: Shell) -> None:
+    brokers = start_brokers(shell)
     allowed = f"--allow-source kafka://{brokers}"
-    start(reader, 0, f"--init lake {allowed}")
-    lake(reader, f"produce {brokers} snappy 100")
-    declare(reader, f"kafka://{brokers}/payments")
-    reader.until("covey source list --output json", '"rows": 100,')
-    reader.type("covey backup create backups")
-    reader.kill(1)
-    # Equal messages in batches of their own.
+    start(shell, 0, f"--init lake {allowed}")
+    lake(shell, f"produce {brokers} snappy 100")
+    declare(shell, f"kafka://{brokers}/payments")
+    shell.wait_for("covey source list --output json", '"rows": 100,')
+    shell.run("covey backup create backups")
+    shell.kill(1)
+    # Identical messages in separate batches.
     for _ in range(2):
-        lake(reader, f"produce {brokers} snappy 200")
-    reader.type("rm -r n0 && covey restore backups --data-dir n0")
-    start(reader, 0, allowed)
-    reader.until("covey source list --output json", '"rows": 600,')
-    assert total(reader) == 500
+        lake(shell, f"produce {brokers} snappy 200")
+    shell.run("rm -r n0 && covey restore backups --data-dir n0")
+    start(shell, 0, allowed)
+    shell.wait_for("covey source list --output json", '"rows": 600,')
+    assert total(shell) == 500

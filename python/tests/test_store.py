@@ -1,4 +1,4 @@
-"""Rows go in as frames and come back as features."""
+"""Pushing data frames and reading features."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def store(client: covey.Client) -> covey.Client:
     return client
 
 
-def test_a_frame_comes_back_as_it_went_in(store: covey.Client) -> None:
+def test_a_frame_round_trips(store: covey.Client) -> None:
     rows = pd.DataFrame(
         {
             "station": ["a", "b", "c"],
@@ -53,16 +53,16 @@ def test_a_frame_comes_back_as_it_went_in(store: covey.Client) -> None:
     requested = pd.DataFrame(
         {"station": ["c", "b", "a", "nowhere"], "hour": [1, 2, 3, 4], "note": "left out"}
     )
-    found = store.features("weather", requested, as_of="2026-01-01T12:30:00Z")
-    assert found["readings__wind"].to_pylist() == [0.0, None, 1.5, None]
-    assert found["readings__gusts"].to_pylist() == [-7, None, 3, None]
-    assert found["readings__sky"].to_pylist() == ["cloudy", None, "clear", None]
-    assert found["readings__calm"].to_pylist() == [False, None, True, None]
-    assert found["readings__seen_at"].to_pylist() == [NOON + pd.Timedelta("1us"), None, NOON, None]
-    assert found["readings__gusts_sum_1h"].to_pylist() == [-7.0, 0.0, 3.0, 0.0]
-    assert found["hour"].to_pylist() == [1, 2, 3, 4]
-    assert found.statuses["readings__wind"].to_pylist() == ["present", "null", "present", "not found"]
-    assert list(found.to_pandas().columns) == list(found.to_polars().columns) == found.columns
+    result = store.features("weather", requested, as_of="2026-01-01T12:30:00Z")
+    assert result["readings__wind"].to_pylist() == [0.0, None, 1.5, None]
+    assert result["readings__gusts"].to_pylist() == [-7, None, 3, None]
+    assert result["readings__sky"].to_pylist() == ["cloudy", None, "clear", None]
+    assert result["readings__calm"].to_pylist() == [False, None, True, None]
+    assert result["readings__seen_at"].to_pylist() == [NOON + pd.Timedelta("1us"), None, NOON, None]
+    assert result["readings__gusts_sum_1h"].to_pylist() == [-7.0, 0.0, 3.0, 0.0]
+    assert result["hour"].to_pylist() == [1, 2, 3, 4]
+    assert result.statuses["readings__wind"].to_pylist() == ["present", "null", "present", "not found"]
+    assert list(result.to_pandas().columns) == list(result.to_polars().columns) == result.columns
 
 
 def test_each_row_may_have_its_own_timestamp(store: covey.Client) -> None:
@@ -91,8 +91,8 @@ def test_a_view_is_read_in_two_roles_with_windows_of_their_own(store: covey.Clie
         covey.FeatureService(name="trade", views=list(readings.values())),
     )
     store.push("trades", {"trader_id": [1, 1, 1, 2], "price": [1.0, 20.0, 30.0, 5.0]}, event_time=NOON)
-    found = store.features("trade", {"buyer_id": [1], "seller_id": [2.0]}, as_of="2026-01-01T13:00:00Z")
-    assert found.to_pylist() == [
+    result = store.features("trade", {"buyer_id": [1], "seller_id": [2.0]}, as_of="2026-01-01T13:00:00Z")
+    assert result.to_pylist() == [
         {
             "buyer__trades__median_price": 20.0,
             "buyer__trades__dear": 2,
@@ -102,17 +102,17 @@ def test_a_view_is_read_in_two_roles_with_windows_of_their_own(store: covey.Clie
     ]
 
 
-def test_rows_that_are_there_do_not_go_in_again(store: covey.Client) -> None:
+def test_stored_rows_are_deduplicated(store: covey.Client) -> None:
     rows = pd.DataFrame({"station": ["twice"] * 3, "event_time": [NOON] * 3, "gusts": [1, 1, 2]})
     assert store.push("readings", rows).accepted == 3
     again = store.push("readings", pd.concat([rows, rows.tail(1)]))
     assert (again.accepted, again.present) == (1, 3)
     assert store.push("readings", rows, count_again=True).accepted == 3
-    found = store.features("weather", {"station": "twice", "hour": 0}, as_of="2026-01-01T12:30:00Z")
-    assert found["readings__gusts_sum_1h"].to_pylist() == [4 + 2 + 4]
+    result = store.features("weather", {"station": "twice", "hour": 0}, as_of="2026-01-01T12:30:00Z")
+    assert result["readings__gusts_sum_1h"].to_pylist() == [4 + 2 + 4]
 
 
-def test_equal_rows_with_vectors_go_in_as_often_as_they_are_there(client: covey.Client) -> None:
+def test_identical_rows_with_vectors_keep_their_multiplicity(client: covey.Client) -> None:
     client.apply(
         covey.Entity(name="place", join_keys={"place": "string"}),
         covey.FeatureView(name="places", entity="place", columns=[covey.Column("spot", "vector(2)")]),
@@ -122,19 +122,19 @@ def test_equal_rows_with_vectors_go_in_as_often_as_they_are_there(client: covey.
     assert client.push("places", rows).present == 3
 
 
-def test_no_rows_have_columns_all_the_same(store: covey.Client) -> None:
-    found = store.features("weather", pd.DataFrame({"station": [], "hour": []}))
-    assert (len(found), found.columns[0], found.columns[-1]) == (0, "readings__wind", "hour")
+def test_an_empty_result_has_columns(store: covey.Client) -> None:
+    result = store.features("weather", pd.DataFrame({"station": [], "hour": []}))
+    assert (len(result), result.columns[0], result.columns[-1]) == (0, "readings__wind", "hour")
     assert store.push("readings", pd.DataFrame({"station": [], "event_time": []})).accepted == 0
 
 
-def test_many_rows_travel_in_pages_and_keep_their_order(store: covey.Client) -> None:
+def test_paginated_rows_keep_their_order(store: covey.Client) -> None:
     names = [f"s{number}" for number in range(25_000)]
     wind = np.arange(25_000) / 8
     rows = pd.DataFrame({"station": names, "wind": wind, "event_time": NOON})
     assert store.push("readings", rows).accepted == 25_000
-    found = store.features("weather", {"station": names, "hour": [0] * 25_000}, as_of="2026-01-02")
-    assert found["readings__wind"].to_pylist() == wind.tolist()
+    result = store.features("weather", {"station": names, "hour": [0] * 25_000}, as_of="2026-01-02")
+    assert result["readings__wind"].to_pylist() == wind.tolist()
 
 
 def test_rejected_rows_are_reported_by_their_number(store: covey.Client) -> None:
@@ -158,8 +158,8 @@ def test_columns_that_a_view_does_not_have_are_reported(store: covey.Client) -> 
         store.push("readings", {"station": "moved", "wind": 1.0}, event_time="2026-01-01")
         times = {"event_time": NOON, "seen": "2026-01-03"}
         store.push("readings", {"station": "moved", "wind": 3.0, **times}, event_time="seen")
-    found = store.features("weather", {"station": "moved", "hour": 0}, as_of="2026-01-02")
-    assert found["readings__wind"].to_pylist() == [1.0]
+    result = store.features("weather", {"station": "moved", "hour": 0}, as_of="2026-01-02")
+    assert result["readings__wind"].to_pylist() == [1.0]
 
 
 def test_missing_resources_are_named(store: covey.Client) -> None:
@@ -171,7 +171,7 @@ def test_missing_resources_are_named(store: covey.Client) -> None:
         store.features("weather", {"station": "a"})
 
 
-def test_a_changed_service_is_noticed(store: covey.Client) -> None:
+def test_a_changed_service_invalidates_the_schema_cache(store: covey.Client) -> None:
     def service(**request: str) -> covey.FeatureService:
         views = [covey.Selection("readings", ["wind"])]
         return covey.FeatureService(name="changing", views=views, request=request)  # type: ignore[arg-type]
@@ -184,20 +184,20 @@ def test_a_changed_service_is_noticed(store: covey.Client) -> None:
     assert store.features("changing", row).columns == ["readings__wind", "hour"]
 
 
-def test_the_asyncio_client_does_the_same(store: covey.Client) -> None:
+def test_the_asyncio_client_pushes_and_reads(store: covey.Client) -> None:
     assert store.node
 
-    async def pushed_and_read(endpoint: str) -> list[float | None]:
+    async def push_and_read(endpoint: str) -> list[float | None]:
         async with await covey.connect_async(endpoint) as client:
             times = [NOON] * 12_000
             names = [f"async{number}" for number in range(12_000)]
             await client.push("readings", {"station": names, "event_time": times, "gusts": range(12_000)})
-            found = await client.features("weather", {"station": names[::4_000], "hour": [0] * 3})
+            result = await client.features("weather", {"station": names[::4_000], "hour": [0] * 3})
             with pytest.raises(covey.NotFoundError):
                 await client.features("rain", {"station": "a"})
-            return list(found["readings__gusts"].to_pylist())
+            return list(result["readings__gusts"].to_pylist())
 
-    assert asyncio.run(pushed_and_read(store.node.endpoint)) == [0, 4_000, 8_000]
+    assert asyncio.run(push_and_read(store.node.endpoint)) == [0, 4_000, 8_000]
 
 
 def test_a_frame_replaces_all_rows_or_none(store: covey.Client) -> None:

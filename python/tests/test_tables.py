@@ -1,4 +1,4 @@
-"""Rows of every kind become the same table, and no value another one."""
+"""All input formats convert losslessly to the same Arrow table."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import pytest
 
 from covey import InvalidError
 from covey.columns import TIMESTAMP
-from covey.tables import PAGE_BYTES, pages, table_of, typed
+from covey.tables import PAGE_BYTES, cast_table, pages, to_table
 
 COLUMNS = {"card": ["c1", "c2"], "amount": [1.5, 2.0]}
 
@@ -31,12 +31,12 @@ COLUMNS = {"card": ["c1", "c2"], "amount": [1.5, 2.0]}
     ],
     ids=["mapping", "pandas", "index", "polars", "arrow", "records", "series"],
 )
-def test_rows_of_every_kind_are_the_same_table(rows: object) -> None:
-    assert typed(table_of(rows)).select(["card", "amount"]).to_pydict() == COLUMNS
+def test_all_input_formats_yield_the_same_table(rows: object) -> None:
+    assert cast_table(to_table(rows)).select(["card", "amount"]).to_pydict() == COLUMNS
 
 
-def test_one_row_may_stand_alone() -> None:
-    assert table_of({"card": "c1", "amount": 2}).to_pylist() == [{"card": "c1", "amount": 2}]
+def test_a_single_row_is_accepted() -> None:
+    assert to_table({"card": "c1", "amount": 2}).to_pylist() == [{"card": "c1", "amount": 2}]
 
 
 def test_missing_values_are_null_and_times_are_utc() -> None:
@@ -51,25 +51,25 @@ def test_missing_values_are_null_and_times_are_utc() -> None:
             "day": [None, dt.date(2026, 1, 1)],
         }
     )
-    table = typed(table_of(rows))
+    table = cast_table(to_table(rows))
     assert table.slice(0, 1).to_pylist() == [dict.fromkeys(rows.columns)]
     expected = {"number": 1.0, "naive": noon, "zoned": noon, "group": "a", "price": 1.25}
     assert table.slice(1).to_pylist() == [expected | {"day": noon.replace(hour=0)}]
 
 
-def test_declared_types_are_taken_where_the_values_stay_the_same() -> None:
+def test_casts_to_declared_types_are_lossless() -> None:
     rows = pa.table({"count": [1.0, None], "share": [1, 2], "at": ["2026-01-01T12:00:00Z", "2026-01-02"]})
     types = {"count": pa.int64(), "share": pa.float64(), "at": TIMESTAMP}
-    table = typed(rows, types)
+    table = cast_table(rows, types)
     assert table.schema.types == [pa.int64(), pa.float64(), TIMESTAMP]
     # Casting would change these values, so they are sent as is and the node rejects them.
     others = pa.table({"count": [1.5], "share": ["1"], "at": ["soon"]})
-    assert typed(others, types).to_pylist() == others.to_pylist()
-    assert typed(pa.table({"card": [7]}), {"card": pa.string()}).to_pylist() == [{"card": 7}]
+    assert cast_table(others, types).to_pylist() == others.to_pylist()
+    assert cast_table(pa.table({"card": [7]}), {"card": pa.string()}).to_pylist() == [{"card": 7}]
 
 
 @pytest.mark.parametrize(
-    ("rows", "named"),
+    ("rows", "expected"),
     [
         ({"amount": [1, "a"]}, "`amount`"),
         ({"a": [1], "b": [1, 2]}, "length"),
@@ -81,16 +81,16 @@ def test_declared_types_are_taken_where_the_values_stay_the_same() -> None:
         (pd.DataFrame([[1, 2]], columns=["a", "a"]), "a"),
     ],
 )
-def test_invalid_rows_are_rejected_by_name(rows: object, named: str) -> None:
+def test_invalid_rows_are_rejected_by_name(rows: object, expected: str) -> None:
     with pytest.raises(InvalidError) as rejected:
-        typed(table_of(rows))
-    assert named in rejected.value.reason
+        cast_table(to_table(rows))
+    assert expected in rejected.value.reason
     assert rejected.value.next_step
 
 
 def test_pages_hold_all_rows_within_their_bounds() -> None:
-    texts = ["x" * 60_000] * 100 + [""] * 9_900
-    table = pa.table({"text": texts, "number": range(10_000)})
+    strings = ["x" * 60_000] * 100 + [""] * 9_900
+    table = pa.table({"text": strings, "number": range(10_000)})
     parts = list(pages(table, 4_000))
     assert pa.concat_tables(parts).equals(table)
     assert max(part.num_rows for part in parts) <= 4_000

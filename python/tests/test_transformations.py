@@ -12,14 +12,14 @@ import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from manual import Reader, block
-from test_security import guard
+from manual import Shell, block
+from test_security import enable_auth
 
 import covey
 
 DUCKDB = "duckdb==2.0.1"
 ROWS = 300
-WRITTEN = """
+EXPRESSION_LIST = """
 i + j; i - j * 3; i / j; i % j; -i; x + i; x * y - 1.5e0; x / y; x % y; i * 9223372036854775807;
 abs(i); abs(x); sign(i); sign(x); round(x); round(x, 1); round(x * 100, -1); floor(x); ceil(x);
 sqrt(x); exp(x); ln(x); log10(x); log2(x); power(x, j); sin(x); cos(x); atan2(x, y);
@@ -34,8 +34,8 @@ substring(s, 2); substring(s, 2, 3); split_part(s, '@', 2); split_part(s, '.', -
 epoch(m); year(m); month(m); day(m); hour(m); minute(m); dayofweek(m); extract(hour from m);
 cast(x as bigint); cast(b as bigint); i::double; cast(s as double); cast(i as varchar); b::varchar
 """
-EXPRESSIONS = [each.strip() for each in WRITTEN.split(";")]
-ANSWER = """
+EXPRESSIONS = [each.strip() for each in EXPRESSION_LIST.split(";")]
+DUCKDB_SCRIPT = """
 import duckdb, json
 for expression in json.load(open("expressions.json")):
     rows = duckdb.sql(f"select try({expression}) from 'rows.parquet'").fetchall()
@@ -43,15 +43,15 @@ for expression in json.load(open("expressions.json")):
 """
 
 
-def made_rows() -> pa.Table:
+def random_rows() -> pa.Table:
     """Values of every type, a seventh of them missing."""
     random = np.random.default_rng(3)
-    texts = ["", "a", "Zoë@example.org", "a.b.c", " 12.5", "ÉCOLE", "org", "7"]
+    strings = ["", "a", "Zoë@example.org", "a.b.c", " 12.5", "ÉCOLE", "org", "7"]
     timestamps = random.integers(-(10**16), 10**16, ROWS).astype("datetime64[us]")
     columns = {
         **{name: random.integers(-4, 5, ROWS) for name in "ij"},
         **{name: np.round(random.normal(0, 3, ROWS) * 4) / 4 for name in "xy"},
-        **{name: random.choice(texts, ROWS) for name in "st"},
+        **{name: random.choice(strings, ROWS) for name in "st"},
         **{name: random.random(ROWS) < 0.5 for name in "bc"},
         "m": timestamps,
     }
@@ -60,12 +60,12 @@ def made_rows() -> pa.Table:
     )
 
 
-def test_every_function_matches_duckdb(client: covey.Client, reader: Reader) -> None:
-    rows = made_rows()
-    pq.write_table(rows, reader.folder / "rows.parquet")
-    reader.write("expressions.json", json.dumps(EXPRESSIONS))
-    reader.write("answer.py", ANSWER)
-    responses = reader.type(f"{environments.kept('duckdb', [DUCKDB])} answer.py").splitlines()
+def test_every_function_matches_duckdb(client: covey.Client, shell: Shell) -> None:
+    rows = random_rows()
+    pq.write_table(rows, shell.directory / "rows.parquet")
+    shell.write("expressions.json", json.dumps(EXPRESSIONS))
+    shell.write("evaluate.py", DUCKDB_SCRIPT)
+    responses = shell.run(f"{environments.cached('duckdb', [DUCKDB])} evaluate.py").splitlines()
     client.apply(
         covey.FeatureService(
             name="calculator",
@@ -83,26 +83,26 @@ def test_every_function_matches_duckdb(client: covey.Client, reader: Reader) -> 
             transformations={f"e{number}": text for number, text in enumerate(EXPRESSIONS)},
         )
     )
-    found = client.features("calculator", rows)
+    result = client.features("calculator", rows)
     for number, (expression, response) in enumerate(zip(EXPRESSIONS, responses, strict=True)):
         reference = [
             None if isinstance(it, float) and not math.isfinite(it) else it for it in json.loads(response)
         ]
         assert any(it is not None for it in reference), expression
         # The last bit of a function such as `exp` differs between libraries.
-        near = [pytest.approx(it, rel=1e-15, abs=0) if isinstance(it, float) else it for it in reference]
-        assert found[f"e{number}"].to_pylist() == near, expression
+        expected = [pytest.approx(it, rel=1e-15, abs=0) if isinstance(it, float) else it for it in reference]
+        assert result[f"e{number}"].to_pylist() == expected, expression
 
 
-def declare(client: covey.Client, *, is_personal: bool) -> pd.DataFrame:
-    """Payments, each an example too, under the service of the manual."""
+def declare(client: covey.Client, *, pii: bool) -> pd.DataFrame:
+    """Declares and pushes the labeled payments that the documented service reads."""
     windows = [("count", "1h"), ("count", "1d"), ("mean", "30d")]
     client.apply(
         covey.Entity(name="card", join_keys={"card_id": "string"}),
         covey.FeatureView(
             name="card_payments",
             entity="card",
-            columns=[covey.Column("amount", "float64", pii=is_personal), covey.Column("fraud", "bool")],
+            columns=[covey.Column("amount", "float64", pii=pii), covey.Column("fraud", "bool")],
             aggregates=[covey.Aggregate("amount", function, window) for function, window in windows],  # type: ignore[arg-type]
         ),
     )
@@ -115,20 +115,20 @@ def declare(client: covey.Client, *, is_personal: bool) -> pd.DataFrame:
     return payments
 
 
-def apply_the_manual(client: covey.Client, reader: Reader) -> None:
+def apply_documented_service(client: covey.Client, shell: Shell) -> None:
     assert client.node
-    reader.environment["COVEY_ENDPOINT"] = f"http://{client.node.endpoint}"
-    reader.write("fraud.yaml", block("docs/guides/transformations.md", "yaml", "kind: FeatureService"))
-    reader.type("covey apply -f fraud.yaml")
-    assert reader.json("covey apply -f fraud.yaml --dry-run")[0]["change"] == "unchanged"
+    shell.environment["COVEY_ENDPOINT"] = f"http://{client.node.endpoint}"
+    shell.write("fraud.yaml", block("docs/guides/transformations.md", "yaml", "kind: FeatureService"))
+    shell.run("covey apply -f fraud.yaml")
+    assert shell.json("covey apply -f fraud.yaml --dry-run")[0]["change"] == "unchanged"
     spine = covey.Spine(view="card_payments", since="2026-01-01", until="2026-02-01")
     client.apply(covey.Dataset(name="frauds", service="fraud", spine=spine, label="fraud"))
 
 
-def test_a_training_set_and_a_model_get_the_bits_that_are_read_online(tmp_path: Path, reader: Reader) -> None:
+def test_training_and_online_features_are_bit_identical(tmp_path: Path, shell: Shell) -> None:
     with covey.start(tmp_path / "node") as client:
-        payments = declare(client, is_personal=False)
-        apply_the_manual(client, reader)
+        payments = declare(client, pii=False)
+        apply_documented_service(client, shell)
         computed = ["burst", "unusual", "at_night"]
         online = client.features("fraud", payments, as_of="event_time").to_pandas()
         pd.testing.assert_frame_equal(
@@ -159,16 +159,16 @@ def test_a_training_set_and_a_model_get_the_bits_that_are_read_online(tmp_path: 
         request = {"card_id": ["c1", "c1"], "amount": [5.0, 500.0]}
         low, high = client.predict("risk", request, as_of="2026-01-03")["prediction"].to_pylist()
         assert low < 0.5 < high
-        unused = [each["feature"] for each in reader.json("covey feature usage --unused")]
+        unused = [each["feature"] for each in shell.json("covey feature usage --unused")]
         assert unused == ["amount", "fraud"]
-        assert reader.json("covey sql 'select count(burst) as n from datasets.frauds'") == [
+        assert shell.json("covey sql 'select count(burst) as n from datasets.frauds'") == [
             {"n": online["burst"].count()}
         ]
 
 
 def test_an_invalid_definition_is_rejected_when_it_is_declared(tmp_path: Path) -> None:
     with covey.start(tmp_path / "node") as client:
-        declare(client, is_personal=False)
+        declare(client, pii=False)
 
         def service(**transformations: str) -> None:
             views = [covey.Selection("card_payments")]
@@ -200,24 +200,24 @@ def test_an_invalid_definition_is_rejected_when_it_is_declared(tmp_path: Path) -
             )
 
 
-def test_personal_data_does_not_get_out_through_a_transformation(tmp_path: Path, reader: Reader) -> None:
+def test_transformations_do_not_leak_pii(tmp_path: Path, shell: Shell) -> None:
     with covey.start(tmp_path / "node") as client:
-        payments = declare(client, is_personal=True).tail(3)
-        apply_the_manual(client, reader)
+        payments = declare(client, pii=True).tail(3)
+        apply_documented_service(client, shell)
         assert client.node
-        tokens = guard(client.node.endpoint, {"ann": "scientist"}, tmp_path)
+        tokens = enable_auth(client.node.endpoint, {"ann": "scientist"}, tmp_path)
         ann, root = (covey.connect(client.node.endpoint, token=tokens[name]) for name in ("ann", "root"))
         with ann, root:
-            seen = {
+            results = {
                 caller: caller.features("fraud", payments, as_of="event_time").to_pandas()
                 for caller in (ann, root)
             }
-            for name, is_shown in [("burst", True), ("unusual", False), ("at_night", False)]:
-                assert (seen[ann][name].count(), seen[root][name].count()) == (3 * is_shown, 3), name
+            for name, is_visible in [("burst", True), ("unusual", False), ("at_night", False)]:
+                assert (results[ann][name].count(), results[root][name].count()) == (3 * is_visible, 3), name
             root.apply(covey.FeatureService(name="fraud", request={"amount": "float64"}))
-        reader.environment["COVEY_TOKEN"] = tokens["ann"]
-        assert "unusual" in reader.type("covey sql 'select unusual from datasets.frauds'", code=1)
-        counted = reader.json(
+        shell.environment["COVEY_TOKEN"] = tokens["ann"]
+        assert "unusual" in shell.run("covey sql 'select unusual from datasets.frauds'", code=1)
+        counts = shell.json(
             "covey sql 'select count(*) as n, count(amount) as seen from history.card_payments'"
         )
-        assert counted == [{"n": ROWS, "seen": 0}]
+        assert counts == [{"n": ROWS, "seen": 0}]

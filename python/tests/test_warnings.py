@@ -16,8 +16,8 @@ def test_padded_keys_are_stored_as_given_with_a_warning(client: covey.Client) ->
     rows = {"code": ["EF6789", "AB12  ", "CD345 "], "balance": [1, 2, 3]}
     with pytest.warns(UserWarning, match=r"`code` has leading or trailing .*rows: 2, the first is row 1"):
         assert client.push("padded", rows, event_time="2024-03-01").accepted == 3
-    found = client.features("padded", {"code": ["AB12  ", "AB12"]})
-    assert found["padded__balance"].to_pylist() == [2, None]
+    result = client.features("padded", {"code": ["AB12  ", "AB12"]})
+    assert result["padded__balance"].to_pylist() == [2, None]
 
 
 def test_each_all_null_feature_is_reported_with_its_cause(client: covey.Client) -> None:

@@ -19,9 +19,9 @@ from pathlib import Path
 
 from . import node as _node
 from .access import access as _access
-from .access import own_access as _own_access
+from .access import local_access as _local_access
 from .client import AsyncClient, Client
-from .client import greet as _greet
+from .client import check_connection as _check_connection
 from .definitions import (
     Aggregate,
     Average,
@@ -72,7 +72,7 @@ from .errors import (
 __version__ = importlib.metadata.version("covey")
 
 # A node stops with its client, so keep clients alive until exit even if the caller holds no reference.
-_started: list[Client] = []
+_local_clients: list[Client] = []
 _process_id = os.getpid()
 _PathLike = str | os.PathLike[str]
 
@@ -98,16 +98,16 @@ def start(
         options: Additional `covey start` options, such as `["--memory", "4GiB"]`.
         timeout: The request timeout, in seconds or as a string such as `90s`. Defaults to 30 seconds.
     """
-    running = _node.run(Path(folder), port=port, stays=stays, options=options)
+    local_node = _node.run(Path(folder), port=port, stays=stays, options=options)
     try:
-        client = Client(_own_access(running.endpoint, timeout), running)
-        client._connection.run(_greet(client._connection.access))  # noqa: SLF001 (package-internal)
-        running.remember()
+        client = Client(_local_access(local_node.endpoint, timeout), local_node)
+        client._connection.run(_check_connection(client._connection.access))  # noqa: SLF001 (package-internal)
+        local_node.remember()
     except BaseException:
-        if running.is_bound:
-            running.stop()
+        if local_node.is_bound:
+            local_node.stop()
         raise
-    _started.append(client)
+    _local_clients.append(client)
     return client
 
 
@@ -141,7 +141,7 @@ def connect(
         endpoint, context=context, token=token, ca=ca, cert=cert, key=key, user=user, timeout=timeout
     )
     client = Client(access)
-    client._connection.run(_greet(access))  # noqa: SLF001 (package-internal)
+    client._connection.run(_check_connection(access))  # noqa: SLF001 (package-internal)
     return client
 
 
@@ -161,15 +161,15 @@ async def connect_async(
         endpoint, context=context, token=token, ca=ca, cert=cert, key=key, user=user, timeout=timeout
     )
     client = AsyncClient(access)
-    await client._connection.run(_greet(access))  # noqa: SLF001 (package-internal)
+    await client._connection.run(_check_connection(access))  # noqa: SLF001 (package-internal)
     return client
 
 
 @atexit.register
-def _end_nodes() -> None:
+def _stop_nodes() -> None:
     """Stops the nodes that this process started, and waits until their data is durable."""
     # A forked child does not own its parent's nodes.
-    for client in _started if os.getpid() == _process_id else ():
+    for client in _local_clients if os.getpid() == _process_id else ():
         client.close()
 
 

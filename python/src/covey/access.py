@@ -16,7 +16,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from .errors import Error, InvalidError
-from .lengths import seconds_of
+from .lengths import duration_seconds
 
 DEFAULT_ENDPOINT = "http://127.0.0.1:7400"
 DEFAULT_PORT = 7400
@@ -48,20 +48,20 @@ def access(
     timeout: float | str | None = None,
 ) -> Access:
     """Fills in omitted settings with the same precedence as the CLI."""
-    configured = endpoint or _variable("COVEY_ENDPOINT")
-    context = context or _variable("COVEY_CONTEXT")
-    named = [configured] if isinstance(configured, str) else list(configured or [])
-    ca = ca or _variable("COVEY_CA")
+    configured = endpoint or _env("COVEY_ENDPOINT")
+    context = context or _env("COVEY_CONTEXT")
+    raw_endpoints = [configured] if isinstance(configured, str) else list(configured or [])
+    ca = ca or _env("COVEY_CA")
     secure = ca is not None
-    endpoints = [normal(each, is_secure=secure) for each in named]
-    known = _context(endpoints, context)
+    endpoints = [normalize_endpoint(each, is_secure=secure) for each in raw_endpoints]
+    saved = _find_context(endpoints, context)
     if not endpoints:
-        endpoints = [normal(known.get("endpoint", DEFAULT_ENDPOINT), is_secure=secure)]
-    if _address(known.get("endpoint", "")) not in {_address(each) for each in endpoints}:
-        known = {}
-    ca = ca or known.get("ca")
-    certificate = _pair(cert or _variable("COVEY_CERT"), key or _variable("COVEY_KEY"))
-    certificate = certificate or _pair(*(known.get("certificate") or (None, None)))
+        endpoints = [normalize_endpoint(saved.get("endpoint", DEFAULT_ENDPOINT), is_secure=secure)]
+    if _address(saved.get("endpoint", "")) not in {_address(each) for each in endpoints}:
+        saved = {}
+    ca = ca or saved.get("ca")
+    certificate = _cert_and_key(cert or _env("COVEY_CERT"), key or _env("COVEY_KEY"))
+    certificate = certificate or _cert_and_key(*(saved.get("certificate") or (None, None)))
     if certificate and not ca:
         raise InvalidError("a certificate needs `ca`", "pass the cluster's CA certificate")
     if not ca and any(each.startswith("https:") for each in endpoints):
@@ -69,22 +69,24 @@ def access(
         raise InvalidError(reason, "specify it with covey.connect(..., ca=...) or COVEY_CA")
     return Access(
         endpoints=tuple(endpoints),
-        token=token or _variable("COVEY_TOKEN") or known.get("token"),
+        token=token or _env("COVEY_TOKEN") or saved.get("token"),
         ca=Path(ca) if ca else None,
         certificate=certificate,
-        user=user or _variable("COVEY_USER") or _account(),
-        timeout=seconds_of("timeout", timeout or _variable("COVEY_TIMEOUT") or 30.0),
+        user=user or _env("COVEY_USER") or _os_user(),
+        timeout=duration_seconds("timeout", timeout or _env("COVEY_TIMEOUT") or 30.0),
     )
 
 
-def own_access(endpoint: str, timeout: float | str | None) -> Access:
+def local_access(endpoint: str, timeout: float | str | None) -> Access:
     """Returns the settings for a local node, ignoring environment settings for other clusters."""
-    token = _context([endpoint], None).get("token")
-    seconds = 30.0 if timeout is None else seconds_of("timeout", timeout)
-    return Access((normal(endpoint, is_secure=False),), token=token, user=_account(), timeout=seconds)
+    token = _find_context([endpoint], None).get("token")
+    seconds = 30.0 if timeout is None else duration_seconds("timeout", timeout)
+    return Access(
+        (normalize_endpoint(endpoint, is_secure=False),), token=token, user=_os_user(), timeout=seconds
+    )
 
 
-def normal(endpoint: str, *, is_secure: bool) -> str:
+def normalize_endpoint(endpoint: str, *, is_secure: bool) -> str:
     """An endpoint as a URL with a port."""
     text = endpoint.strip()
     if not _SCHEME.match(text):
@@ -103,14 +105,14 @@ def normal(endpoint: str, *, is_secure: bool) -> str:
 
 def _address(endpoint: str) -> str:
     """Host and port, by which endpoints are compared."""
-    return normal(endpoint, is_secure=False).partition("://")[2] if endpoint else ""
+    return normalize_endpoint(endpoint, is_secure=False).partition("://")[2] if endpoint else ""
 
 
-def _variable(name: str) -> str | None:
+def _env(name: str) -> str | None:
     return os.environ.get(name) or None
 
 
-def _account() -> str:
+def _os_user() -> str:
     try:
         name = getpass.getuser()
     except (KeyError, OSError):
@@ -119,7 +121,7 @@ def _account() -> str:
     return name if name.isascii() and name.isprintable() else "python"
 
 
-def _pair(cert: Any, key: Any) -> tuple[Path, Path] | None:
+def _cert_and_key(cert: Any, key: Any) -> tuple[Path, Path] | None:
     if not cert and not key:
         return None
     if not cert or not key:
@@ -128,20 +130,20 @@ def _pair(cert: Any, key: Any) -> tuple[Path, Path] | None:
     return Path(cert), Path(key)
 
 
-def _context(endpoints: list[str], name: str | None) -> dict[str, Any]:
+def _find_context(endpoints: list[str], name: str | None) -> dict[str, Any]:
     """Returns the named context, the endpoint's context or the current one; empty if there is none."""
     try:
-        known = _contexts()
+        config = _load_contexts()
     except Error:
         # Ignore an invalid contexts file if the endpoint is explicit.
         if endpoints and name is None:
             return {}
         raise
-    contexts: dict[str, dict[str, Any]] = known.get("contexts", {})
+    contexts: dict[str, dict[str, Any]] = config.get("contexts", {})
     if name is None and endpoints:
         addresses = {_address(each) for each in endpoints}
         return next((each for each in contexts.values() if _address(each["endpoint"]) in addresses), {})
-    name = name or known.get("current")
+    name = name or config.get("current")
     if name is None:
         return {}
     if name not in contexts:
@@ -150,18 +152,18 @@ def _context(endpoints: list[str], name: str | None) -> dict[str, Any]:
     return contexts[name]
 
 
-def _contexts() -> dict[str, Any]:
+def _load_contexts() -> dict[str, Any]:
     """Loads the contexts saved by `covey login`."""
-    settings = _variable("XDG_CONFIG_HOME") or Path.home() / ".config"
-    path = Path(_variable("COVEY_CONTEXTS") or Path(settings) / "covey" / "contexts.json")
+    config_home = _env("XDG_CONFIG_HOME") or Path.home() / ".config"
+    path = Path(_env("COVEY_CONTEXTS") or Path(config_home) / "covey" / "contexts.json")
     try:
         if path.stat().st_mode & _GROUP_OTHER_BITS:
             next_step = f"chmod 600 {path}; if it was exposed, create new tokens with `covey token create`"
             raise InvalidError(f"other users can read `{path}`, which contains tokens", next_step)
-        found = json.loads(path.read_text())
+        config = json.loads(path.read_text())
     except FileNotFoundError:
         return {}
     except (OSError, ValueError) as error:
         next_step = "correct the file, or remove it and use `covey login` again"
         raise InvalidError(f"`{path}` cannot be used: {error}", next_step) from None
-    return found if isinstance(found, dict) else {}
+    return config if isinstance(config, dict) else {}

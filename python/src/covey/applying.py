@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from . import api, artifacts, datasets, effects, models, training
-from .declared import forget
+from .declared import invalidate_schemas
 from .definitions import (
     Dataset,
     Definition,
@@ -28,7 +28,7 @@ from .definitions import (
 )
 from .effects import Plan
 from .errors import DeadlineError, Error, InvalidError
-from .progress import Told, told
+from .progress import ProgressCallback, progress_callback
 from .wire import access_pb2 as access
 from .wire import cluster_pb2 as cluster
 from .wire import features_pb2 as features
@@ -53,7 +53,7 @@ _ORDER: tuple[type, ...] = (
     RoleBinding,
 )
 _OBJECTS_MAX = 100
-_PAUSE = 0.05
+_POLL_SECONDS = 0.05
 
 
 @dataclass(frozen=True)
@@ -65,7 +65,7 @@ class Applied:
     version: int = 0
 
 
-def apply(*definitions: Definition, progress: bool | Told = True) -> Plan[list[Applied]]:
+def apply(*definitions: Definition, progress: bool | ProgressCallback = True) -> Plan[list[Applied]]:
     """Applies definitions idempotently, like `covey apply`.
 
     Waits until views have reached every group, training sets are built and training jobs have finished. Stops
@@ -75,114 +75,124 @@ def apply(*definitions: Definition, progress: bool | Told = True) -> Plan[list[A
         definitions: Objects such as `covey.Entity` and `covey.FeatureView`, in any order.
         progress: Whether to show progress in a terminal or notebook, or a progress callback.
     """
-    for each in definitions:
-        if type(each) not in _ORDER:
-            raise InvalidError(f"`{each!r}` is not a definition", "pass objects such as covey.Entity(...)")
-    ordered = sorted(definitions, key=lambda each: _ORDER.index(type(each)))
-    on_progress = told(progress)
-    yield from forget()
-    done = yield from _namespaces([each for each in ordered if isinstance(each, Namespace)])
-    done += yield from _catalog(ordered)
-    for each in ordered:
-        if isinstance(each, (Namespace, Entity, FeatureView, FeatureService)):
+    for definition in definitions:
+        if type(definition) not in _ORDER:
+            raise InvalidError(
+                f"`{definition!r}` is not a definition", "pass objects such as covey.Entity(...)"
+            )
+    ordered = sorted(definitions, key=lambda definition: _ORDER.index(type(definition)))
+    on_progress = progress_callback(progress)
+    yield from invalidate_schemas()
+    results = yield from _apply_namespaces(
+        [definition for definition in ordered if isinstance(definition, Namespace)]
+    )
+    results += yield from _apply_catalog(ordered)
+    for definition in ordered:
+        if isinstance(definition, (Namespace, Entity, FeatureView, FeatureService)):
             continue
-        name = each.id if isinstance(each, Training) else each.name
+        name = definition.id if isinstance(definition, Training) else definition.name
         try:
-            version = yield from _apply_one(each, on_progress)
+            version = yield from _apply_one(definition, on_progress)
         except Error as error:
-            reason = f"{type(each).__name__} `{name}`: {error.reason}"
+            reason = f"{type(definition).__name__} `{name}`: {error.reason}"
             raise type(error)(reason, error.next_step, error.code) from None
-        done.append(Applied(type(each).__name__, name, version))
-    return done
+        results.append(Applied(type(definition).__name__, name, version))
+    return results
 
 
-def _apply_one(each: Definition, on_progress: Told) -> Plan[int]:
+def _apply_one(definition: Definition, on_progress: ProgressCallback) -> Plan[int]:
     """Applies a non-catalog object and returns its version."""
-    match each:
+    match definition:
         case Source():
-            yield from effects.ask(api.APPLY_SOURCE, sources.ApplySourceRequest(source=each.wire()))
+            yield from effects.call(api.APPLY_SOURCE, sources.ApplySourceRequest(source=definition.wire()))
         case Model():
-            return (yield from _model(each))
+            return (yield from _apply_model(definition))
         case Dataset():
-            return (yield from datasets.build(each.wire(), on_progress))
+            return (yield from datasets.build(definition.wire(), on_progress))
         case Training():
-            return (yield from training.submit(each.id, each.wire(), on_progress)).version
+            return (yield from training.submit(definition.id, definition.wire(), on_progress)).version
         case Pipeline():
-            yield from effects.ask(api.APPLY_PIPELINE, monitoring.ApplyPipelineRequest(pipeline=each.wire()))
+            yield from effects.call(
+                api.APPLY_PIPELINE, monitoring.ApplyPipelineRequest(pipeline=definition.wire())
+            )
         case Deployment():
-            request = serving.ApplyDeploymentRequest(spec=each.wire())
-            return (yield from effects.ask(api.APPLY_DEPLOYMENT, request)).revision
+            request = serving.ApplyDeploymentRequest(spec=definition.wire())
+            return (yield from effects.call(api.APPLY_DEPLOYMENT, request)).revision
         case Monitor():
-            yield from effects.ask(api.APPLY_MONITOR, monitoring.ApplyMonitorRequest(monitor=each.wire()))
+            yield from effects.call(
+                api.APPLY_MONITOR, monitoring.ApplyMonitorRequest(monitor=definition.wire())
+            )
         case Role():
-            yield from effects.ask(api.APPLY_ROLE, access.ApplyRoleRequest(role=each.wire()))
+            yield from effects.call(api.APPLY_ROLE, access.ApplyRoleRequest(role=definition.wire()))
         case RoleBinding():
-            yield from effects.ask(
-                api.APPLY_ROLE_BINDING, access.ApplyRoleBindingRequest(binding=each.wire())
+            yield from effects.call(
+                api.APPLY_ROLE_BINDING, access.ApplyRoleBindingRequest(binding=definition.wire())
             )
     return 0
 
 
-def _namespaces(desired: list[Namespace]) -> Plan[list[Applied]]:
+def _apply_namespaces(desired: list[Namespace]) -> Plan[list[Applied]]:
     """Applies namespaces, which entities may reference, and waits until their groups are created."""
     for namespace in desired:
-        yield from effects.ask(api.PUT_NAMESPACE, namespace.wire())
+        yield from effects.call(api.PUT_NAMESPACE, namespace.wire())
     names = {namespace.name for namespace in desired}
 
-    def are_made() -> Plan[bool]:
-        reply = yield from effects.ask(api.LIST_NAMESPACES, cluster.ListNamespacesRequest())
-        return names <= {known.name for known in reply.namespaces if known.made}
+    def are_created() -> Plan[bool]:
+        reply = yield from effects.call(api.LIST_NAMESPACES, cluster.ListNamespacesRequest())
+        return names <= {listing.name for listing in reply.namespaces if listing.made}
 
     if names:
-        yield from _wait_until(are_made, "timed out waiting for the namespace's groups to be created")
+        yield from _wait_until(are_created, "timed out waiting for the namespace's groups to be created")
     return [Applied("Namespace", namespace.name) for namespace in desired]
 
 
-def _catalog(ordered: list[Definition]) -> Plan[list[Applied]]:
+def _apply_catalog(ordered: list[Definition]) -> Plan[list[Applied]]:
     """Applies entities, views and services, and waits until the views are active in every group."""
-    done = []
+    results = []
     for kind, field in ((Entity, "entities"), (FeatureView, "views"), (FeatureService, "services")):
         desired: list[Any] = [each for each in ordered if isinstance(each, kind)]
         for start in range(0, len(desired), _OBJECTS_MAX):
-            part = [each.wire() for each in desired[start : start + _OBJECTS_MAX]]
-            reply = yield from effects.ask(api.APPLY_CATALOG, features.ApplyCatalogRequest(**{field: part}))
+            batch = [each.wire() for each in desired[start : start + _OBJECTS_MAX]]
+            reply = yield from effects.call(api.APPLY_CATALOG, features.ApplyCatalogRequest(**{field: batch}))
             versions = [applied.version for applied in reply.applied]
-            names = [each.name for each in part]
-            done += [
+            names = [each.name for each in batch]
+            results += [
                 Applied(kind.__name__, name, number) for name, number in zip(names, versions, strict=True)
             ]
     views = {each.name for each in ordered if isinstance(each, FeatureView)}
 
     def are_active() -> Plan[bool]:
-        catalog = yield from effects.ask(api.GET_CATALOG, features.GetCatalogRequest())
+        catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
         return views <= {view.definition.name for view in catalog.views if view.active}
 
     if views:
         yield from _wait_until(are_active, "timed out waiting for the views to reach every group")
-    return done
+    return results
 
 
-def _wait_until(is_reached: Callable[[], Plan[bool]], reason: str) -> Plan[None]:
+def _wait_until(condition: Callable[[], Plan[bool]], reason: str) -> Plan[None]:
     """Polls until the condition holds or the client's timeout expires."""
-    until = time.monotonic() + (yield from effects.timeout())
-    while not (yield from is_reached()):
-        if time.monotonic() > until:
+    deadline = time.monotonic() + (yield from effects.timeout())
+    while not (yield from condition()):
+        if time.monotonic() > deadline:
             raise DeadlineError(reason, "apply the same definitions again shortly")
-        yield from effects.pause(_PAUSE)
+        yield from effects.sleep(_POLL_SECONDS)
 
 
-def _model(model: Model) -> Plan[int]:
+def _apply_model(model: Model) -> Plan[int]:
     """Registers a model file. If an identical version exists, only the alias moves."""
-    file = yield from _uploaded(Path(model.file))
-    known = yield from effects.ask(api.LIST_MODELS, registry.ListModelsRequest())
-    existing = next((each for each in known.models if each.name == model.name), None)
+    file = yield from _upload_file(Path(model.file))
+    listing = yield from effects.call(api.LIST_MODELS, registry.ListModelsRequest())
+    existing = next((each for each in listing.models if each.name == model.name), None)
     if existing:
-        reply = yield from effects.ask(api.LIST_VERSIONS, registry.ListVersionsRequest(model=model.name))
-        same = [version.number for version in reply.versions if _is_same(model, file.sha256, version.spec)]
-        if same:
-            yield from _point(model, max(same), existing.aliases.get(model.alias or "", 0))
-            return max(same)
-    reference = (yield from _uploaded(Path(model.reference))) if model.reference else None
+        reply = yield from effects.call(api.LIST_VERSIONS, registry.ListVersionsRequest(model=model.name))
+        matching = [
+            version.number for version in reply.versions if _is_same(model, file.sha256, version.spec)
+        ]
+        if matching:
+            yield from _move_alias(model, max(matching), existing.aliases.get(model.alias or "", 0))
+            return max(matching)
+    reference = (yield from _upload_file(Path(model.reference))) if model.reference else None
     logged = yield from models.register(model.name, file, model.service, model.inputs, reference, model.alias)
     return logged.version
 
@@ -193,16 +203,16 @@ def _is_same(model: Model, sha256: str, spec: registry.VersionSpec) -> bool:
     return has_file and spec.service == (model.service or "") and list(model.inputs or names) == names
 
 
-def _point(model: Model, version: int, now: int) -> Plan[None]:
+def _move_alias(model: Model, version: int, current_version: int) -> Plan[None]:
     """Moves the alias of a model to this version."""
-    if model.alias and version != now:
+    if model.alias and version != current_version:
         request = registry.SetAliasRequest(
-            model=model.name, alias=model.alias, version=version, expected=now, reason="applied"
+            model=model.name, alias=model.alias, version=version, expected=current_version, reason="applied"
         )
-        yield from effects.ask(api.SET_ALIAS, request)
+        yield from effects.call(api.SET_ALIAS, request)
 
 
-def _uploaded(path: Path) -> Plan[Any]:
+def _upload_file(path: Path) -> Plan[Any]:
     try:
         data = path.read_bytes()
     except OSError as error:

@@ -10,7 +10,7 @@ from .effects import Plan
 from .errors import InvalidError, UnavailableError
 from .wire import registry_pb2 as registry
 
-_PART = 256 << 10
+_CHUNK_BYTES = 256 << 10
 # The maximum artifact size.
 _BYTES_MAX = 1 << 30
 
@@ -21,15 +21,15 @@ def upload(name: str, data: bytes) -> Plan[registry.Artifact]:
         reason = f"`{name}` has {len(data)} bytes; the file size limit is {_BYTES_MAX} bytes"
         raise InvalidError(reason, "make it smaller, for example with fewer rows")
     # A name is printable ASCII without spaces.
-    plain = "".join(letter if "!" <= letter <= "~" else "_" for letter in name)
+    safe_name = "".join(letter if "!" <= letter <= "~" else "_" for letter in name)
 
-    def parts() -> Iterator[registry.UploadArtifactRequest]:
-        for start in range(0, max(len(data), 1), _PART):
+    def chunks() -> Iterator[registry.UploadArtifactRequest]:
+        for start in range(0, max(len(data), 1), _CHUNK_BYTES):
             yield registry.UploadArtifactRequest(
-                name="" if start else plain, data=data[start : start + _PART]
+                name="" if start else safe_name, data=data[start : start + _CHUNK_BYTES]
             )
 
-    return (yield from effects.send(api.UPLOAD_ARTIFACT, parts()))
+    return (yield from effects.send(api.UPLOAD_ARTIFACT, chunks()))
 
 
 def upload_parts(name: str, data: bytes) -> Plan[list[registry.Artifact]]:
@@ -44,7 +44,7 @@ def download(artifact: registry.Artifact) -> Plan[bytes]:
     """Downloads a file and verifies its hash."""
     data = bytearray()
     request = registry.DownloadArtifactRequest(artifact=artifact)
-    yield from effects.watch(api.DOWNLOAD_ARTIFACT, request, lambda part: data.extend(part.data))
+    yield from effects.watch(api.DOWNLOAD_ARTIFACT, request, lambda chunk: data.extend(chunk.data))
     if hashlib.sha256(data).hexdigest() != artifact.sha256:
         raise UnavailableError(f"`{artifact.name}` was only partially downloaded", "fetch it again")
     return bytes(data)

@@ -11,7 +11,7 @@ import grpc.aio
 
 from . import errors, retry
 from .access import Access
-from .effects import Ask, AskEach, Pause, Plan, Recall, Send, Timeout, Watch
+from .effects import Call, CallEach, GetCache, GetTimeout, Plan, Send, Sleep, Watch
 
 T = TypeVar("T")
 
@@ -24,11 +24,11 @@ class AsyncConnection:
         self._node = 0
         self._cache: dict[str, Any] = {}
         self._is_closed = False
-        secret = retry.credentials(access)
+        credentials = retry.credentials(access)
         targets = [retry.target(endpoint) for endpoint in access.endpoints]
         self._channels = [
-            grpc.aio.secure_channel(each, secret, retry.options())
-            if secret
+            grpc.aio.secure_channel(each, credentials, retry.options())
+            if credentials
             else grpc.aio.insecure_channel(each, retry.options())
             for each in targets
         ]
@@ -58,67 +58,67 @@ class AsyncConnection:
 
     async def _perform(self, effect: object) -> Any:
         match effect:
-            case Ask():
+            case Call():
                 return await self._call(effect)
-            case AskEach():
+            case CallEach():
                 return await self._call_each(effect)
             case Watch():
                 return await self._watch(effect)
             case Send():
                 return await self._send(effect)
-            case Pause():
+            case Sleep():
                 return await asyncio.sleep(effect.seconds)
-            case Recall():
+            case GetCache():
                 return self._cache
-            case Timeout():
+            case GetTimeout():
                 return self.access.timeout
         raise TypeError(f"{effect!r} is not an effect")
 
-    async def _call(self, rpc: Ask[T]) -> T:
+    async def _call(self, rpc: Call[T]) -> T:
         attempts = retry.Attempts(self.access, self._node, rpc)
         while True:
             call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[attempts.node].unary_unary(
                 rpc.method.path
             )
             try:
-                reply = await call(rpc.request, timeout=attempts.left(), metadata=attempts.metadata)
+                reply = await call(rpc.request, timeout=attempts.remaining(), metadata=attempts.metadata)
             except grpc.aio.AioRpcError as error:
-                wait = attempts.pause(error)
-                if wait is None:
-                    raise retry.refusal(error) from None
+                delay = attempts.next_delay(error)
+                if delay is None:
+                    raise retry.convert_error(error) from None
                 self._node = attempts.node
-                await asyncio.sleep(wait)
+                await asyncio.sleep(delay)
             else:
-                return rpc.method.read(reply)
+                return rpc.method.decode(reply)
 
-    async def _call_each(self, each: AskEach[T]) -> None:
-        waiting: deque[asyncio.Task[T]] = deque()
+    async def _call_each(self, batch: CallEach[T]) -> None:
+        pending: deque[asyncio.Task[T]] = deque()
         try:
-            for rpc in each.asks:
-                if len(waiting) == each.in_flight:
-                    each.take(await waiting.popleft())
-                waiting.append(asyncio.create_task(self._call(rpc)))
+            for rpc in batch.calls:
+                if len(pending) == batch.in_flight:
+                    batch.on_response(await pending.popleft())
+                pending.append(asyncio.create_task(self._call(rpc)))
                 # Yield so that this request is sent before the next one is built.
                 await asyncio.sleep(0)
-            while waiting:
-                each.take(await waiting.popleft())
+            while pending:
+                batch.on_response(await pending.popleft())
         finally:
-            for task in waiting:
+            for task in pending:
                 task.cancel()
 
     async def _watch(self, watch: Watch[T]) -> None:
         call: grpc.aio.UnaryStreamMultiCallable[bytes, bytes] = self._channels[self._node].unary_stream(
             watch.method.path
         )
-        with retry.refusals():
-            responses = call(watch.request, timeout=retry.LONG, metadata=retry.metadata(self.access))
+        with retry.convert_errors():
+            responses = call(watch.request, timeout=retry.LONG_TIMEOUT, metadata=retry.metadata(self.access))
             async for message in responses:
-                watch.heard(watch.method.read(message))
+                watch.on_message(watch.method.decode(message))
 
     async def _send(self, send: Send[T]) -> T:
         call: grpc.aio.StreamUnaryMultiCallable[bytes, bytes] = self._channels[self._node].stream_unary(
             send.method.path
         )
-        with retry.refusals():
-            response = call(send.messages, timeout=retry.LONG, metadata=retry.metadata(self.access))
-            return send.method.read(await response)
+        with retry.convert_errors():
+            response = call(send.messages, timeout=retry.LONG_TIMEOUT, metadata=retry.metadata(self.access))
+            return send.method.decode(await response)

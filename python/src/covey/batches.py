@@ -6,15 +6,15 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from . import artifacts
-from .datasets import named_version
+from .datasets import parse_reference
 from .declared import deployment_inputs
 from .effects import Plan
 from .errors import InvalidError
 from .frame import Frame
-from .lengths import Moment, moment_micros
-from .progress import Told, told
-from .tables import Rows, parquet, table_of, typed
-from .training import ended
+from .lengths import Timestamp, timestamp_micros
+from .progress import ProgressCallback, progress_callback
+from .tables import Rows, cast_table, to_parquet, to_table
+from .training import run_job
 from .wire import training_pb2 as training
 
 
@@ -23,10 +23,10 @@ def predict_all(
     rows: Rows | None = None,
     *,
     dataset: str | None = None,
-    as_of: str | Moment | None = None,
+    as_of: str | Timestamp | None = None,
     raw: bool | None = None,
     job: str = "",
-    progress: bool | Told = True,
+    progress: bool | ProgressCallback = True,
 ) -> Plan[Frame]:
     """Scores a data frame or training set of any size with a batch job on all nodes.
 
@@ -51,17 +51,17 @@ def predict_all(
     spec = training.JobSpec(batch=batch)
     names = []
     if dataset is not None:
-        spec.dataset, spec.dataset_version = named_version(dataset)
+        spec.dataset, spec.dataset_version = parse_reference(dataset)
     else:
-        table = typed(table_of(rows), inputs.types)
+        table = cast_table(to_table(rows), inputs.types)
         names = table.column_names
-        spec.batch.file.extend((yield from artifacts.upload_parts("rows.parquet", parquet(table))))
+        spec.batch.file.extend((yield from artifacts.upload_parts("rows.parquet", to_parquet(table))))
     if isinstance(as_of, str) and (as_of in names or (dataset is not None and not as_of[:1].isdigit())):
         spec.batch.as_of_column = as_of
     elif as_of is not None:
-        spec.batch.as_of_micros = moment_micros("as_of", as_of)
-    done = yield from ended(job, spec, told(progress))
+        spec.batch.as_of_micros = timestamp_micros("as_of", as_of)
+    finished = yield from run_job(job, spec, progress_callback(progress))
     data = b""
-    for part in done.output:
+    for part in finished.output:
         data += yield from artifacts.download(part)
     return Frame(pq.read_table(pa.BufferReader(data)).replace_schema_metadata(None))

@@ -32,29 +32,29 @@ T = TypeVar("T")
 
 def _blocking(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[Client, P], T]:
     @functools.wraps(plan)
-    def subcommand(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def method(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return client._connection.run(plan(*args, **kwargs))  # noqa: SLF001 (becomes a method)
 
-    _describe(subcommand, plan)
-    return subcommand
+    _set_signature(method, plan)
+    return method
 
 
-def _awaited(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[AsyncClient, P], Awaitable[T]]:
+def _async(plan: Callable[P, Plan[T]]) -> Callable[Concatenate[AsyncClient, P], Awaitable[T]]:
     @functools.wraps(plan)
-    async def subcommand(client: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
+    async def method(client: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await client._connection.run(plan(*args, **kwargs))  # noqa: SLF001 (becomes a method)
 
-    _describe(subcommand, plan)
-    return subcommand
+    _set_signature(method, plan)
+    return method
 
 
-def _describe(subcommand: Any, plan: Callable[..., object]) -> None:
+def _set_signature(method: Any, plan: Callable[..., object]) -> None:
     """Sets a method's public signature, with the plan's result as its return type."""
     signature = inspect.signature(plan)
-    own = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
-    response = str(signature.return_annotation).removeprefix("Plan[").removesuffix("]")
-    subcommand.__signature__ = signature.replace(
-        parameters=[own, *signature.parameters.values()], return_annotation=response
+    self_parameter = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
+    return_type = str(signature.return_annotation).removeprefix("Plan[").removesuffix("]")
+    method.__signature__ = signature.replace(
+        parameters=[self_parameter, *signature.parameters.values()], return_annotation=return_type
     )
 
 
@@ -68,7 +68,7 @@ class Client:
 
     apply = _blocking(applying.apply)
     push = _blocking(store.push)
-    features = _blocking(store.features_of)
+    features = _blocking(store.read_features)
     nearest = _blocking(store.nearest)
     dataset = _blocking(datasets.dataset)
     train = _blocking(training.train)
@@ -103,18 +103,18 @@ class AsyncClient:
     def __init__(self, access: Access) -> None:
         self._connection = AsyncConnection(access)
 
-    apply = _awaited(applying.apply)
-    push = _awaited(store.push)
-    features = _awaited(store.features_of)
-    nearest = _awaited(store.nearest)
-    dataset = _awaited(datasets.dataset)
-    train = _awaited(training.train)
-    log_model = _awaited(models.log_model)
-    report = _awaited(reports.report)
-    predict = _awaited(serving.predict)
-    predict_all = _awaited(batches.predict_all)
-    label = _awaited(monitoring.label)
-    drift = _awaited(monitoring.drift)
+    apply = _async(applying.apply)
+    push = _async(store.push)
+    features = _async(store.read_features)
+    nearest = _async(store.nearest)
+    dataset = _async(datasets.dataset)
+    train = _async(training.train)
+    log_model = _async(models.log_model)
+    report = _async(reports.report)
+    predict = _async(serving.predict)
+    predict_all = _async(batches.predict_all)
+    label = _async(monitoring.label)
+    drift = _async(monitoring.drift)
 
     async def close(self) -> None:
         """Closes the connections."""
@@ -132,10 +132,10 @@ class AsyncClient:
         return f"AsyncClient({', '.join(self._connection.access.endpoints)})"
 
 
-def greet(access_: Access) -> Plan[None]:
+def check_connection(access_: Access) -> Plan[None]:
     """Checks that a node is reachable and accepts the caller's credentials."""
     try:
-        yield from effects.ask(api.WHO_AM_I, access.WhoAmIRequest(), is_first=True)
+        yield from effects.call(api.WHO_AM_I, access.WhoAmIRequest(), is_first=True)
     except UnsupportedError:
         # The node runs an older release that has no authentication.
         return

@@ -9,15 +9,15 @@ from .wire import common_pb2 as common
 TIMESTAMP = pa.timestamp("us", "UTC")
 
 
-def message(table: pa.Table) -> common.Table:
-    """The table for a request, whose answer then has its tables as Arrow, too."""
+def encode(table: pa.Table) -> common.Table:
+    """Encodes a request table as Arrow, so that the response uses Arrow too."""
     stream = pa.BufferOutputStream()
     with pa.ipc.new_stream(stream, table.schema.remove_metadata()) as writer:
         writer.write_table(table.combine_chunks())
     return common.Table(arrow=stream.getvalue().to_pybytes())
 
 
-def read(table: common.Table) -> pa.Table:
-    """The table of an answer; without columns if the answer has none."""
+def decode(table: common.Table) -> pa.Table:
+    """Decodes a response table. An absent table has no columns."""
     stream = table.arrow
     return pa.ipc.open_stream(stream).read_all() if stream else pa.table({})

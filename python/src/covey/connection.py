@@ -12,7 +12,7 @@ import grpc
 
 from . import errors, retry
 from .access import Access
-from .effects import Ask, AskEach, Pause, Plan, Recall, Send, Timeout, Watch
+from .effects import Call, CallEach, GetCache, GetTimeout, Plan, Send, Sleep, Watch
 
 T = TypeVar("T")
 
@@ -25,11 +25,11 @@ class Connection:
         self._node = 0
         self._cache: dict[str, Any] = {}
         self._is_closed = False
-        secret = retry.credentials(access)
+        credentials = retry.credentials(access)
         targets = [retry.target(endpoint) for endpoint in access.endpoints]
         self._channels = [
-            grpc.secure_channel(each, secret, retry.options())
-            if secret
+            grpc.secure_channel(each, credentials, retry.options())
+            if credentials
             else grpc.insecure_channel(each, retry.options())
             for each in targets
         ]
@@ -59,73 +59,75 @@ class Connection:
 
     def _perform(self, effect: object) -> Any:
         match effect:
-            case Ask():
+            case Call():
                 return self._call(effect)
-            case AskEach():
+            case CallEach():
                 return self._call_each(effect)
             case Watch():
                 return self._watch(effect)
             case Send():
                 return self._send(effect)
-            case Pause():
+            case Sleep():
                 return time.sleep(effect.seconds)
-            case Recall():
+            case GetCache():
                 return self._cache
-            case Timeout():
+            case GetTimeout():
                 return self.access.timeout
         raise TypeError(f"{effect!r} is not an effect")
 
-    def _call(self, rpc: Ask[T]) -> T:
+    def _call(self, rpc: Call[T]) -> T:
         attempts = retry.Attempts(self.access, self._node, rpc)
         while True:
             call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = self._channels[attempts.node].unary_unary(
                 rpc.method.path
             )
             try:
-                reply = call(rpc.request, timeout=attempts.left(), metadata=attempts.metadata)
+                reply = call(rpc.request, timeout=attempts.remaining(), metadata=attempts.metadata)
             except grpc.RpcError as error:
-                wait = attempts.pause(error)
-                if wait is None:
-                    raise retry.refusal(error) from None
+                delay = attempts.next_delay(error)
+                if delay is None:
+                    raise retry.convert_error(error) from None
                 self._node = attempts.node
-                time.sleep(wait)
+                time.sleep(delay)
             else:
-                return rpc.method.read(reply)
+                return rpc.method.decode(reply)
 
-    def _call_each(self, each: AskEach[T]) -> None:
-        rpcs = iter(each.asks)
+    def _call_each(self, batch: CallEach[T]) -> None:
+        rpcs = iter(batch.calls)
         first = list(islice(rpcs, 2))
         if len(first) < 2:
             # One request needs no thread of its own.
             for rpc in first:
-                each.take(self._call(rpc))
+                batch.on_response(self._call(rpc))
             return
-        waiting: deque[Future[T]] = deque()
-        with ThreadPoolExecutor(each.in_flight) as threads:
+        pending: deque[Future[T]] = deque()
+        with ThreadPoolExecutor(batch.in_flight) as threads:
             try:
                 for rpc in chain(first, rpcs):
-                    if len(waiting) == each.in_flight:
-                        each.take(waiting.popleft().result())
-                    waiting.append(threads.submit(self._call, rpc))
-                while waiting:
-                    each.take(waiting.popleft().result())
+                    if len(pending) == batch.in_flight:
+                        batch.on_response(pending.popleft().result())
+                    pending.append(threads.submit(self._call, rpc))
+                while pending:
+                    batch.on_response(pending.popleft().result())
             finally:
-                for future in waiting:
+                for future in pending:
                     future.cancel()
 
     def _watch(self, watch: Watch[T]) -> None:
         call: grpc.UnaryStreamMultiCallable[bytes, bytes] = self._channels[self._node].unary_stream(
             watch.method.path
         )
-        with retry.refusals():
-            for message in call(watch.request, timeout=retry.LONG, metadata=retry.metadata(self.access)):
-                watch.heard(watch.method.read(message))
+        with retry.convert_errors():
+            for message in call(
+                watch.request, timeout=retry.LONG_TIMEOUT, metadata=retry.metadata(self.access)
+            ):
+                watch.on_message(watch.method.decode(message))
 
     def _send(self, send: Send[T]) -> T:
         call: grpc.StreamUnaryMultiCallable[bytes, bytes] = self._channels[self._node].stream_unary(
             send.method.path
         )
-        with retry.refusals():
-            return send.method.read(
-                call(send.messages, timeout=retry.LONG, metadata=retry.metadata(self.access))
+        with retry.convert_errors():
+            return send.method.decode(
+                call(send.messages, timeout=retry.LONG_TIMEOUT, metadata=retry.metadata(self.access))
             )

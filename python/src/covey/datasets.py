@@ -9,9 +9,9 @@ import pyarrow.parquet as pq
 
 from . import api, artifacts, effects
 from .effects import Plan
-from .errors import InvalidError, NotFoundError, PermissionDeniedError, UnavailableError, remark
+from .errors import InvalidError, NotFoundError, PermissionDeniedError, UnavailableError, warn
 from .frame import Frame
-from .progress import Told, over
+from .progress import ProgressCallback, clear_progress
 from .wire import features_pb2 as features
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -34,7 +34,7 @@ class TrainingSet(Frame):
         return f"[{len(self)} rows, {self.name} version {self.version}]"
 
 
-def named_version(dataset: str) -> tuple[str, int]:
+def parse_reference(dataset: str) -> tuple[str, int]:
     """Parses NAME@VERSION. An omitted version is 0, which means the newest."""
     name, _, version = dataset.partition("@")
     if not name or (version and not version.isdigit()):
@@ -71,29 +71,29 @@ def dataset(name: str, version: int | None = None) -> Plan[TrainingSet]:
 
 def versions(name: str) -> Plan[list[features.DatasetManifest]]:
     """Returns the manifests of a training set's versions."""
-    reply = yield from effects.ask(api.LIST_DATASETS, features.ListDatasetsRequest(name=name))
+    reply = yield from effects.call(api.LIST_DATASETS, features.ListDatasetsRequest(name=name))
     return [manifest for manifest in reply.datasets if manifest.spec.name == name]
 
 
-def build(spec: features.DatasetSpec, tell: Told) -> Plan[int]:
+def build(spec: features.DatasetSpec, on_progress: ProgressCallback) -> Plan[int]:
     """Builds a new version unless one with the same spec exists, and returns the version number."""
-    known = yield from versions(spec.name)
-    same = [manifest.version for manifest in known if manifest.spec == spec]
-    if same:
-        return max(same)
+    manifests = yield from versions(spec.name)
+    matching = [manifest.version for manifest in manifests if manifest.spec == spec]
+    if matching:
+        return max(matching)
     built: list[features.BuildDatasetProgress] = []
 
     def on_update(progress: features.BuildDatasetProgress) -> None:
-        tell(f"building dataset {spec.name}", progress.rows_done, progress.rows_total)
+        on_progress(f"building dataset {spec.name}", progress.rows_done, progress.rows_total)
         if progress.HasField("manifest"):
             built.append(progress)
 
     try:
         yield from effects.watch(api.BUILD_DATASET, features.BuildDatasetRequest(spec=spec), on_update)
     finally:
-        over(tell)
+        clear_progress(on_progress)
     if not built:
         raise UnavailableError(f"the build of dataset `{spec.name}` ended without a result", "build it again")
     for warning in built[-1].warnings:
-        remark(warning)
+        warn(warning)
     return built[-1].manifest.version

@@ -44,21 +44,21 @@ class Inputs:
     # Whether the columns are raw model inputs, because the model has no feature service.
     raw: bool = False
 
-    def of(self, table: pa.Table) -> pa.Table:
+    def select(self, table: pa.Table) -> pa.Table:
         """Selects the expected columns of the table, or all columns if none match."""
         requested = [name for name in table.column_names if name in self.types]
         return table.select(requested) if requested else table
 
 
-def view_columns(name: str, given: Iterable[str]) -> Plan[dict[str, pa.DataType]]:
+def view_columns(name: str, provided: Iterable[str]) -> Plan[dict[str, pa.DataType]]:
     """Returns the columns that a view accepts; empty if its schema is unavailable."""
-    cache = yield from effects.recall()
-    known = cache.get(f"view {name}")
+    cache = yield from effects.get_cache()
+    cached = cache.get(f"view {name}")
     # An unknown column may have been added since the schema was cached.
-    if isinstance(known, Inputs) and known.types.keys() >= set(given):
-        return known.types
+    if isinstance(cached, Inputs) and cached.types.keys() >= set(provided):
+        return cached.types
     try:
-        catalog = yield from effects.ask(api.GET_CATALOG, features.GetCatalogRequest())
+        catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
     except PermissionDeniedError:
         return {}
     view = next((each.definition for each in catalog.views if each.definition.name == name), None)
@@ -68,7 +68,7 @@ def view_columns(name: str, given: Iterable[str]) -> Plan[dict[str, pa.DataType]
             f"view `{name}` does not exist; known: {known_names}", "declare it with `Client.apply`"
         )
     types = _key_types(catalog, {view.entity})
-    types |= {column.name: _arrow(column) for column in view.columns}
+    types |= {column.name: _arrow_type(column) for column in view.columns}
     types |= {EVENT_TIME: TIMESTAMP, CREATED_TIME: TIMESTAMP}
     if view.event_key:
         types[DELETED] = pa.bool_()
@@ -78,12 +78,12 @@ def view_columns(name: str, given: Iterable[str]) -> Plan[dict[str, pa.DataType]
 
 def service_inputs(name: str) -> Plan[Inputs]:
     """Returns a feature service's inputs: its views' join keys and its request features."""
-    cache = yield from effects.recall()
-    known = cache.get(f"service {name}")
-    if isinstance(known, Inputs):
-        return known
+    cache = yield from effects.get_cache()
+    cached = cache.get(f"service {name}")
+    if isinstance(cached, Inputs):
+        return cached
     try:
-        catalog = yield from effects.ask(api.GET_CATALOG, features.GetCatalogRequest())
+        catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
     except PermissionDeniedError:
         inputs = Inputs()
     else:
@@ -95,7 +95,7 @@ def service_inputs(name: str) -> Plan[Inputs]:
 
 
 def _service_types(catalog: features.Catalog, name: str) -> dict[str, pa.DataType]:
-    service = next((known for known in catalog.services if known.name == name), None)
+    service = next((each for each in catalog.services if each.name == name), None)
     if service is None:
         return {}
     entities = {view.definition.name: view.definition.entity for view in catalog.views}
@@ -107,7 +107,7 @@ def _service_types(catalog: features.Catalog, name: str) -> dict[str, pa.DataTyp
     return types | {feature.name: _ARROW[feature.data_type] for feature in service.request}
 
 
-def _arrow(column: features.Column) -> pa.DataType:
+def _arrow_type(column: features.Column) -> pa.DataType:
     """Returns the Arrow input type of a column."""
     if column.data_type == _VECTOR:
         return pa.list_(pa.float32(), column.dimension)
@@ -122,10 +122,10 @@ def _key_types(catalog: features.Catalog, entities: set[str]) -> dict[str, pa.Da
 
 def deployment_inputs(name: str) -> Plan[Inputs]:
     """Returns a deployment's input columns."""
-    cache = yield from effects.recall()
-    known = cache.get(f"deployment {name}")
-    if isinstance(known, Inputs):
-        return known
+    cache = yield from effects.get_cache()
+    cached = cache.get(f"deployment {name}")
+    if isinstance(cached, Inputs):
+        return cached
     try:
         inputs = yield from _deployment_inputs(name)
     except (PermissionDeniedError, NotFoundError):
@@ -136,7 +136,7 @@ def deployment_inputs(name: str) -> Plan[Inputs]:
 
 
 def _deployment_inputs(name: str) -> Plan[Inputs]:
-    reply = yield from effects.ask(api.LIST_DEPLOYMENTS, serving.ListDeploymentsRequest(name=name))
+    reply = yield from effects.call(api.LIST_DEPLOYMENTS, serving.ListDeploymentsRequest(name=name))
     if not reply.deployments:
         return Inputs()
     spec = reply.deployments[0].spec
@@ -144,7 +144,7 @@ def _deployment_inputs(name: str) -> Plan[Inputs]:
         return (yield from service_inputs(spec.ensemble.service))
     selector = {"alias": spec.alias} if spec.HasField("alias") else {"number": spec.version}
     request = registry.GetVersionRequest(model=spec.model, **selector)
-    version = yield from effects.ask(api.GET_VERSION, request)
+    version = yield from effects.call(api.GET_VERSION, request)
     if version.spec.service:
         return (yield from service_inputs(version.spec.service))
     if spec.HasField("ensemble"):
@@ -154,12 +154,12 @@ def _deployment_inputs(name: str) -> Plan[Inputs]:
 
 
 def _signature_types(signature: Iterable[registry.SignatureField]) -> dict[str, pa.DataType]:
-    is_text = registry.FEATURE_KIND_CATEGORICAL
-    return {each.name: pa.string() if each.kind == is_text else pa.float64() for each in signature}
+    categorical = registry.FEATURE_KIND_CATEGORICAL
+    return {each.name: pa.string() if each.kind == categorical else pa.float64() for each in signature}
 
 
-def forget() -> Plan[None]:
+def invalidate_schemas() -> Plan[None]:
     """Invalidates cached schemas after definitions may have changed."""
-    cache = yield from effects.recall()
-    for name in [name for name, known in cache.items() if isinstance(known, Inputs)]:
+    cache = yield from effects.get_cache()
+    for name in [name for name, cached in cache.items() if isinstance(cached, Inputs)]:
         del cache[name]

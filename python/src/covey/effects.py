@@ -28,7 +28,7 @@ class Method(Generic[R]):
     """An RPC and its response decoder."""
 
     path: str
-    read: Callable[[bytes], R]
+    decode: Callable[[bytes], R]
 
 
 def method(name: str, reply: type[M]) -> Method[M]:
@@ -37,34 +37,34 @@ def method(name: str, reply: type[M]) -> Method[M]:
 
 
 @dataclass(frozen=True)
-class Ask(Generic[R]):
+class Call(Generic[R]):
     """Sends a request and waits for the response, failing over to other nodes with the same request ID."""
 
     method: Method[R]
     request: bytes
-    # Whether it may take hours.
+    # Whether the call uses the long timeout.
     is_long: bool = False
     # Whether this is the client's first request, for which unreachable nodes are tried only once.
     is_first: bool = False
 
 
 @dataclass(frozen=True)
-class AskEach(Generic[R]):
-    """Sends requests with bounded concurrency and passes the responses to `take` in order."""
+class CallEach(Generic[R]):
+    """Sends requests with bounded concurrency and passes the responses to `on_response` in order."""
 
-    asks: Iterable[Ask[R]]
-    take: Callable[[R], None]
+    calls: Iterable[Call[R]]
+    on_response: Callable[[R], None]
     # The maximum number of in-flight requests.
     in_flight: int
 
 
 @dataclass(frozen=True)
 class Watch(Generic[R]):
-    """Sends a request and passes each message of the response stream to `heard`."""
+    """Sends a request and passes each message of the response stream to `on_message`."""
 
     method: Method[R]
     request: bytes
-    heard: Callable[[R], None]
+    on_message: Callable[[R], None]
 
 
 @dataclass(frozen=True)
@@ -76,67 +76,67 @@ class Send(Generic[R]):
 
 
 @dataclass(frozen=True)
-class Pause:
+class Sleep:
     """Waits for some seconds."""
 
     seconds: float
 
 
 @dataclass(frozen=True)
-class Recall:
+class GetCache:
     """Returns the state that the client keeps between operations."""
 
 
 @dataclass(frozen=True)
-class Timeout:
+class GetTimeout:
     """Returns the client's timeout in seconds."""
 
 
-def ask(method: Method[R], request: Message, *, is_long: bool = False, is_first: bool = False) -> Plan[R]:
+def call(method: Method[R], request: Message, *, is_long: bool = False, is_first: bool = False) -> Plan[R]:
     """Sends one request and returns the response."""
-    response: R = yield Ask(method, encoded(request), is_long, is_first)
+    response: R = yield Call(method, serialize(request), is_long, is_first)
     return response
 
 
-def ask_each(
+def call_each(
     method: Method[R],
     requests: Iterable[Message],
-    take: Callable[[R], None],
+    on_response: Callable[[R], None],
     *,
     in_flight: int = IN_FLIGHT,
 ) -> Plan[None]:
-    """Sends many requests and passes the responses to `take` in order."""
-    yield AskEach((Ask(method, encoded(request)) for request in requests), take, in_flight)
+    """Sends many requests and passes the responses to `on_response` in order."""
+    yield CallEach((Call(method, serialize(request)) for request in requests), on_response, in_flight)
 
 
-def watch(method: Method[R], request: Message, heard: Callable[[R], None]) -> Plan[None]:
-    """Sends a request and passes each message of the response stream to `heard`."""
-    yield Watch(method, encoded(request), heard)
+def watch(method: Method[R], request: Message, on_message: Callable[[R], None]) -> Plan[None]:
+    """Sends a request and passes each message of the response stream to `on_message`."""
+    yield Watch(method, serialize(request), on_message)
 
 
 def send(method: Method[R], messages: Iterator[Message]) -> Plan[R]:
     """Sends a stream of messages and returns the response."""
-    response: R = yield Send(method, (encoded(message) for message in messages))
+    response: R = yield Send(method, (serialize(message) for message in messages))
     return response
 
 
-def pause(seconds: float) -> Plan[None]:
+def sleep(seconds: float) -> Plan[None]:
     """Waits."""
-    yield Pause(seconds)
+    yield Sleep(seconds)
 
 
-def recall() -> Plan[dict[str, Any]]:
+def get_cache() -> Plan[dict[str, Any]]:
     """Returns the state that the client keeps between operations."""
-    cache: dict[str, Any] = yield Recall()
+    cache: dict[str, Any] = yield GetCache()
     return cache
 
 
 def timeout() -> Plan[float]:
     """Returns the client's timeout in seconds."""
-    seconds: float = yield Timeout()
+    seconds: float = yield GetTimeout()
     return seconds
 
 
-def encoded(message: Message) -> bytes:
+def serialize(message: Message) -> bytes:
     """Serializes a message."""
     return message.SerializeToString()

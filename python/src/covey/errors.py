@@ -65,7 +65,7 @@ class UnsupportedError(Error):
 
 
 _NOT_FOUND_HINT = "check the name, for example with `covey status` or the `list` subcommand"
-_KINDS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
+_ERRORS_BY_STATUS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
     grpc.StatusCode.INVALID_ARGUMENT: (InvalidError, "nothing has changed; correct the value and retry"),
     grpc.StatusCode.OUT_OF_RANGE: (InvalidError, "nothing has changed; correct the value and retry"),
     grpc.StatusCode.NOT_FOUND: (NotFoundError, _NOT_FOUND_HINT),
@@ -96,7 +96,7 @@ _KINDS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
 }
 
 
-def remark(text: str) -> None:
+def warn(text: str) -> None:
     """Emits a warning attributed to the caller of this package."""
     level, frame = 1, inspect.currentframe()
     while frame and frame.f_globals.get("__name__", "").startswith("covey."):
@@ -104,7 +104,7 @@ def remark(text: str) -> None:
     warnings.warn(text, stacklevel=level)
 
 
-def of_status(status: grpc.StatusCode, details: str, code: str) -> Error:
+def from_status(status: grpc.StatusCode, details: str, code: str) -> Error:
     """The exception for a gRPC status."""
-    kind, next_step = _KINDS.get(status, (Error, "see the node's log for details"))
-    return kind(details or status.name.lower().replace("_", " "), next_step, code)
+    error_type, next_step = _ERRORS_BY_STATUS.get(status, (Error, "see the node's log for details"))
+    return error_type(details or status.name.lower().replace("_", " "), next_step, code)

@@ -68,7 +68,7 @@ class Frame:
     def _lines(self) -> list[str]:
         """The first rows, in columns of equal width."""
         rows = self.arrow.slice(0, _PREVIEW_ROWS).to_pylist()
-        preview = [self.columns, *([_text(value) for value in row.values()] for row in rows)]
+        preview = [self.columns, *([_format_cell(value) for value in row.values()] for row in rows)]
         if not self.columns:
             return []
         widths = [max(map(len, cells)) for cells in zip(*preview, strict=True)]
@@ -78,13 +78,13 @@ class Frame:
         return [*lines, "..."] if len(self) > _PREVIEW_ROWS else lines
 
 
-def _text(value: object) -> str:
+def _format_cell(value: object) -> str:
     if value is None:
         return "-"
     return f"{value:.6g}" if isinstance(value, float) else str(value)
 
 
-def joined(parts: list[pa.Table]) -> pa.Table:
+def concat(parts: list[pa.Table]) -> pa.Table:
     """Concatenates response tables. A column without values in one takes its type from the others."""
     if len(parts) < 2:
         return parts[0] if parts else pa.table({})

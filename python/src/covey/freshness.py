@@ -9,7 +9,7 @@ from typing import Any, Literal, TypeAlias
 from . import effects
 from .effects import Plan
 from .errors import InvalidError
-from .lengths import micros_of
+from .lengths import duration_micros
 from .wire import common_pb2 as common
 
 # `"local"` reads the responding node's state. `"linearizable"` sees every previously acknowledged write. A
@@ -21,31 +21,31 @@ _POSITIONS = "positions"
 _UNKNOWN = 2**64 - 1
 
 
-def consistency(wanted: Consistency) -> Plan[common.Consistency]:
+def consistency(requested: Consistency) -> Plan[common.Consistency]:
     """Converts a consistency level to its protobuf message."""
-    if wanted is None:
-        cache = yield from effects.recall()
-        wanted = cache.get(_POSITIONS) or "local"
-    if isinstance(wanted, Mapping):
-        positions = [common.LogPosition(group=group, index=index) for group, index in wanted.items()]
+    if requested is None:
+        cache = yield from effects.get_cache()
+        requested = cache.get(_POSITIONS) or "local"
+    if isinstance(requested, Mapping):
+        positions = [common.LogPosition(group=group, index=index) for group, index in requested.items()]
         return common.Consistency(at_least=common.Consistency.AtLeast(positions=positions))
-    if wanted == "local":
+    if requested == "local":
         return common.Consistency(local=common.Consistency.Local())
-    if wanted == "linearizable":
+    if requested == "linearizable":
         return common.Consistency(linearizable=common.Consistency.Linearizable())
-    if not isinstance(wanted, (str, timedelta)):
+    if not isinstance(requested, (str, timedelta)):
         raise InvalidError(
-            f"`{wanted}` is not a consistency level", "use local, linearizable, a duration or positions"
+            f"`{requested}` is not a consistency level", "use local, linearizable, a duration or positions"
         )
-    return common.Consistency(bounded_ms=micros_of("consistency", wanted) // 1_000)
+    return common.Consistency(bounded_ms=duration_micros("consistency", requested) // 1_000)
 
 
-def has_written(positions: Mapping[int, int]) -> Plan[None]:
+def record_writes(positions: Mapping[int, int]) -> Plan[None]:
     """Records the log positions of this client's writes."""
-    cache: dict[str, Any] = yield from effects.recall()
-    known = cache.setdefault(_POSITIONS, {})
+    cache: dict[str, Any] = yield from effects.get_cache()
+    recorded = cache.setdefault(_POSITIONS, {})
     for group, index in positions.items():
-        known[group] = max(index, known.get(group, 0))
+        recorded[group] = max(index, recorded.get(group, 0))
 
 
 def by_group(positions: Iterable[common.LogPosition]) -> dict[int, int]:

@@ -23,27 +23,27 @@ COPY_OF = "covey.copy_of"
 COMPLETE = "covey.copy_is_complete"
 _PARENT = "mlflow.parentRunId"
 # Batch size limits per request.
-_POINTS, _TEXTS = 1_000, 100
+_METRICS_MAX, _PARAMS_OR_TAGS_MAX = 1_000, 100
 
 
 def main() -> int:
-    """Reads the command line and copies."""
-    options = argparse.ArgumentParser(
+    """Parses the arguments and runs the copy."""
+    parser = argparse.ArgumentParser(
         prog="python -m covey.from_mlflow",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    options.add_argument("source", help="the source MLflow server, such as http://old:5000")
-    options.add_argument("target", help="any Covey node, such as http://node:7400")
-    chosen = options.parse_args()
-    copying = Copying(mlflow.MlflowClient(chosen.source), mlflow.MlflowClient(chosen.target))
-    copying.experiments()
-    copying.models()
-    sys.stderr.write(f"copied {copying.runs} runs and {copying.versions} versions of models\n")
+    parser.add_argument("source", help="the source MLflow server, such as http://old:5000")
+    parser.add_argument("target", help="any Covey node, such as http://node:7400")
+    args = parser.parse_args()
+    copier = Copier(mlflow.MlflowClient(args.source), mlflow.MlflowClient(args.target))
+    copier.experiments()
+    copier.models()
+    sys.stderr.write(f"copied {copier.runs} runs and {copier.versions} versions of models\n")
     return 0
 
 
-class Copying:
+class Copier:
     """Copies from one server to another."""
 
     def __init__(self, source: mlflow.MlflowClient, target: mlflow.MlflowClient) -> None:
@@ -55,19 +55,19 @@ class Copying:
 
     def experiments(self) -> None:
         """Copies all experiments with their runs."""
-        for experiment in _all(self._source.search_experiments):
+        for experiment in _paginate(self._source.search_experiments):
             existing = self._target.get_experiment_by_name(experiment.name)
             if existing is None:
                 created = self._target.create_experiment(experiment.name, tags=experiment.tags)
                 existing = self._target.get_experiment(created)
-            self._take_stock(existing.experiment_id)
+            self._scan_copies(existing.experiment_id)
             # Parent runs start before their children.
-            found = _runs(self._source, experiment.experiment_id, order_by=["attributes.start_time ASC"])
-            for run in found:
+            results = _runs(self._source, experiment.experiment_id, order_by=["attributes.start_time ASC"])
+            for run in results:
                 if run.info.run_id not in self._copies:
-                    self._run(run, existing.experiment_id)
+                    self._copy_run(run, existing.experiment_id)
 
-    def _take_stock(self, experiment: str) -> None:
+    def _scan_copies(self, experiment: str) -> None:
         """Records previously copied runs and deletes incomplete copies."""
         for run in list(_runs(self._target, experiment, filter_string=f"tags.`{COPY_OF}` LIKE '%'")):
             if COMPLETE in run.data.tags:
@@ -75,52 +75,54 @@ class Copying:
             else:
                 self._target.delete_run(run.info.run_id)
 
-    def _run(self, run: Any, experiment: str) -> None:
+    def _copy_run(self, run: Any, experiment: str) -> None:
         info, tags = run.info, run.data.tags | {COPY_OF: run.info.run_id}
         if tags.get(_PARENT) in self._copies:
             tags[_PARENT] = self._copies[tags[_PARENT]].run_id
         copy = self._target.create_run(experiment, start_time=info.start_time, run_name=info.run_name)
-        to = copy.info.run_id
+        copy_id = copy.info.run_id
         params = [Param(name, text) for name, text in run.data.params.items()]
-        for some in _parts(params, _TEXTS):
-            self._target.log_batch(to, params=some)
-        for some in _parts([RunTag(name, text) for name, text in tags.items()], _TEXTS):
-            self._target.log_batch(to, tags=some)
+        for batch in _batches(params, _PARAMS_OR_TAGS_MAX):
+            self._target.log_batch(copy_id, params=batch)
+        for batch in _batches([RunTag(name, text) for name, text in tags.items()], _PARAMS_OR_TAGS_MAX):
+            self._target.log_batch(copy_id, tags=batch)
         for metric in run.data.metrics:
-            for points in _parts(self._source.get_metric_history(info.run_id, metric), _POINTS):
-                self._target.log_batch(to, metrics=points)
+            for points in _batches(self._source.get_metric_history(info.run_id, metric), _METRICS_MAX):
+                self._target.log_batch(copy_id, metrics=points)
         if run.inputs and run.inputs.dataset_inputs:
-            self._target.log_inputs(to, run.inputs.dataset_inputs)
+            self._target.log_inputs(copy_id, run.inputs.dataset_inputs)
         if self._source.list_artifacts(info.run_id):
             with tempfile.TemporaryDirectory() as directory:
-                self._target.log_artifacts(to, self._source.download_artifacts(info.run_id, "", directory))
+                self._target.log_artifacts(
+                    copy_id, self._source.download_artifacts(info.run_id, "", directory)
+                )
         if info.end_time:
-            self._target.set_terminated(to, info.status, info.end_time)
-        self._target.set_tag(to, COMPLETE, "true")
+            self._target.set_terminated(copy_id, info.status, info.end_time)
+        self._target.set_tag(copy_id, COMPLETE, "true")
         self._copies[info.run_id] = copy.info
         self.runs += 1
 
     def models(self) -> None:
         """Copies all registered models with their versions and aliases."""
-        for model in _all(self._source.search_registered_models):
+        for model in _paginate(self._source.search_registered_models):
             try:
                 self._target.create_registered_model(model.name, model.tags, model.description)
             except MlflowException as error:
                 if error.error_code != "RESOURCE_ALREADY_EXISTS":
                     raise
-            known = _versions(self._target, model.name)
-            numbers = {version.tags.get(COPY_OF): version.version for version in known}
+            existing = _versions(self._target, model.name)
+            numbers = {version.tags.get(COPY_OF): version.version for version in existing}
             for version in _versions(self._source, model.name):
                 if str(version.version) not in numbers:
-                    numbers[str(version.version)] = self._version(version)
+                    numbers[str(version.version)] = self._copy_version(version)
             for alias, number in model.aliases.items():
                 self._target.set_registered_model_alias(model.name, alias, numbers[str(number)])
 
-    def _version(self, version: Any) -> str:
+    def _copy_version(self, version: Any) -> str:
         run = self._copies.get(version.run_id)
         _, is_in_run, path = version.source.rpartition(f"/{version.run_id}/artifacts/")
         if run is None or not is_in_run:
-            run, path = self._files(version, run), f"{version.name}/{version.version}"
+            run, path = self._copy_files(version, run), f"{version.name}/{version.version}"
         created = self._target.create_model_version(
             version.name,
             f"{run.artifact_uri}/{path}",
@@ -133,7 +135,7 @@ class Copying:
         self.versions += 1
         return str(created.version)
 
-    def _files(self, version: Any, run: Any) -> Any:
+    def _copy_files(self, version: Any, run: Any) -> Any:
         """Copies a version's files that belong to no run into the given run or a new one."""
         if run is None:
             name = f"{version.name} {version.version}"
@@ -148,7 +150,7 @@ class Copying:
         return run
 
 
-def _all(search: Callable[..., Any], **kwargs: Any) -> Iterator[Any]:
+def _paginate(search: Callable[..., Any], **kwargs: Any) -> Iterator[Any]:
     """Yields the results of a paginated search."""
     token = None
     while True:
@@ -160,16 +162,16 @@ def _all(search: Callable[..., Any], **kwargs: Any) -> Iterator[Any]:
 
 
 def _runs(client: mlflow.MlflowClient, experiment: str, **kwargs: Any) -> Iterator[Any]:
-    return _all(client.search_runs, experiment_ids=[experiment], **kwargs)
+    return _paginate(client.search_runs, experiment_ids=[experiment], **kwargs)
 
 
 def _versions(client: mlflow.MlflowClient, model: str) -> list[Any]:
     """The versions of a model, the oldest first."""
-    found = _all(client.search_model_versions, filter_string=f"name = '{model}'")
-    return sorted(found, key=lambda version: int(version.version))
+    results = _paginate(client.search_model_versions, filter_string=f"name = '{model}'")
+    return sorted(results, key=lambda version: int(version.version))
 
 
-def _parts(values: Any, size: int) -> Iterator[Any]:
+def _batches(values: Any, size: int) -> Iterator[Any]:
     return (values[start : start + size] for start in range(0, len(values), size))
 
 

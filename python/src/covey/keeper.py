@@ -22,7 +22,7 @@ def main() -> int:
     """Runs the command and returns its exit code."""
     node = subprocess.Popen(sys.argv[1:], stdin=subprocess.DEVNULL)  # noqa: S603 (own binary)
 
-    def wait_for_the_end() -> None:
+    def stop_on_parent_exit() -> None:
         while os.read(0, 1024):
             pass
         node.terminate()
@@ -32,7 +32,7 @@ def main() -> int:
             node.kill()
 
     signal.signal(signal.SIGTERM, lambda *_: node.terminate())
-    threading.Thread(target=wait_for_the_end, daemon=True).start()
+    threading.Thread(target=stop_on_parent_exit, daemon=True).start()
     return node.wait()
 
 

@@ -13,7 +13,7 @@ import pyarrow as pa
 from . import api, artifacts, effects
 from .effects import Plan
 from .errors import Error, InvalidError
-from .tables import Rows, parquet, table_of, typed
+from .tables import Rows, cast_table, to_parquet, to_table
 from .wire import registry_pb2 as registry
 
 
@@ -28,7 +28,7 @@ class Logged:
 
 
 @dataclass(frozen=True)
-class _Saved:
+class _SerializedModel:
     """A model serialized by its own library."""
 
     file: str
@@ -56,13 +56,13 @@ def log_model(
         example: Example inputs, such as the training set. Used as the drift reference and to infer
             scikit-learn input types.
     """
-    rows = None if example is None else table_of(example)
-    saved = _saved(model, rows, list(inputs))
+    rows = None if example is None else to_table(example)
+    saved = _serialize(model, rows, list(inputs))
     reference = None
     if rows is not None:
-        known = [each for each in saved.inputs if each in rows.column_names]
+        available = [each for each in saved.inputs if each in rows.column_names]
         reference = yield from artifacts.upload(
-            "reference.parquet", parquet(typed(rows.select(known) if known else rows))
+            "reference.parquet", to_parquet(cast_table(rows.select(available) if available else rows))
         )
     file = yield from artifacts.upload(saved.file, saved.data)
     return (yield from register(name, file, service, saved.inputs, reference, alias))
@@ -80,11 +80,11 @@ def register(
     request = registry.ImportModelRequest(
         model=name, file=file, service=service or "", inputs=inputs, reference=reference, alias=alias or ""
     )
-    version = yield from effects.ask(api.IMPORT_MODEL, request, is_long=True)
+    version = yield from effects.call(api.IMPORT_MODEL, request, is_long=True)
     return Logged(version.model, version.number, [field.name for field in version.spec.signature])
 
 
-def _saved(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Saved:
+def _serialize(model: Any, rows: pa.Table | None, inputs: list[str]) -> _SerializedModel:
     """Serializes a model in its library's format, detecting the library from the model's classes."""
     libraries = {kind.__module__.partition(".")[0] for kind in type(model).__mro__}
     for library, save in _SAVERS.items():
@@ -103,24 +103,26 @@ def _saved(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Saved:
     raise InvalidError(f"unsupported model type {type(model).__module__}.{type(model).__name__}", next_step)
 
 
-def _save_xgboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _Saved:
+def _save_xgboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _SerializedModel:
     booster = model.get_booster() if hasattr(model, "get_booster") else model
-    return _Saved("model.ubj", bytes(booster.save_raw("ubj")), inputs or list(booster.feature_names or ()))
+    return _SerializedModel(
+        "model.ubj", bytes(booster.save_raw("ubj")), inputs or list(booster.feature_names or ())
+    )
 
 
-def _save_lightgbm(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _Saved:
+def _save_lightgbm(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _SerializedModel:
     booster = getattr(model, "booster_", model)
-    return _Saved("model.txt", booster.model_to_string().encode(), inputs)
+    return _SerializedModel("model.txt", booster.model_to_string().encode(), inputs)
 
 
-def _save_catboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _Saved:
+def _save_catboost(model: Any, _rows: pa.Table | None, inputs: list[str]) -> _SerializedModel:
     with tempfile.TemporaryDirectory() as directory:
         path = Path(directory) / "model.json"
         model.save_model(str(path), format="json")
-        return _Saved(path.name, path.read_bytes(), inputs)
+        return _SerializedModel(path.name, path.read_bytes(), inputs)
 
 
-def _save_sklearn(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Saved:
+def _save_sklearn(model: Any, rows: pa.Table | None, inputs: list[str]) -> _SerializedModel:
     try:
         from skl2onnx import to_onnx
     except ImportError:
@@ -130,35 +132,37 @@ def _save_sklearn(model: Any, rows: pa.Table | None, inputs: list[str]) -> _Save
     names = names or [f"x{index}" for index in range(model.n_features_in_)]
     options = {id(model): {"zipmap": False}} if hasattr(model, "predict_proba") else None
     converted = to_onnx(model, initial_types=_tensors(model, rows, names), options=options)
-    return _Saved("model.onnx", converted.SerializeToString(), names)
+    return _SerializedModel("model.onnx", converted.SerializeToString(), names)
 
 
 def _tensors(model: Any, rows: pa.Table | None, names: list[str]) -> list[tuple[str, Any]]:
     """Returns the ONNX inputs: one tensor, or one per column if the model selects columns by name."""
     from skl2onnx.common import data_types as onnx
 
-    if not _picks_columns(model):
+    if not _selects_columns(model):
         return [("inputs", onnx.FloatTensorType([None, len(names)]))]
     missing = set(names) - set(rows.column_names if rows is not None else ())
     if missing or rows is None:
         reason = f"the types of the columns {', '.join(sorted(missing))} are not known"
         raise InvalidError(reason, "pass sample rows with these columns to log_model(..., example=...)")
-    kinds = {
+    tensor_types = {
         pa.string(): onnx.StringTensorType,
         pa.int64(): onnx.Int64TensorType,
         pa.bool_(): onnx.BooleanTensorType,
     }
-    columns = typed(rows.select(names)).schema
-    return [(column.name, kinds.get(column.type, onnx.FloatTensorType)([None, 1])) for column in columns]
+    columns = cast_table(rows.select(names)).schema
+    return [
+        (column.name, tensor_types.get(column.type, onnx.FloatTensorType)([None, 1])) for column in columns
+    ]
 
 
-def _picks_columns(model: Any) -> bool:
+def _selects_columns(model: Any) -> bool:
     """Whether a pipeline's steps select columns by name."""
     parts = [step for _, step in getattr(model, "steps", ())]
-    return hasattr(model, "transformers") or any(_picks_columns(part) for part in parts)
+    return hasattr(model, "transformers") or any(_selects_columns(part) for part in parts)
 
 
-_SAVERS: dict[str, Callable[[Any, pa.Table | None, list[str]], _Saved]] = {
+_SAVERS: dict[str, Callable[[Any, pa.Table | None, list[str]], _SerializedModel]] = {
     "xgboost": _save_xgboost,
     "lightgbm": _save_lightgbm,
     "catboost": _save_catboost,

@@ -12,48 +12,48 @@ import pyarrow as pa
 
 from .columns import TIMESTAMP
 from .errors import InvalidError
-from .lengths import moment_micros
-from .tables import array, typed
+from .lengths import timestamp_micros
+from .tables import array, cast_table
 
 # One timestamp for all rows, a timestamp column's name, or one timestamp per row.
 AsOf: TypeAlias = str | date | Iterable[Any] | None
 
 
 @dataclass(frozen=True)
-class Moments:
+class Timestamps:
     """A request's timestamps: one per row, one for all rows, or none for the current time."""
 
-    of_rows: pa.ChunkedArray | None = None
-    of_all: int | None = None
+    per_row: pa.ChunkedArray | None = None
+    shared: int | None = None
 
     def page(self, start: int, rows: int) -> list[int]:
         """Returns the timestamps for a page of rows."""
-        if self.of_rows is None:
-            return [] if self.of_all is None else [self.of_all]
-        micros: list[int] = np.asarray(self.of_rows.slice(start, rows).cast(pa.int64())).tolist()
+        if self.per_row is None:
+            return [] if self.shared is None else [self.shared]
+        micros: list[int] = np.asarray(self.per_row.slice(start, rows).cast(pa.int64())).tolist()
         return micros
 
 
-def moments(as_of: AsOf, table: pa.Table) -> Moments:
+def resolve_as_of(as_of: AsOf, table: pa.Table) -> Timestamps:
     """Resolves the `as_of` argument to timestamps."""
     if as_of is None:
-        return Moments()
+        return Timestamps()
     if isinstance(as_of, str) and as_of in table.column_names:
-        return _of_column(as_of, table.column(as_of))
+        return _from_column(as_of, table.column(as_of))
     if isinstance(as_of, (str, date)):
-        return Moments(of_all=moment_micros("as_of", as_of))
+        return Timestamps(shared=timestamp_micros("as_of", as_of))
     values = array("as_of", as_of)
     if len(values) != table.num_rows:
         reason = f"as_of has {len(values)} timestamps for {table.num_rows} rows"
         raise InvalidError(reason, "pass one for each row, or one for all")
-    return _of_column("as_of", values)
+    return _from_column("as_of", values)
 
 
-def _of_column(name: str, values: pa.Array | pa.ChunkedArray) -> Moments:
-    column = typed(pa.table({name: values}), {name: TIMESTAMP}).column(0)
+def _from_column(name: str, values: pa.Array | pa.ChunkedArray) -> Timestamps:
+    column = cast_table(pa.table({name: values}), {name: TIMESTAMP}).column(0)
     if len(column) and (column.null_count or column.type != TIMESTAMP):
         reason = f"column `{name}` has rows without a timestamp"
         raise InvalidError(
             reason, "fill them, select another column with `as_of`, or drop it for current values"
         )
-    return Moments(of_rows=column)
+    return Timestamps(per_row=column)

@@ -57,8 +57,8 @@ def drift(deployment: str, *, flush: bool = False) -> Plan[Frame]:
         flush: Whether to score all pending counts first, including those of open windows.
     """
     if flush:
-        yield from effects.ask(api.FLUSH_DRIFT, monitoring.FlushDriftRequest(deployment=deployment))
-    reply = yield from effects.ask(api.LIST_DRIFT, monitoring.ListDriftRequest(deployment=deployment))
+        yield from effects.call(api.FLUSH_DRIFT, monitoring.FlushDriftRequest(deployment=deployment))
+    reply = yield from effects.call(api.LIST_DRIFT, monitoring.ListDriftRequest(deployment=deployment))
     rows = [
         {
             "window": report.window_start_micros,
@@ -82,25 +82,25 @@ def drift(deployment: str, *, flush: bool = False) -> Plan[Frame]:
 
 def _classes(deployment: str) -> Plan[list[str]]:
     """Returns the class names of a deployment's model, in index order."""
-    reply = yield from effects.ask(api.LIST_DEPLOYMENTS, serving.ListDeploymentsRequest(name=deployment))
-    replicas = [replica for found in reply.deployments for replica in found.replicas if replica.version]
+    reply = yield from effects.call(api.LIST_DEPLOYMENTS, serving.ListDeploymentsRequest(name=deployment))
+    replicas = [replica for each in reply.deployments for replica in each.replicas if replica.version]
     if not replicas:
         return []
     request = registry.GetVersionRequest(model=replicas[0].model, number=replicas[0].version)
-    version = yield from effects.ask(api.GET_VERSION, request)
+    version = yield from effects.call(api.GET_VERSION, request)
     classes = list(version.spec.classes)
     # Numeric class names are used as numbers, not mapped to indexes.
     return [] if all(_is_number(name) for name in classes) else classes
 
 
-def _number(label: Any, classes: list[str]) -> float:
+def _encode_label(label: Any, classes: list[str]) -> float:
     """Converts a label to the API's numeric form."""
     if not isinstance(label, str) or (label not in classes and _is_number(label)):
         return float(label)
     if label in classes:
         return float(classes.index(label))
-    known = f"; its classes are {', '.join(classes)}" if classes else ", whose labels are numbers"
-    raise InvalidError(f"the model has no class `{label}`{known}", "correct the label")
+    hint = f"; its classes are {', '.join(classes)}" if classes else ", whose labels are numbers"
+    raise InvalidError(f"the model has no class `{label}`{hint}", "correct the label")
 
 
 def _is_number(text: str) -> bool:
@@ -121,7 +121,7 @@ def label(deployment: str, ids: Iterable[object], labels: Iterable[Any]) -> Plan
     """
     id_strings, raw_labels = [str(each) for each in ids], list(labels)
     classes = (yield from _classes(deployment)) if any(isinstance(each, str) for each in raw_labels) else []
-    numeric_labels = [_number(each, classes) for each in raw_labels]
+    numeric_labels = [_encode_label(each, classes) for each in raw_labels]
     if len(id_strings) != len(numeric_labels):
         raise InvalidError(
             f"{len(id_strings)} ids for {len(numeric_labels)} labels", "pass one label for each id"
@@ -139,7 +139,7 @@ def label(deployment: str, ids: Iterable[object], labels: Iterable[Any]) -> Plan
                 deployment=deployment, labels=pairs, request_id=uuid.uuid4().bytes
             )
 
-    yield from effects.ask_each(api.RECORD_LABELS, requests(), replies.append)
+    yield from effects.call_each(api.RECORD_LABELS, requests(), replies.append)
     return Labelled(
         sum(reply.joined for reply in replies),
         sum(reply.unmatched for reply in replies),

@@ -23,11 +23,11 @@ from . import keeper
 from .errors import Error, InvalidError, UnavailableError
 
 _READY_SECONDS = 60.0
-_PAUSE = 0.05
+_POLL_SECONDS = 0.05
 _LOG_TAIL_CHARS = 2_000
 _PORT = 7400
 # The files that this module adds to the data directory.
-_LOG, _NOTE = "node.log", "node.endpoint"
+_LOG, _ENDPOINT_FILE = "node.log", "node.endpoint"
 
 
 class Node:
@@ -51,25 +51,25 @@ class Node:
                 self._process.terminate()
             self._process.wait()
             self._process = None
-        elif self._is_there():
+        elif self._is_running():
             os.kill(self.process_id, signal.SIGTERM)
         else:
             return
-        until = time.monotonic() + keeper.STOP_SECONDS
+        deadline = time.monotonic() + keeper.STOP_SECONDS
         while _is_locked(self.folder):
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 raise UnavailableError("the node did not stop", f"see {self.folder / _LOG}")
-            time.sleep(_PAUSE)
+            time.sleep(_POLL_SECONDS)
 
     def remember(self) -> None:
         """Records the node's endpoint, so that later starts can connect to it while it runs."""
         if self._process is not None:
-            note = f"{self.endpoint} {self.process_id} {_starts(self.folder)}\n"
-            (self.folder / _NOTE).write_text(note)
+            record = f"{self.endpoint} {self.process_id} {_incarnation(self.folder)}\n"
+            (self.folder / _ENDPOINT_FILE).write_text(record)
 
-    def _is_there(self) -> bool:
+    def _is_running(self) -> bool:
         """Whether this node is still running and has not been replaced in its directory."""
-        running = _running(self.folder)
+        running = _find_running(self.folder)
         return running is not None and running.process_id == self.process_id
 
     def _check(self) -> None:
@@ -83,21 +83,21 @@ class Node:
         return f"Node({self.endpoint}, {str(self.folder)!r})"
 
 
-def run(folder: Path, *, port: int | None, stays: bool, options: Sequence[str]) -> Node:
+def run(directory: Path, *, port: int | None, stays: bool, options: Sequence[str]) -> Node:
     """Starts a directory's node, initializing a single-node cluster if the directory is new."""
-    executable = find_program()
-    folder = folder.absolute()
-    running = _running(folder)
+    executable = find_binary()
+    directory = directory.absolute()
+    running = _find_running(directory)
     if running:
         return running
-    if not (folder / "identity.json").exists():
-        _initialise(executable, folder)
+    if not (directory / "identity.json").exists():
+        _initialize(executable, directory)
     requested = port or _PORT
     api = requested if _is_free(requested) else _free_port(port)
     endpoint = f"127.0.0.1:{api}"
-    command = [executable, "start", "--data-dir", str(folder), "--api-listen", endpoint]
+    command = [executable, "start", "--data-dir", str(directory), "--api-listen", endpoint]
     command += ["--peer-listen", f"127.0.0.1:{_free_port(None)}", *options]
-    with (folder / _LOG).open("ab") as log:
+    with (directory / _LOG).open("ab") as log:
         process = subprocess.Popen(  # noqa: S603 (own binary)
             command if stays else [sys.executable, "-I", "-S", keeper.__file__, *command],
             stdin=subprocess.DEVNULL if stays else subprocess.PIPE,
@@ -106,86 +106,86 @@ def run(folder: Path, *, port: int | None, stays: bool, options: Sequence[str]) 
             # Keep notebook and terminal interrupts from reaching the node.
             start_new_session=True,
         )
-    node = Node(folder, endpoint, process.pid, is_bound=not stays)
+    node = Node(directory, endpoint, process.pid, is_bound=not stays)
     node._process = process  # noqa: SLF001 (factory function)
     _wait_ready(node)
     return node
 
 
-def find_program() -> str:
+def find_binary() -> str:
     """Finds the `covey` binary through `COVEY_BINARY`, this package's environment or PATH."""
-    named = os.environ.get("COVEY_BINARY")
-    if named:
-        if not os.access(named, os.X_OK):
+    configured = os.environ.get("COVEY_BINARY")
+    if configured:
+        if not os.access(configured, os.X_OK):
             raise InvalidError(
-                f"COVEY_BINARY is set to `{named}`, which is not an executable", "correct the variable"
+                f"COVEY_BINARY is set to `{configured}`, which is not an executable", "correct the variable"
             )
-        return str(Path(named).absolute())
+        return str(Path(configured).absolute())
     directories = [
         sysconfig.get_path("scripts"),
         str(Path(sys.executable).parent),
         str(Path(__file__).parents[4] / "bin"),
     ]
-    found = shutil.which("covey", path=os.pathsep.join(directories)) or shutil.which("covey")
-    if not found:
+    path = shutil.which("covey", path=os.pathsep.join(directories)) or shutil.which("covey")
+    if not path:
         next_step = "install the wheel for your platform, or set COVEY_BINARY to the binary's path"
         raise InvalidError("the `covey` binary is not installed", next_step)
-    return found
+    return path
 
 
-def _initialise(executable: str, folder: Path) -> None:
-    others = {path.name for path in folder.iterdir()} - {"lock", _LOG} if folder.is_dir() else set()
+def _initialize(executable: str, directory: Path) -> None:
+    others = {path.name for path in directory.iterdir()} - {"lock", _LOG} if directory.is_dir() else set()
     if others:
-        reason = f"`{folder}` has other files, such as `{min(others)}`, and no node"
+        reason = f"`{directory}` has other files, such as `{min(others)}`, and no node"
         raise InvalidError(reason, "use a new directory")
-    command = [executable, "init", "--data-dir", str(folder)]
+    command = [executable, "init", "--data-dir", str(directory)]
     result = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603 (own binary)
     if result.returncode:
-        raise Error(f"`{folder}` cannot be initialized: {result.stderr.strip()}", "use another directory")
+        raise Error(f"`{directory}` cannot be initialized: {result.stderr.strip()}", "use another directory")
 
 
 def _wait_ready(node: Node) -> None:
     """Waits until the node accepts connections."""
     host, _, port = node.endpoint.rpartition(":")
-    until = time.monotonic() + _READY_SECONDS
+    deadline = time.monotonic() + _READY_SECONDS
     while True:
         node._check()  # noqa: SLF001 (internal)
         try:
             socket.create_connection((host, int(port)), timeout=1).close()
         except OSError:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 node.stop()
                 raise UnavailableError("the node is not responding", f"see {node.folder / _LOG}") from None
-            time.sleep(_PAUSE)
+            time.sleep(_POLL_SECONDS)
         else:
             return
 
 
-def _running(folder: Path) -> Node | None:
+def _find_running(directory: Path) -> Node | None:
     """Returns the node already running in this directory, if any."""
-    if not _is_locked(folder):
+    if not _is_locked(directory):
         return None
     try:
-        endpoint, process_id, starts = (folder / _NOTE).read_text().split()
-        if int(starts) != _starts(folder):
+        endpoint, process_id, incarnation = (directory / _ENDPOINT_FILE).read_text().split()
+        if int(incarnation) != _incarnation(directory):
             raise ValueError("the metadata belongs to an earlier node")
     except (OSError, ValueError):
         next_step = 'connect to it with covey.connect("HOST:PORT"), or stop it first'
         raise InvalidError(
-            f"a node is running in `{folder}` that was not started from Python", next_step
+            f"a node is running in `{directory}` that was not started from Python", next_step
         ) from None
-    return Node(folder, endpoint, int(process_id), is_bound=False)
+    return Node(directory, endpoint, int(process_id), is_bound=False)
 
 
-def _starts(folder: Path) -> int:
+def _incarnation(directory: Path) -> int:
     """Returns how many times this directory's node has started."""
-    return int(json.loads((folder / "identity.json").read_text())["incarnation"])
+    return int(json.loads((directory / "identity.json").read_text())["incarnation"])
 
 
-def _is_locked(folder: Path) -> bool:
+def _is_locked(directory: Path) -> bool:
     """Whether a node is running in this directory. A node holds a lock for its lifetime."""
     try:
-        with (folder / "lock").open("rb") as lock:
+        with (directory / "lock").open("rb") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except FileNotFoundError:
         return False

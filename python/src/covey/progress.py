@@ -7,16 +7,16 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 # A progress callback. It receives the stage, the completed amount and the maximum (0 if unknown).
-Told: TypeAlias = Callable[[str, int, int], None]
+ProgressCallback: TypeAlias = Callable[[str, int, int], None]
 
 _WIDTH = 79
 
 
-def told(wanted: bool | Told) -> Told:
+def progress_callback(requested: bool | ProgressCallback) -> ProgressCallback:
     """Selects the progress callback: the given function, a terminal or notebook display, or a no-op."""
-    if callable(wanted):
-        return wanted
-    return _line if wanted and (sys.stderr.isatty() or _is_notebook()) else _ignore
+    if callable(requested):
+        return requested
+    return _print_line if requested and (sys.stderr.isatty() or _is_notebook()) else _ignore
 
 
 def _ignore(_label: str, _done: int, _total: int) -> None:
@@ -28,14 +28,14 @@ def _is_notebook() -> bool:
     return bool(shell and "ZMQ" in type(shell.get_ipython()).__name__)
 
 
-def _line(label: str, done: int, total: int) -> None:
-    share = f" {done} of {total}" if total else ""
-    sys.stderr.write(f"\r{label}{share}".ljust(_WIDTH))
+def _print_line(label: str, done: int, total: int) -> None:
+    counter = f" {done} of {total}" if total else ""
+    sys.stderr.write(f"\r{label}{counter}".ljust(_WIDTH))
     sys.stderr.flush()
 
 
-def over(tell: Told) -> None:
+def clear_progress(on_progress: ProgressCallback) -> None:
     """Clears the progress line when the work has finished."""
-    if tell is _line:
+    if on_progress is _print_line:
         sys.stderr.write(f"\r{' ' * _WIDTH}\r")
         sys.stderr.flush()

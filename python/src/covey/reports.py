@@ -59,25 +59,25 @@ def report(model: str, version: int | None = None, *, alias: str | None = None) 
     if (version is None) == (alias is None):
         raise InvalidError("a report requires either `version` or `alias`", "specify exactly one")
     selector: dict[str, Any] = {"alias": alias} if version is None else {"number": version}
-    found = yield from effects.ask(api.GET_REPORT, registry.GetVersionRequest(model=model, **selector))
-    trained_on = found.trained_on
+    message = yield from effects.call(api.GET_REPORT, registry.GetVersionRequest(model=model, **selector))
+    trained_on = message.trained_on
     return Report(
-        model=found.model,
-        version=found.version,
+        model=message.model,
+        version=message.version,
         algorithm=trained_on.algorithm,
         dataset=f"{trained_on.dataset}@{trained_on.dataset_version}",
-        metrics=dict(found.metrics),
-        rows=found.rows,
-        held_out=found.held_out,
-        classes=_frame(map(_quality, found.classes), _CLASSES),
-        calibration=_frame(_bins(found.calibration), _CALIBRATION),
+        metrics=dict(message.metrics),
+        rows=message.rows,
+        held_out=message.held_out,
+        classes=_frame(map(_class_metrics, message.classes), _CLASSES),
+        calibration=_frame(_bins(message.calibration), _CALIBRATION),
         importance=_frame(
-            ({"feature": each.feature, "mean_amount": each.mean_amount} for each in found.importance),
+            ({"feature": each.feature, "mean_amount": each.mean_amount} for each in message.importance),
             _IMPORTANCE,
         ),
-        slices=Frame(pa.Table.from_pylist([_slice(each) for each in found.slices])),
-        losses=list(found.learnt_losses),
-        held_out_losses=list(found.held_out_losses),
+        slices=Frame(pa.Table.from_pylist([_slice(each) for each in message.slices])),
+        losses=list(message.learnt_losses),
+        held_out_losses=list(message.held_out_losses),
     )
 
 
@@ -85,9 +85,9 @@ def _frame(rows: Iterable[dict[str, Any]], schema: pa.Schema) -> Frame:
     return Frame(pa.Table.from_pylist(list(rows), schema=schema))
 
 
-def _quality(found: registry.ModelReport.ClassQuality) -> dict[str, Any]:
-    shares = {name: getattr(found, name) for name in ("precision", "recall") if found.HasField(name)}
-    return {"class": found.name, "rows": found.rows, **shares}
+def _class_metrics(message: registry.ModelReport.ClassQuality) -> dict[str, Any]:
+    metrics = {name: getattr(message, name) for name in ("precision", "recall") if message.HasField(name)}
+    return {"class": message.name, "rows": message.rows, **metrics}
 
 
 def _bins(calibration: Iterable[registry.ModelReport.Calibration]) -> Iterable[dict[str, Any]]:
@@ -98,6 +98,6 @@ def _bins(calibration: Iterable[registry.ModelReport.Calibration]) -> Iterable[d
             yield {"class": name, "rows": part.rows, "predicted": part.predicted, "observed": part.observed}
 
 
-def _slice(found: registry.ModelReport.Slice) -> dict[str, Any]:
-    value = found.value if found.HasField("value") else None
-    return {"feature": found.feature, "value": value, "rows": found.rows, **found.metrics}
+def _slice(message: registry.ModelReport.Slice) -> dict[str, Any]:
+    value = message.value if message.HasField("value") else None
+    return {"feature": message.feature, "value": value, "rows": message.rows, **message.metrics}

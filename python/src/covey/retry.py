@@ -18,11 +18,11 @@ import grpc
 
 from . import errors
 from .access import Access
-from .effects import Ask
+from .effects import Call
 
 # The deadline of calls that may take hours.
-LONG = 6 * 3_600.0
-_PAUSE, _PAUSE_MAX = 0.05, 1.0
+LONG_TIMEOUT = 6 * 3_600.0
+_BACKOFF, _BACKOFF_MAX = 0.05, 1.0
 
 Metadata = tuple[tuple[str, str], ...]
 Trailers = Sequence[tuple[str, str | bytes]]
@@ -31,36 +31,36 @@ Trailers = Sequence[tuple[str, str | bytes]]
 class Attempts:
     """The attempts of one request."""
 
-    def __init__(self, access: Access, first: int, ask: Ask[Any]) -> None:
+    def __init__(self, access: Access, first: int, call: Call[Any]) -> None:
         self.metadata = metadata(access)
         self.node = first
         self._nodes = len(access.endpoints)
-        self._until = time.monotonic() + (LONG if ask.is_long else access.timeout)
+        self._deadline = time.monotonic() + (LONG_TIMEOUT if call.is_long else access.timeout)
         self._failed = 0
-        self._is_first = ask.is_first
+        self._is_first = call.is_first
 
-    def left(self) -> float:
+    def remaining(self) -> float:
         """Seconds until the deadline."""
-        return max(self._until - time.monotonic(), 0.001)
+        return max(self._deadline - time.monotonic(), 0.001)
 
-    def pause(self, error: grpc.RpcError) -> float | None:
+    def next_delay(self, error: grpc.RpcError) -> float | None:
         """Seconds until the next attempt, which goes to `node`; `None` if there is none."""
         status, trailers = error.code(), trailers_of(error)
-        wait = busy_for(trailers)
-        if status == grpc.StatusCode.UNAVAILABLE and wait is None:
+        delay = retry_after(trailers)
+        if status == grpc.StatusCode.UNAVAILABLE and delay is None:
             self._failed += 1
             self.node = (self.node + 1) % self._nodes
             rounds = self._failed // self._nodes - 1
             if rounds >= 0 and self._is_first and not code_of(trailers):
                 return None
-            wait = 0.0 if rounds < 0 else min(_PAUSE * 2 ** min(rounds, 16), _PAUSE_MAX)
-            wait *= random.uniform(0.5, 1.0)  # noqa: S311 (jitter, not cryptography)
-        elif status not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED) or wait is None:
+            delay = 0.0 if rounds < 0 else min(_BACKOFF * 2 ** min(rounds, 16), _BACKOFF_MAX)
+            delay *= random.uniform(0.5, 1.0)  # noqa: S311 (jitter, not cryptography)
+        elif status not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.RESOURCE_EXHAUSTED) or delay is None:
             return None
-        return wait if wait < self.left() else None
+        return delay if delay < self.remaining() else None
 
 
-def busy_for(trailers: Trailers) -> float | None:
+def retry_after(trailers: Trailers) -> float | None:
     """Returns the retry delay requested by an overloaded node, in seconds."""
     for name, value in trailers:
         if name == "retry-after-ms":
@@ -79,24 +79,24 @@ def trailers_of(error: grpc.RpcError) -> Trailers:
     return [(name, value) for name, value in cast("Trailers", error.trailing_metadata() or ())]
 
 
-def refusal(error: grpc.RpcError) -> errors.Error:
+def convert_error(error: grpc.RpcError) -> errors.Error:
     """Converts an RPC error to a Covey exception."""
-    return errors.of_status(error.code(), error.details() or "", code_of(trailers_of(error)))
+    return errors.from_status(error.code(), error.details() or "", code_of(trailers_of(error)))
 
 
 @contextmanager
-def refusals() -> Iterator[None]:
+def convert_errors() -> Iterator[None]:
     """Re-raises RPC errors as Covey exceptions."""
     try:
         yield
     except grpc.RpcError as error:
-        raise refusal(error) from None
+        raise convert_error(error) from None
 
 
 def metadata(access: Access) -> Metadata:
     """Builds request metadata: the request ID and the caller's identity."""
-    known = (("covey-request-id", uuid.uuid4().hex), ("covey-user", access.user))
-    return (*known, ("authorization", f"Bearer {access.token}")) if access.token else known
+    headers = (("covey-request-id", uuid.uuid4().hex), ("covey-user", access.user))
+    return (*headers, ("authorization", f"Bearer {access.token}")) if access.token else headers
 
 
 def options() -> list[tuple[str, int]]:

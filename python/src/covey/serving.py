@@ -10,13 +10,13 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from . import api, columns, effects, freshness
-from .declared import EVENT_TIME, Inputs, deployment_inputs, forget
+from .declared import EVENT_TIME, Inputs, deployment_inputs, invalidate_schemas
 from .effects import Plan
 from .errors import InvalidError
-from .frame import Frame, joined
+from .frame import Frame, concat
 from .freshness import Consistency, by_group, staleness
-from .moments import AsOf, Moments, moments
-from .tables import Rows, array, pages, table_of, typed
+from .moments import AsOf, Timestamps, resolve_as_of
+from .tables import Rows, array, cast_table, pages, to_table
 from .wire import common_pb2 as common
 from .wire import serving_pb2 as serving
 
@@ -68,13 +68,13 @@ class _Options:
     row_by_row: bool
     consistency: common.Consistency
 
-    def request(self, times: Moments, start: int, page: pa.Table) -> serving.PredictRequest:
+    def request(self, times: Timestamps, start: int, page: pa.Table) -> serving.PredictRequest:
         """The request for these rows, which begin at `start`."""
         rows = page.num_rows
         ids = [] if self.ids is None else self.ids.slice(start, rows).to_pylist()
         return serving.PredictRequest(
             deployment=self.deployment,
-            rows=columns.message(page),
+            rows=columns.encode(page),
             raw=self.raw,
             as_of_micros=times.page(start, rows),
             ids=["" if each is None else each for each in ids],
@@ -112,19 +112,21 @@ def predict(
         row_by_row: Whether a row that cannot be scored gets a `reason` instead of failing the whole request.
         consistency: The consistency level of the feature read. Defaults to read-your-writes.
     """
-    fresh = yield from freshness.consistency(consistency)
+    read_consistency = yield from freshness.consistency(consistency)
     inputs = yield from deployment_inputs(deployment)
     # The columns of an array are the inputs of the model in their order.
-    table = table_of(rows, list(inputs.types) if inputs.raw else ())
+    table = to_table(rows, list(inputs.types) if inputs.raw else ())
 
     def execute(inputs: Inputs) -> Plan[Predictions]:
         is_raw = inputs.raw if raw is None else raw
-        options = _Options(deployment, _ids(ids, table), is_raw, explain, features, row_by_row, fresh)
-        own_time = as_of is None and EVENT_TIME in table.column_names and EVENT_TIME not in inputs.types
-        times = moments(EVENT_TIME if own_time and not is_raw else as_of, table)
+        options = _Options(
+            deployment, _ids(ids, table), is_raw, explain, features, row_by_row, read_consistency
+        )
+        use_event_time = as_of is None and EVENT_TIME in table.column_names and EVENT_TIME not in inputs.types
+        times = resolve_as_of(EVENT_TIME if use_event_time and not is_raw else as_of, table)
         # A service's schema does not apply to raw model inputs.
-        known = inputs if is_raw == inputs.raw else Inputs()
-        return _predictions(options, typed(known.of(table), known.types), times)
+        schema = inputs if is_raw == inputs.raw else Inputs()
+        return _predictions(options, cast_table(schema.select(table), schema.types), times)
 
     if not table.num_rows:
         # A request must contain at least one row.
@@ -133,11 +135,11 @@ def predict(
         return (yield from execute(inputs))
     except InvalidError:
         # The deployment's model may have changed since its inputs were cached.
-        yield from forget()
-        renewed = yield from deployment_inputs(deployment)
-        if renewed == inputs:
+        yield from invalidate_schemas()
+        refreshed = yield from deployment_inputs(deployment)
+        if refreshed == inputs:
             raise
-    return (yield from execute(renewed))
+    return (yield from execute(refreshed))
 
 
 def _ids(ids: str | Iterable[object] | None, table: pa.Table) -> pa.ChunkedArray | None:
@@ -156,7 +158,7 @@ def _ids(ids: str | Iterable[object] | None, table: pa.Table) -> pa.ChunkedArray
     return column.cast(pa.string())
 
 
-def _predictions(options: _Options, input_table: pa.Table, times: Moments) -> Plan[Predictions]:
+def _predictions(options: _Options, input_table: pa.Table, times: Timestamps) -> Plan[Predictions]:
     def requests() -> Iterator[serving.PredictRequest]:
         start = 0
         for page in pages(input_table, _ROWS_EXPLAINED if options.explain else _ROWS_MAX):
@@ -167,43 +169,43 @@ def _predictions(options: _Options, input_table: pa.Table, times: Moments) -> Pl
     tables: list[pa.Table] = []
     explanations: list[pa.Table] = []
 
-    def take(reply: serving.PredictReply) -> None:
+    def on_response(reply: serving.PredictReply) -> None:
         replies.append(reply)
-        tables.append(_table(reply, columns.read(reply.features)))
-        explanations.append(_explained(reply.explanations))
+        tables.append(_table(reply, columns.decode(reply.features)))
+        explanations.append(_explanation_table(reply.explanations))
 
-    yield from effects.ask_each(api.PREDICT, requests(), take)
-    return Predictions(joined(tables), replies, joined(explanations))
+    yield from effects.call_each(api.PREDICT, requests(), on_response)
+    return Predictions(concat(tables), replies, concat(explanations))
 
 
 def _table(reply: serving.PredictReply, scored: pa.Table) -> pa.Table:
     """Returns a page's predictions and the features as they were scored."""
     predictions = np.asarray(reply.predictions, dtype=np.float64)
-    named = {_PREDICTION: pa.array(predictions, mask=np.isnan(predictions))}
-    several = np.asarray(reply.values, dtype=np.float64).reshape(len(predictions), -1)
-    if reply.classes and several.shape[1]:
+    arrays = {_PREDICTION: pa.array(predictions, mask=np.isnan(predictions))}
+    outputs = np.asarray(reply.values, dtype=np.float64).reshape(len(predictions), -1)
+    if reply.classes and outputs.shape[1]:
         name = _OTHER_LABEL if _LABEL in reply.outputs else _LABEL
-        named[name] = _likeliest(list(reply.outputs), several)
-    for name, responses in zip(reply.outputs, several.T, strict=False):
-        named[name] = pa.array(responses, mask=np.isnan(responses))
+        arrays[name] = _predicted_classes(list(reply.outputs), outputs)
+    for name, values in zip(reply.outputs, outputs.T, strict=False):
+        arrays[name] = pa.array(values, mask=np.isnan(values))
     if reply.reasons:
-        named[_REASON] = pa.array([reason or None for reason in reply.reasons], pa.string())
+        arrays[_REASON] = pa.array([reason or None for reason in reply.reasons], pa.string())
     if reply.answered:
         models = [f"{each.model}/{each.version}" for each in reply.answered_by]
-        named[_ANSWERED_BY] = pa.array([models[index] for index in reply.answered])
+        arrays[_ANSWERED_BY] = pa.array([models[index] for index in reply.answered])
     for name, column in zip(scored.column_names, scored.columns, strict=True):
-        named[f"given_{name}" if name in named else name] = column
-    return pa.table(named)
+        arrays[f"given_{name}" if name in arrays else name] = column
+    return pa.table(arrays)
 
 
-def _likeliest(classes: list[str], probabilities: npt.NDArray[np.float64]) -> pa.Array:
+def _predicted_classes(classes: list[str], probabilities: npt.NDArray[np.float64]) -> pa.Array:
     """Returns each row's most probable class name; null for a row without a prediction."""
-    has_none = np.isnan(probabilities).any(axis=1)
-    indices = np.where(has_none, 0, np.nan_to_num(probabilities).argmax(axis=1))
-    return pa.array(classes, pa.string()).take(pa.array(indices, mask=has_none))
+    is_missing = np.isnan(probabilities).any(axis=1)
+    indices = np.where(is_missing, 0, np.nan_to_num(probabilities).argmax(axis=1))
+    return pa.array(classes, pa.string()).take(pa.array(indices, mask=is_missing))
 
 
-def _explained(explanations: serving.Explanations) -> pa.Table:
+def _explanation_table(explanations: serving.Explanations) -> pa.Table:
     """Returns one column per input and one for the base value, repeated for each margin."""
     inputs = [*explanations.inputs, "expected"]
     margins = list(explanations.margins)

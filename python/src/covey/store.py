@@ -13,14 +13,14 @@ import pyarrow.compute as pc
 
 from . import api, columns, effects
 from .columns import TIMESTAMP
-from .declared import CREATED_TIME, EVENT_TIME, Inputs, forget, service_inputs, view_columns
+from .declared import CREATED_TIME, EVENT_TIME, Inputs, invalidate_schemas, service_inputs, view_columns
 from .effects import Plan
-from .errors import InvalidError, remark
-from .frame import Frame, joined
-from .freshness import Consistency, by_group, consistency, has_written, staleness
-from .lengths import Moment, moment_micros
-from .moments import AsOf, moments
-from .tables import Rows, pages, table_of, typed
+from .errors import InvalidError, warn
+from .frame import Frame, concat
+from .freshness import Consistency, by_group, consistency, record_writes, staleness
+from .lengths import Timestamp, timestamp_micros
+from .moments import AsOf, resolve_as_of
+from .tables import Rows, cast_table, pages, to_table
 from .wire import common_pb2 as common
 from .wire import features_pb2 as features
 
@@ -57,16 +57,16 @@ class Features(Frame):
     @property
     def statuses(self) -> Frame:
         """The status of each value: present, null, not found or outside max age."""
-        texts = pa.array([None, *_STATUSES])
-        named = [pc.take(texts, column) for column in self._codes.columns]
-        return Frame(pa.table(dict(zip(self.columns, named, strict=True))))
+        labels = pa.array([None, *_STATUSES])
+        arrays = [pc.take(labels, column) for column in self._codes.columns]
+        return Frame(pa.table(dict(zip(self.columns, arrays, strict=True))))
 
 
 def push(
     view: str,
     rows: Rows,
     *,
-    event_time: str | Moment | None = None,
+    event_time: str | Timestamp | None = None,
     count_again: bool = False,
     replace: bool = False,
 ) -> Plan[Pushed]:
@@ -83,15 +83,15 @@ def push(
         replace: Whether to atomically replace all of the view's rows, including their history. If any row is
             rejected, the view is unchanged.
     """
-    table = table_of(rows)
+    table = to_table(rows)
     if event_time is not None:
-        table = _timed(table, event_time)
+        table = _with_event_time(table, event_time)
     types = yield from view_columns(view, table.column_names)
-    others = [name for name in table.column_names if types and name not in types]
-    unreported = [name for name in others if name != event_time]
+    unknown = [name for name in table.column_names if types and name not in types]
+    unreported = [name for name in unknown if name != event_time]
     if unreported:
-        remark(f"view `{view}` has no column {_quoted(unreported)}: ignored")
-    table = typed(table.drop_columns(others), types)
+        warn(f"view `{view}` has no column {_quoted(unreported)}: ignored")
+    table = cast_table(table.drop_columns(unknown), types)
     if EVENT_TIME not in table.column_names:
         next_step = "specify it with push(..., event_time=COLUMN), or pass one timestamp for all rows"
         raise InvalidError("the rows have no column `event_time`", next_step)
@@ -100,14 +100,14 @@ def push(
         table = table.set_column(table.column_names.index(CREATED_TIME), CREATED_TIME, created_times)
     if replace:
         return (yield from _replace(view, table))
-    copies = None if count_again else _copies(table)
-    tally = _Tally()
-    requests = _push_requests(view, table, copies, tally)
+    ordinals = None if count_again else _ordinals(table)
+    totals = _PushTotals()
+    requests = _push_requests(view, table, ordinals, totals)
     # A node can distinguish a second identical row from a retry only after it has stored the first.
-    in_flight = effects.IN_FLIGHT if copies is None or copies.is_all_first else 1
-    yield from effects.ask_each(api.PUSH, requests, tally.take, in_flight=in_flight)
-    yield from has_written(tally.positions)
-    return tally.result(view)
+    in_flight = effects.IN_FLIGHT if ordinals is None or ordinals.all_unique else 1
+    yield from effects.call_each(api.PUSH, requests, totals.add, in_flight=in_flight)
+    yield from record_writes(totals.positions)
+    return totals.result(view)
 
 
 def _replace(view: str, table: pa.Table) -> Plan[Pushed]:
@@ -115,56 +115,56 @@ def _replace(view: str, table: pa.Table) -> Plan[Pushed]:
     unchanged_note = f"view `{view}` keeps its existing rows"
     if table.num_rows == 0:
         raise InvalidError(f"there are no rows; {unchanged_note}", "pass at least one")
-    load = (yield from effects.ask(api.BEGIN_LOAD, features.BeginLoadRequest(view=view))).load
-    tally = _Tally()
-    yield from effects.ask_each(api.PUSH, _push_requests(view, table, None, tally, load), tally.take)
-    rejection = tally.refusal()
-    yield from effects.ask(
+    load = (yield from effects.call(api.BEGIN_LOAD, features.BeginLoadRequest(view=view))).load
+    totals = _PushTotals()
+    yield from effects.call_each(api.PUSH, _push_requests(view, table, None, totals, load), totals.add)
+    rejection = totals.rejection()
+    yield from effects.call(
         api.END_LOAD, features.EndLoadRequest(view=view, load=load, abandon=bool(rejection))
     )
     if rejection:
         raise InvalidError(f"{rejection}; {unchanged_note}", "correct them and push again")
-    yield from has_written(tally.positions)
-    return tally.result(view)
+    yield from record_writes(totals.positions)
+    return totals.result(view)
 
 
-def _timed(table: pa.Table, event_time: str | Moment) -> pa.Table:
+def _with_event_time(table: pa.Table, event_time: str | Timestamp) -> pa.Table:
     """Sets the table's event time from a column or a timestamp."""
     if isinstance(event_time, str) and event_time in table.column_names:
         times = table.column(event_time)
     else:
-        at = pa.scalar(moment_micros("event_time", event_time), pa.int64()).cast(TIMESTAMP)
+        at = pa.scalar(timestamp_micros("event_time", event_time), pa.int64()).cast(TIMESTAMP)
         times = pa.repeat(at, table.num_rows)
     others = table.drop_columns([name for name in table.column_names if name == EVENT_TIME])
     return others.append_column(EVENT_TIME, times)
 
 
 @dataclass(frozen=True)
-class _Copies:
+class _Ordinals:
     """Each row's ordinal among identical rows, starting at 1."""
 
     numbers: pa.Array
-    is_all_first: bool
+    all_unique: bool
 
 
-def _copies(table: pa.Table) -> _Copies:
+def _ordinals(table: pa.Table) -> _Ordinals:
     # Keys and timestamps usually distinguish rows, and are faster to compare than all columns.
-    telling = [
+    key_columns = [
         field.name
         for field in table.schema
         if not pa.types.is_floating(field.type) and not pa.types.is_nested(field.type)
     ]
-    is_told_apart = _differ(table, telling)
-    table = table if is_told_apart else _comparable(table)
-    if is_told_apart or _differ(table, table.column_names):
-        return _Copies(pa.repeat(pa.scalar(1), table.num_rows), is_all_first=True)
-    named = table.append_column(_ROW, pa.array(range(table.num_rows), pa.int64()))
-    groups = named.group_by(table.column_names, use_threads=False).aggregate([(_ROW, "list")])
+    keys_are_unique = _is_unique(table, key_columns)
+    table = table if keys_are_unique else _comparable(table)
+    if keys_are_unique or _is_unique(table, table.column_names):
+        return _Ordinals(pa.repeat(pa.scalar(1), table.num_rows), all_unique=True)
+    indexed = table.append_column(_ROW, pa.array(range(table.num_rows), pa.int64()))
+    groups = indexed.group_by(table.column_names, use_threads=False).aggregate([(_ROW, "list")])
     numbers = [1] * table.num_rows
     for rows in groups.column(f"{_ROW}_list").to_pylist():
         for number, row in enumerate(rows, 1):
             numbers[row] = number
-    return _Copies(pa.array(numbers), is_all_first=False)
+    return _Ordinals(pa.array(numbers), all_unique=False)
 
 
 def _comparable(table: pa.Table) -> pa.Table:
@@ -178,39 +178,39 @@ def _comparable(table: pa.Table) -> pa.Table:
     return pa.table(columns, names=table.column_names)
 
 
-def _differ(table: pa.Table, names: list[str]) -> bool:
+def _is_unique(table: pa.Table, names: list[str]) -> bool:
     """Whether no two rows have the same values in these columns."""
     return bool(names) and table.group_by(names).aggregate([]).num_rows == table.num_rows
 
 
 def _push_requests(
-    view: str, table: pa.Table, copies: _Copies | None, tally: _Tally, load: int = 0
+    view: str, table: pa.Table, ordinals: _Ordinals | None, totals: _PushTotals, load: int = 0
 ) -> Iterator[features.PushRequest]:
     start = 0
     for page in pages(table, _ROWS_MAX):
-        numbers = copies.numbers.slice(start, page.num_rows).to_pylist() if copies else []
-        tally.starts.append(start)
+        numbers = ordinals.numbers.slice(start, page.num_rows).to_pylist() if ordinals else []
+        totals.starts.append(start)
         start += page.num_rows
-        rows = columns.message(page)
+        rows = columns.encode(page)
         request_id = uuid.uuid4().bytes
         yield features.PushRequest(view=view, rows=rows, request_id=request_id, copies=numbers, load=load)
 
 
-class _Tally:
+class _PushTotals:
     """Accumulates the push responses of all pages."""
 
     def __init__(self) -> None:
         self.starts: list[int] = []
         self.positions: dict[int, int] = {}
-        self._answered = self._accepted = self._present = 0
+        self._responses = self._accepted = self._present = 0
         self._rejected: dict[int, str] = {}
         # For each warning the number of rows, and the first one.
         self._warnings: dict[str, tuple[int, int]] = {}
 
-    def take(self, reply: features.PushReply) -> None:
+    def add(self, reply: features.PushReply) -> None:
         """Adds the next page's response."""
-        start = self.starts[self._answered]
-        self._answered += 1
+        start = self.starts[self._responses]
+        self._responses += 1
         self._accepted += reply.accepted
         self._present += reply.present
         self._rejected |= {start + rejected.row: rejected.reason for rejected in reply.refused}
@@ -219,21 +219,21 @@ class _Tally:
             self._warnings[warning.message] = (count + warning.rows, first)
         self.positions = by_group([*reply.positions, *_positions(self.positions)])
 
-    def refusal(self) -> str | None:
+    def rejection(self) -> str | None:
         """Describes the rejected rows."""
         for row, reason in self._rejected.items():
             return f"{len(self._rejected)} rows were rejected, the first is row {row}: {reason}"
         return None
 
     def result(self, view: str) -> Pushed:
-        """The sum. Refused rows are told of, and if there are no others, that is an error."""
+        """Returns the totals. Warns about rejected rows, or raises if all rows were rejected."""
         for message, (count, first) in self._warnings.items():
-            remark(f"{message} (rows: {count}, the first is row {first})")
-        if rejection := self.refusal():
+            warn(f"{message} (rows: {count}, the first is row {first})")
+        if rejection := self.rejection():
             next_step = f"correct them and push again; `covey feature dead-letters {view}` lists them"
             if self._accepted + self._present == 0:
                 raise InvalidError(rejection, next_step)
-            remark(f"{rejection}\nnext: {next_step}")
+            warn(f"{rejection}\nnext: {next_step}")
         return Pushed(self._accepted, self._present, self._rejected, self.positions)
 
 
@@ -248,7 +248,7 @@ def _codes(reply: features.GetOnlineFeaturesReply, rows: int) -> pa.Table:
     return pa.table({str(index): column for index, column in enumerate(codes)})
 
 
-def features_of(
+def read_features(
     service: str, entities: Rows, *, as_of: AsOf = None, consistency: Consistency = None
 ) -> Plan[Features]:
     """Reads a feature service, returning one feature vector per row.
@@ -260,25 +260,25 @@ def features_of(
             now.
         consistency: The consistency level. Defaults to read-your-writes.
     """
-    table = table_of(entities)
+    table = to_table(entities)
     inputs = yield from service_inputs(service)
     try:
         return (yield from _features(service, table, as_of, consistency, inputs))
     except InvalidError:
         # The service may have been changed since its inputs were read.
-        yield from forget()
-        renewed = yield from service_inputs(service)
-        if renewed == inputs:
+        yield from invalidate_schemas()
+        refreshed = yield from service_inputs(service)
+        if refreshed == inputs:
             raise
-    return (yield from _features(service, table, as_of, consistency, renewed))
+    return (yield from _features(service, table, as_of, consistency, refreshed))
 
 
 def _features(
     service: str, table: pa.Table, as_of: AsOf, requested: Consistency, inputs: Inputs
 ) -> Plan[Features]:
-    times = moments(as_of, table)
-    fresh = yield from consistency(requested)
-    input_table = typed(inputs.of(table), inputs.types)
+    times = resolve_as_of(as_of, table)
+    read_consistency = yield from consistency(requested)
+    input_table = cast_table(inputs.select(table), inputs.types)
 
     def requests() -> Iterator[features.GetOnlineFeaturesRequest]:
         start = 0
@@ -286,23 +286,26 @@ def _features(
             micros = times.page(start, page.num_rows)
             start += page.num_rows
             yield features.GetOnlineFeaturesRequest(
-                service=service, entities=columns.message(page), as_of_micros=micros, consistency=fresh
+                service=service,
+                entities=columns.encode(page),
+                as_of_micros=micros,
+                consistency=read_consistency,
             )
 
     tables: list[pa.Table] = []
     codes: list[pa.Table] = []
     points: list[common.ReadPoint] = []
 
-    def take(reply: features.GetOnlineFeaturesReply) -> None:
-        tables.append(columns.read(reply.features))
+    def on_response(reply: features.GetOnlineFeaturesReply) -> None:
+        tables.append(columns.decode(reply.features))
         codes.append(_codes(reply, tables[-1].num_rows))
         # Copy the submessage, because a reference would keep the whole response in memory.
         points.append(common.ReadPoint.FromString(reply.read_point.SerializeToString()))
 
-    yield from effects.ask_each(api.GET_ONLINE_FEATURES, requests(), take)
+    yield from effects.call_each(api.GET_ONLINE_FEATURES, requests(), on_response)
     return Features(
-        joined(tables),
-        joined(codes),
+        concat(tables),
+        concat(codes),
         by_group(position for point in points for position in point.positions),
         staleness(points),
     )
@@ -334,19 +337,19 @@ def nearest(
         )
     input_table = pa.table({})
     if entity is not None:
-        input_table = table_of(entity)
-        input_table = typed(input_table, (yield from view_columns(view, input_table.column_names)))
+        input_table = to_table(entity)
+        input_table = cast_table(input_table, (yield from view_columns(view, input_table.column_names)))
     request = features.FindNearestRequest(
         view=view,
         column=column,
         vector=vector or (),
-        entity=columns.message(input_table),
+        entity=columns.encode(input_table),
         similarity=f"SIMILARITY_{by.upper()}",
         count=count,
     )
-    reply = yield from effects.ask(api.FIND_NEAREST, request)
-    found = columns.read(reply.entities)
-    return Frame(found.append_column("similarity", pa.array(list(reply.scores), pa.float64())))
+    reply = yield from effects.call(api.FIND_NEAREST, request)
+    neighbors = columns.decode(reply.entities)
+    return Frame(neighbors.append_column("similarity", pa.array(list(reply.scores), pa.float64())))
 
 
 def _quoted(names: list[str]) -> str:

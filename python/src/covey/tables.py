@@ -32,8 +32,8 @@ _VALUE_BYTES = 5
 _ROW_GROUP_SIZE = 16_384
 
 
-def table_of(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
-    """The rows as an Arrow table. The columns of an array get these names."""
+def to_table(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
+    """Converts rows to an Arrow table. `names` labels the columns of a NumPy array."""
     if isinstance(rows, pa.Table):
         table = rows
     elif isinstance(rows, pa.RecordBatch):
@@ -51,24 +51,28 @@ def table_of(rows: Rows, names: Sequence[str] = ()) -> pa.Table:
     else:
         next_step = "pass a data frame, an Arrow table, a mapping of columns or a list of rows"
         raise InvalidError(f"rows cannot be of type {type(rows).__name__}", next_step)
-    repeated = {name for name in table.column_names if table.column_names.count(name) > 1}
-    if repeated:
-        raise InvalidError(f"duplicate columns: {', '.join(sorted(repeated))}", "rename or drop one of them")
+    duplicates = {name for name in table.column_names if table.column_names.count(name) > 1}
+    if duplicates:
+        raise InvalidError(
+            f"duplicate columns: {', '.join(sorted(duplicates))}", "rename or drop one of them"
+        )
     return table
 
 
 def _from_pandas(frame: Any) -> pa.Table:
-    named = frame.rename(columns=str)
+    renamed = frame.rename(columns=str)
     try:
-        table = pa.Table.from_pandas(named)
+        table = pa.Table.from_pandas(renamed)
     except (pa.ArrowInvalid, pa.ArrowTypeError, ValueError) as error:
         # Causes include mixed types in a column and duplicate column names.
         raise InvalidError(f"the data frame cannot be sent: {error}", "fix the reported problem") from None
     # A named index counts as a column; a positional index does not.
-    own = [
-        name for name in table.column_names if name.startswith("__index_level_") and name not in named.columns
+    index_columns = [
+        name
+        for name in table.column_names
+        if name.startswith("__index_level_") and name not in renamed.columns
     ]
-    return table.drop_columns(own).replace_schema_metadata(None)
+    return table.drop_columns(index_columns).replace_schema_metadata(None)
 
 
 def _from_array(rows: npt.NDArray[Any], names: Sequence[str]) -> pa.Table:
@@ -80,11 +84,11 @@ def _from_array(rows: npt.NDArray[Any], names: Sequence[str]) -> pa.Table:
 
 def _from_mapping(columns: Mapping[Any, Any]) -> pa.Table:
     is_single = all(isinstance(values, str) or not hasattr(values, "__len__") for values in columns.values())
-    named = {
+    arrays = {
         str(name): array(str(name), [values] if is_single else values) for name, values in columns.items()
     }
     try:
-        return pa.table(named)
+        return pa.table(arrays)
     except pa.ArrowInvalid as error:
         raise InvalidError(
             f"columns differ in length: {error}", "provide one value per row in each column"
@@ -92,9 +96,9 @@ def _from_mapping(columns: Mapping[Any, Any]) -> pa.Table:
 
 
 def _from_records(rows: Sequence[Any]) -> pa.Table:
-    wrong = next((row for row in rows if not isinstance(row, Mapping)), None)
-    if wrong is not None:
-        raise InvalidError(f"`{wrong!r}` is not a row", 'pass rows like {"card": "c1"}')
+    invalid = next((row for row in rows if not isinstance(row, Mapping)), None)
+    if invalid is not None:
+        raise InvalidError(f"`{invalid!r}` is not a row", 'pass rows like {"card": "c1"}')
     names = list(dict.fromkeys(str(name) for row in rows for name in row))
     return _from_mapping({name: [row.get(name) for row in rows] for name in names} if rows else {})
 
@@ -115,18 +119,18 @@ def array(name: str, values: Any) -> pa.Array:
         raise InvalidError(f"column `{name}`: {error}", "use a single type for the column") from None
 
 
-def typed(table: pa.Table, types: Types | None = None) -> pa.Table:
+def cast_table(table: pa.Table, types: Types | None = None) -> pa.Table:
     """Casts a table to the API's types, and to the declared types where the values allow it."""
     target = types or {}
     columns = [
-        _declared(_plain(name, column), target.get(name))
+        _cast_to_declared_type(_cast_to_api_type(name, column), target.get(name))
         for name, column in zip(table.column_names, table.columns, strict=True)
     ]
     return pa.Table.from_arrays(columns, names=table.column_names)
 
 
-def _plain(name: str, column: pa.ChunkedArray) -> pa.ChunkedArray:
-    """The column with the API's type for such values."""
+def _cast_to_api_type(name: str, column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Casts a column to the corresponding API type."""
     if pa.types.is_dictionary(column.type):
         column = column.cast(column.type.value_type)
     kind = column.type
@@ -150,7 +154,7 @@ def _plain(name: str, column: pa.ChunkedArray) -> pa.ChunkedArray:
         if pa.types.is_binary(kind) or pa.types.is_large_binary(kind):
             return column.cast(pa.binary())
         if pa.types.is_list(kind) or pa.types.is_large_list(kind) or pa.types.is_fixed_size_list(kind):
-            element = _plain(name, pa.chunked_array([], kind.value_type)).type
+            element = _cast_to_api_type(name, pa.chunked_array([], kind.value_type)).type
             return column.cast(pa.list_(element))
     except pa.ArrowInvalid as error:
         raise InvalidError(f"column `{name}`: {error}", "correct the value, or drop the column") from None
@@ -160,7 +164,7 @@ def _plain(name: str, column: pa.ChunkedArray) -> pa.ChunkedArray:
     raise InvalidError(f"column `{name}` has values of type {kind}, which Covey does not store", next_step)
 
 
-def _declared(column: pa.ChunkedArray, target: pa.DataType | None) -> pa.ChunkedArray:
+def _cast_to_declared_type(column: pa.ChunkedArray, target: pa.DataType | None) -> pa.ChunkedArray:
     """Casts a column to its declared type if the cast is lossless."""
     if target is None or column.type == target or pa.types.is_null(column.type):
         return column
@@ -168,11 +172,11 @@ def _declared(column: pa.ChunkedArray, target: pa.DataType | None) -> pa.Chunked
         return _dates(column)
     source = column
     if pa.types.is_string(column.type) and pa.types.is_timestamp(target):
-        source = _zoned(column)
+        source = _complete_timestamps(column)
     elif pa.types.is_nested(target) or pa.types.is_nested(column.type):
         if not (pa.types.is_nested(target) and pa.types.is_nested(column.type)):
             return column
-    elif not _is_number(column.type, target):
+    elif not _is_numeric_cast(column.type, target):
         # Do not convert between numbers and string keys implicitly: 007 and 7 would collide.
         return column
     elif pa.types.is_timestamp(column.type):
@@ -195,22 +199,22 @@ def _dates(column: pa.ChunkedArray) -> pa.ChunkedArray:
     return days if is_exact else column
 
 
-def _is_number(source: pa.DataType, target: pa.DataType) -> bool:
-    """Whether the given type is numeric and its values may fit the wanted type."""
+def _is_numeric_cast(source: pa.DataType, target: pa.DataType) -> bool:
+    """Whether a numeric cast from `source` to `target` may be lossless."""
     if pa.types.is_floating(target):
         return not pa.types.is_string(source)
     return bool(pa.types.is_integer(target) and pa.types.is_floating(source))
 
 
-def _zoned(texts: pa.ChunkedArray) -> pa.ChunkedArray:
+def _complete_timestamps(strings: pa.ChunkedArray) -> pa.ChunkedArray:
     """Completes timestamp strings that omit the time or time zone."""
-    midnight = pc.binary_join_element_wise(texts, "T00:00:00", "")
-    timed = pc.if_else(pc.equal(pc.utf8_length(texts), len("2026-01-01")), midnight, texts)
-    has_zone = pc.match_substring_regex(timed, r"(Z|[+-]\d\d(:?\d\d)?)$")
-    return pc.if_else(has_zone, timed, pc.binary_join_element_wise(timed, "Z", ""))
+    midnight = pc.binary_join_element_wise(strings, "T00:00:00", "")
+    with_time = pc.if_else(pc.equal(pc.utf8_length(strings), len("2026-01-01")), midnight, strings)
+    has_zone = pc.match_substring_regex(with_time, r"(Z|[+-]\d\d(:?\d\d)?)$")
+    return pc.if_else(has_zone, with_time, pc.binary_join_element_wise(with_time, "Z", ""))
 
 
-def parquet(table: pa.Table) -> bytes:
+def to_parquet(table: pa.Table) -> bytes:
     """Encodes a table as a Parquet file that nodes can read in small row groups."""
     out = pa.BufferOutputStream()
     pq.write_table(table, out, row_group_size=_ROW_GROUP_SIZE)
@@ -221,13 +225,13 @@ def pages(table: pa.Table, rows_max: int) -> Iterator[pa.Table]:
     """Splits a table into pages within `rows_max` rows and, unless one row is larger, `PAGE_BYTES`."""
     # An empty table yields one page, so that the response still has the columns.
     for start in range(0, max(table.num_rows, 1), rows_max):
-        yield from _halves(table.slice(start, rows_max))
+        yield from _split_by_size(table.slice(start, rows_max))
 
 
-def _halves(part: pa.Table) -> Iterator[pa.Table]:
+def _split_by_size(part: pa.Table) -> Iterator[pa.Table]:
     if part.num_rows > 1 and part.nbytes + part.num_rows * part.num_columns * _VALUE_BYTES > PAGE_BYTES:
         middle = part.num_rows // 2
-        yield from _halves(part.slice(0, middle))
-        yield from _halves(part.slice(middle))
+        yield from _split_by_size(part.slice(0, middle))
+        yield from _split_by_size(part.slice(middle))
     else:
         yield part

@@ -7,16 +7,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from . import api, effects
-from .definitions.data import Search, numbers_of, words_of
+from .definitions.data import Search, numeric_parameters, string_parameters
 from .effects import Plan
-from .errors import StateError, UnavailableError, remark
-from .progress import Told, over, told
+from .errors import StateError, UnavailableError, warn
+from .progress import ProgressCallback, clear_progress, progress_callback
 from .wire import training_pb2 as training
 
 # How long to keep polling a job while no node can report its state, and the delay between attempts.
-_LOST_SECONDS = 60.0
-_PAUSE = 0.5
-_ENDED = (training.JOB_STATE_SUCCEEDED, training.JOB_STATE_FAILED, training.JOB_STATE_CANCELLED)
+_UNAVAILABLE_SECONDS_MAX = 60.0
+_RETRY_SECONDS = 0.5
+_TERMINAL_STATES = (training.JOB_STATE_SUCCEEDED, training.JOB_STATE_FAILED, training.JOB_STATE_CANCELLED)
 
 
 @dataclass(frozen=True)
@@ -42,7 +42,7 @@ def train(
     seed: int = 0,
     exclude: Sequence[str] = (),
     job: str = "",
-    progress: bool | Told = True,
+    progress: bool | ProgressCallback = True,
 ) -> Plan[Trained]:
     """Trains a new model version on all nodes and waits for the result.
 
@@ -64,55 +64,57 @@ def train(
         dataset=dataset,
         dataset_version=dataset_version,
         algorithm=algorithm,
-        parameters=numbers_of(parameters),
-        text_parameters=words_of(parameters),
+        parameters=numeric_parameters(parameters),
+        text_parameters=string_parameters(parameters),
         search=search.wire() if search else None,
         seed=seed,
         exclude=exclude,
         model=model,
         alias=alias or "",
     )
-    return (yield from submit(job, spec, told(progress)))
+    return (yield from submit(job, spec, progress_callback(progress)))
 
 
-def submit(job: str, spec: training.JobSpec, tell: Told) -> Plan[Trained]:
+def submit(job: str, spec: training.JobSpec, on_progress: ProgressCallback) -> Plan[Trained]:
     """Submits a training job and waits for the resulting model version."""
-    done = yield from ended(job, spec, tell)
-    return Trained(done.id, done.spec.model, done.version, dict(done.metrics), list(done.losses))
+    finished = yield from run_job(job, spec, on_progress)
+    return Trained(
+        finished.id, finished.spec.model, finished.version, dict(finished.metrics), list(finished.losses)
+    )
 
 
-def ended(job: str, spec: training.JobSpec, tell: Told) -> Plan[training.Job]:
+def run_job(job: str, spec: training.JobSpec, on_progress: ProgressCallback) -> Plan[training.Job]:
     """Submits a job and waits until it has succeeded."""
-    submitted = yield from effects.ask(api.SUBMIT_JOB, training.SubmitJobRequest(id=job, spec=spec))
+    submitted = yield from effects.call(api.SUBMIT_JOB, training.SubmitJobRequest(id=job, spec=spec))
     for warning in submitted.warnings:
-        remark(warning)
+        warn(warning)
     try:
-        done = yield from _follow(submitted, tell)
+        finished = yield from _wait_for_job(submitted, on_progress)
     finally:
-        over(tell)
-    if done.state != training.JOB_STATE_SUCCEEDED:
-        is_cancelled = done.state == training.JOB_STATE_CANCELLED
-        outcome = "was cancelled" if is_cancelled else f"failed: {done.reason}"
-        raise StateError(f"job `{done.id}` {outcome}", "fix the reported problem, and retry")
-    return done
+        clear_progress(on_progress)
+    if finished.state != training.JOB_STATE_SUCCEEDED:
+        is_cancelled = finished.state == training.JOB_STATE_CANCELLED
+        outcome = "was cancelled" if is_cancelled else f"failed: {finished.reason}"
+        raise StateError(f"job `{finished.id}` {outcome}", "fix the reported problem, and retry")
+    return finished
 
 
-def _follow(job: training.Job, on_progress: Told) -> Plan[training.Job]:
+def _wait_for_job(job: training.Job, on_progress: ProgressCallback) -> Plan[training.Job]:
     """Waits for a job to end and returns it. The job continues if the queried node becomes unavailable."""
-    last, heard_at = job, time.monotonic()
+    last, updated_at = job, time.monotonic()
 
     def on_update(job: training.Job) -> None:
-        nonlocal last, heard_at
-        last, heard_at = job, time.monotonic()
+        nonlocal last, updated_at
+        last, updated_at = job, time.monotonic()
         progress = job.progress
         on_progress(f"job {job.id}: {progress.stage or 'waiting'}", progress.done, progress.total)
 
-    while last.state not in _ENDED:
+    while last.state not in _TERMINAL_STATES:
         try:
             yield from effects.watch(api.WATCH_JOB, training.GetJobRequest(id=job.id), on_update)
         except UnavailableError:
-            if time.monotonic() - heard_at > _LOST_SECONDS:
+            if time.monotonic() - updated_at > _UNAVAILABLE_SECONDS_MAX:
                 raise
-        if last.state not in _ENDED:
-            yield from effects.pause(_PAUSE)
+        if last.state not in _TERMINAL_STATES:
+            yield from effects.sleep(_RETRY_SECONDS)
     return last

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, TypeAlias, get_args
 
 from ..errors import InvalidError
-from ..lengths import Length, micros_of, moment_micros
+from ..lengths import Duration, duration_micros, timestamp_micros
 from ..wire import cluster_pb2 as cluster
 from ..wire import common_pb2 as common
 from ..wire import features_pb2, sources_pb2
@@ -123,10 +123,10 @@ class Aggregate:
 
     column: str
     function: Function
-    window: Length
+    window: Duration
     where: str = ""
     quantile: float | None = None
-    step: Length | None = None
+    step: Duration | None = None
     name: str = ""
     count: int = 0
 
@@ -138,10 +138,10 @@ class Aggregate:
         return features_pb2.Aggregate(
             column=self.column,
             function=f"AGGREGATE_FUNCTION_{self.function.upper()}",
-            window_micros=micros_of("window", self.window),
+            window_micros=duration_micros("window", self.window),
             condition=self.where,
             quantile=self.quantile or 0.0,
-            step_micros=micros_of("step", self.step or "0s"),
+            step_micros=duration_micros("step", self.step or "0s"),
             name=self.name,
             count=self.count,
         )
@@ -156,9 +156,9 @@ class FeatureView:
     columns: Sequence[Column]
     aggregates: Sequence[Aggregate] = ()
     description: str = ""
-    ttl: Length | None = None
-    retention: Length | None = None
-    future_tolerance: Length = "1h"
+    ttl: Duration | None = None
+    retention: Duration | None = None
+    future_tolerance: Duration = "1h"
     event_key: str | Sequence[str] = ()
     owner: str = ""
     tags: Sequence[str] = ()
@@ -171,9 +171,9 @@ class FeatureView:
             description=self.description,
             entity=self.entity,
             columns=[column.wire() for column in self.columns],
-            ttl_micros=micros_of("ttl", self.ttl or "0s"),
-            retention_micros=micros_of("retention", self.retention or "0s"),
-            future_tolerance_micros=micros_of("future_tolerance", self.future_tolerance),
+            ttl_micros=duration_micros("ttl", self.ttl or "0s"),
+            retention_micros=duration_micros("retention", self.retention or "0s"),
+            future_tolerance_micros=duration_micros("future_tolerance", self.future_tolerance),
             aggregates=[aggregate.wire() for aggregate in self.aggregates],
             event_key=event_key,
             owner=self.owner,
@@ -245,7 +245,7 @@ class Source:
     view: str
     address: str
     rename: Mapping[str, str] = field(default_factory=dict)
-    every: Length = "1m"
+    every: Duration = "1m"
     skip_lost: bool = False
 
     def wire(self) -> sources_pb2.Source:
@@ -255,7 +255,7 @@ class Source:
             view=self.view,
             rename=self.rename,
             skip_lost=self.skip_lost,
-            every_micros=micros_of("every", self.every),
+            every_micros=duration_micros("every", self.every),
         )
         setattr(source, "from", self.address)
         return source
@@ -291,15 +291,15 @@ _FIELDS: dict[str, tuple[str, tuple[type, ...]]] = {
 }
 
 
-def value(what: str, kind: str, given: object) -> common.Value:
-    """A value of this type."""
+def value(subject: str, kind: str, raw: object) -> common.Value:
+    """Validates a value against a type and converts it to protobuf."""
     if kind not in _FIELDS:
-        raise InvalidError(f"{what} is not supported for type {kind}", f"use {', '.join(_FIELDS)}")
-    name, fitting = _FIELDS[kind]
+        raise InvalidError(f"{subject} is not supported for type {kind}", f"use {', '.join(_FIELDS)}")
+    name, accepted_types = _FIELDS[kind]
     if kind == "timestamp":
-        given = moment_micros(what, given)  # type: ignore[arg-type] # validated at run time
-    elif not isinstance(given, fitting) or (isinstance(given, bool) and kind != "bool"):
-        raise InvalidError(f"{what}: `{given}` is not of type {kind}", "correct the value")
+        raw = timestamp_micros(subject, raw)  # type: ignore[arg-type] # validated at run time
+    elif not isinstance(raw, accepted_types) or (isinstance(raw, bool) and kind != "bool"):
+        raise InvalidError(f"{subject}: `{raw}` is not of type {kind}", "correct the value")
     message = common.Value()
-    setattr(message, name, given)
+    setattr(message, name, raw)
     return message

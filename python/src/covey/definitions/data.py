@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from ..errors import InvalidError
-from ..lengths import Length, Moment, micros_of, moment_micros
+from ..lengths import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import features_pb2 as features
 from ..wire import monitoring_pb2 as monitoring
 from ..wire import training_pb2 as training
@@ -20,13 +20,13 @@ class Spine:
     view: str | None = None
     deployment: str | None = None
     timestamp: str | None = None
-    since: Moment | None = None
-    until: Moment | None = None
+    since: Timestamp | None = None
+    until: Timestamp | None = None
 
     def wire(self) -> features.Spine:
         """Converts this definition to its protobuf message."""
-        since = None if self.since is None else moment_micros("since", self.since)
-        until = None if self.until is None else moment_micros("until", self.until)
+        since = None if self.since is None else timestamp_micros("since", self.since)
+        until = None if self.until is None else timestamp_micros("until", self.until)
         if (self.view is None) == (self.deployment is None):
             raise InvalidError("a spine requires either `view` or `deployment`", "specify exactly one")
         if self.deployment is not None:
@@ -41,10 +41,10 @@ class Spine:
             raise InvalidError(
                 "a view spine requires `since` and `until`", "specify the time range of the examples"
             )
-        of_view = features.Spine.ViewSpine(
+        view_spine = features.Spine.ViewSpine(
             view=self.view, timestamp=self.timestamp or "", from_micros=since, until_micros=until
         )
-        return features.Spine(view=of_view)
+        return features.Spine(view=view_spine)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,12 +63,12 @@ class Dataset:
         )
 
 
-def numbers_of(parameters: Mapping[str, float | str] | None) -> dict[str, float]:
+def numeric_parameters(parameters: Mapping[str, float | str] | None) -> dict[str, float]:
     """Returns the numeric hyperparameters, which the API separates from string-valued ones."""
     return {name: value for name, value in (parameters or {}).items() if not isinstance(value, str)}
 
 
-def words_of(parameters: Mapping[str, float | str] | None) -> dict[str, str]:
+def string_parameters(parameters: Mapping[str, float | str] | None) -> dict[str, str]:
     """Returns the string-valued hyperparameters."""
     return {name: value for name, value in (parameters or {}).items() if isinstance(value, str)}
 
@@ -120,8 +120,8 @@ class Training:
             dataset=self.dataset,
             dataset_version=self.dataset_version,
             algorithm=self.algorithm,
-            parameters=numbers_of(self.parameters),
-            text_parameters=words_of(self.parameters),
+            parameters=numeric_parameters(self.parameters),
+            text_parameters=string_parameters(self.parameters),
             search=self.search.wire() if self.search else None,
             seed=self.seed,
             exclude=self.exclude,
@@ -159,10 +159,10 @@ class Pipeline:
     alias: str
     dataset: str
     algorithm: str
-    holdout: Length
+    holdout: Duration
     gate: Gate
-    cooldown: Length
-    lookback: Length | None = None
+    cooldown: Duration
+    lookback: Duration | None = None
     parameters: Mapping[str, float | str] = field(default_factory=dict)
     seed: int = 0
     exclude: Sequence[str] = ()
@@ -175,15 +175,15 @@ class Pipeline:
             model=self.model,
             alias=self.alias,
             dataset=self.dataset,
-            lookback_micros=micros_of("lookback", self.lookback or "0s"),
+            lookback_micros=duration_micros("lookback", self.lookback or "0s"),
             algorithm=self.algorithm,
-            parameters=numbers_of(self.parameters),
-            text_parameters=words_of(self.parameters),
+            parameters=numeric_parameters(self.parameters),
+            text_parameters=string_parameters(self.parameters),
             seed=self.seed,
             exclude=self.exclude,
-            holdout_micros=micros_of("holdout", self.holdout),
+            holdout_micros=duration_micros("holdout", self.holdout),
             gate_metric=self.gate.metric,
             gate_margin=self.gate.margin,
-            cooldown_micros=micros_of("cooldown", self.cooldown),
+            cooldown_micros=duration_micros("cooldown", self.cooldown),
             schedule=self.schedule.wire() if self.schedule else None,
         )

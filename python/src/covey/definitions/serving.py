@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from ..errors import InvalidError
-from ..lengths import Length, micros_of
+from ..lengths import Duration, duration_micros
 from ..wire import common_pb2 as common
 from ..wire import monitoring_pb2 as monitoring
 from ..wire import serving_pb2 as serving
@@ -109,7 +109,7 @@ class Scaling:
     in_flight: float | None = None
     cpu: float | None = None
     processor: float | None = None
-    calm: Length | None = None
+    calm: Duration | None = None
 
     def wire(self) -> serving.Scaling:
         """Converts this definition to its protobuf message."""
@@ -125,7 +125,7 @@ class Scaling:
             latency_micros=None if self.latency_ms is None else round(self.latency_ms * 1_000),
             in_flight=self.in_flight,
             processor=self.processor if self.cpu is None else self.cpu,
-            calm_micros=None if self.calm is None else micros_of("calm", self.calm),
+            calm_micros=None if self.calm is None else duration_micros("calm", self.calm),
         )
 
 
@@ -138,9 +138,9 @@ class Rollout:
     `latency`, the mean `difference` between the versions' predictions, or the drop in AUC.
     """
 
-    steps: Sequence[tuple[float, Length | None]]
+    steps: Sequence[tuple[float, Duration | None]]
     errors: float | None = None
-    latency: Length | None = None
+    latency: Duration | None = None
     difference: float | None = None
     auc_loss: float | None = None
     requests_min: int = 0
@@ -149,20 +149,20 @@ class Rollout:
 
     def wire(self) -> serving.Rollout:
         """Converts this definition to its protobuf message."""
-        kinds = serving.Rollout
+        proto = serving.Rollout
         steps = [
-            kinds.Step(share=share, hold_micros=None if time is None else micros_of("steps", time))
+            proto.Step(share=share, hold_micros=None if time is None else duration_micros("steps", time))
             for share, time in self.steps
         ]
-        limits = kinds.Limits(
+        limits = proto.Limits(
             requests_min=self.requests_min,
             errors=self.errors,
-            latency_micros=None if self.latency is None else micros_of("latency", self.latency),
+            latency_micros=None if self.latency is None else duration_micros("latency", self.latency),
             difference=self.difference,
             auc_loss=self.auc_loss,
             labels_min=self.labels_min,
         )
-        return kinds(steps=steps, limits=limits, by=self.by)
+        return proto(steps=steps, limits=limits, by=self.by)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -176,7 +176,7 @@ class Deployment:
     replicas: int | Scaling = 1
     queue_limit: int = 1024
     log_predictions: bool = False
-    log_retention: Length | None = None
+    log_retention: Duration | None = None
     service: str | None = None
     steps: Sequence[Step] = ()
     switch: Switch | None = None
@@ -202,32 +202,32 @@ class Deployment:
         else:
             spec.version = self.version or 0
         if self.log_retention is not None:
-            spec.log_retention_micros = micros_of("log_retention", self.log_retention)
+            spec.log_retention_micros = duration_micros("log_retention", self.log_retention)
         return spec
 
     def _ensemble(self) -> serving.Ensemble | None:
-        """The other models; `None` if there are none."""
+        """Returns the ensemble, or `None` for a single model."""
         if not (self.service or self.steps or self.switch or self.average or self.fallback):
             return None
         if self.switch and self.average:
             raise InvalidError(
                 f"deployment `{self.name}` sets both `switch` and `average`", "specify exactly one"
             )
-        kinds = serving.Ensemble
-        steps = [kinds.Step(input=step.input, member=step.member.wire()) for step in self.steps]
-        ensemble = kinds(service=self.service or "", steps=steps)
+        proto = serving.Ensemble
+        steps = [proto.Step(input=step.input, member=step.member.wire()) for step in self.steps]
+        ensemble = proto(service=self.service or "", steps=steps)
         if self.switch:
             cases = [case.wire() for case in self.switch.cases]
-            ensemble.switch.CopyFrom(kinds.Switch(feature=self.switch.feature, cases=cases))
+            ensemble.switch.CopyFrom(proto.Switch(feature=self.switch.feature, cases=cases))
         if self.average:
             others = [
-                kinds.Weighted(member=member.wire(), weight=weight) for member, weight in self.average.others
+                proto.Weighted(member=member.wire(), weight=weight) for member, weight in self.average.others
             ]
-            ensemble.average.CopyFrom(kinds.Average(weight=self.average.weight, others=others))
+            ensemble.average.CopyFrom(proto.Average(weight=self.average.weight, others=others))
         if self.fallback and self.fallback.member:
-            ensemble.fallback.CopyFrom(kinds.Fallback(member=self.fallback.member.wire()))
+            ensemble.fallback.CopyFrom(proto.Fallback(member=self.fallback.member.wire()))
         elif self.fallback:
-            ensemble.fallback.CopyFrom(kinds.Fallback(value=self.fallback.value))
+            ensemble.fallback.CopyFrom(proto.Fallback(value=self.fallback.value))
         return ensemble
 
 
@@ -237,7 +237,7 @@ class Monitor:
 
     name: str
     deployment: str
-    window: Length
+    window: Duration
     rows_min: int = 200
     psi_threshold: float = 0.25
     js_threshold: float = 0.2
@@ -252,7 +252,7 @@ class Monitor:
         return monitoring.Monitor(
             name=self.name,
             deployment=self.deployment,
-            window_micros=micros_of("window", self.window),
+            window_micros=duration_micros("window", self.window),
             rows_min=self.rows_min,
             psi_threshold=self.psi_threshold,
             js_threshold=self.js_threshold,

@@ -15,39 +15,39 @@ import yaml
 
 from ..errors import Error
 from .repository import read
-from .translation import Translation, translated
+from .translation import Translation, translate_repository
 
 
 def main() -> int:
     """Reads the command line and writes the definitions."""
-    options = argparse.ArgumentParser(
+    parser = argparse.ArgumentParser(
         prog="python -m covey.feast",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    subcommands = options.add_subparsers(dest="verb", required=True)
+    subcommands = parser.add_subparsers(dest="verb", required=True)
     subcommand = subcommands.add_parser("import", help="write the definitions of a repository as YAML")
     subcommand.add_argument("repository", type=Path, help="the directory containing feature_store.yaml")
     subcommand.add_argument(
         "--to", type=Path, help="the file to write; by default the definitions are printed"
     )
-    chosen = options.parse_args()
+    args = parser.parse_args()
     try:
-        translation = translated(read(chosen.repository))
+        translation = translate_repository(read(args.repository))
     except Error as error:
         sys.stderr.write(f"error: {error}\n")
         return 1
-    written = text_of(translation)
-    if chosen.to:
-        chosen.to.write_text(written)
+    output = to_yaml(translation)
+    if args.to:
+        args.to.write_text(output)
     else:
-        sys.stdout.write(written)
-    for remark in translation.remarks:
-        sys.stderr.write(f"not translated: {remark}\n")
+        sys.stdout.write(output)
+    for omission in translation.omissions:
+        sys.stderr.write(f"not translated: {omission}\n")
     return 0
 
 
-def text_of(translation: Translation) -> str:
+def to_yaml(translation: Translation) -> str:
     """The definitions as YAML, one document each."""
     # Write the innermost lists and mappings on one line.
     style: dict[str, Any] = {

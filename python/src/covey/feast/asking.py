@@ -29,7 +29,7 @@ _STATUSES = {
 }
 
 
-class Asker:
+class HttpClient:
     """Thread-safe connections to a cluster's nodes."""
 
     def __init__(self, access: Access) -> None:
@@ -59,7 +59,7 @@ class Asker:
         """Fetches features, named `view:feature`, for the given entities."""
         request = {"entities": entities, "features": references, "full_feature_names": True}
         endpoints = self._access.endpoints
-        problem: Exception | None = None
+        last_error: Exception | None = None
         for offset in range(len(endpoints)):
             node = (self._node + offset) % len(endpoints)
             try:
@@ -70,14 +70,14 @@ class Asker:
                     timeout=self._access.timeout,
                 )
             except requests.RequestException as error:
-                problem = error
+                last_error = error
                 continue
             self._node = node
             if response.ok:
-                found: dict[str, Any] = response.json()
-                return found
+                body: dict[str, Any] = response.json()
+                return body
             raise _response_error(response)
-        reason = f"no node is reachable at {', '.join(endpoints)}: {problem}"
+        reason = f"no node is reachable at {', '.join(endpoints)}: {last_error}"
         raise errors.UnavailableError(reason, "see `covey status`, and the endpoint in feature_store.yaml")
 
     def close(self) -> None:
@@ -93,4 +93,4 @@ def _response_error(response: requests.Response) -> errors.Error:
         reason = detail.get("message") or detail.get("error") or response.text
     except (ValueError, AttributeError):
         reason = response.text
-    return errors.of_status(_STATUSES.get(response.status_code, grpc.StatusCode.UNKNOWN), reason, "")
+    return errors.from_status(_STATUSES.get(response.status_code, grpc.StatusCode.UNKNOWN), reason, "")

@@ -8,7 +8,7 @@ from typing import Any
 from feast.feature_view import DUMMY_ENTITY_ID, DUMMY_ENTITY_NAME
 
 from .. import api, effects
-from ..declared import forget
+from ..declared import invalidate_schemas
 from ..definitions import Column, Entity, FeatureView
 from ..effects import Plan
 from ..errors import InvalidError
@@ -17,29 +17,29 @@ from ..wire import features_pb2 as features
 from .values import data_type
 
 # Names for the dummy entity of entityless views, whose Feast names are invalid in Covey.
-_OURS = {DUMMY_ENTITY_NAME: "everything", DUMMY_ENTITY_ID: "everything_id"}
+_DUMMY_NAMES = {DUMMY_ENTITY_NAME: "everything", DUMMY_ENTITY_ID: "everything_id"}
 _ORIGIN = "from the Feast project "
 
 
-def name_of(name: str) -> str:
+def covey_name(name: str) -> str:
     """Returns the Covey name of a Feast entity or join key."""
-    return _OURS.get(name, name)
+    return _DUMMY_NAMES.get(name, name)
 
 
 def entity_of(table: Any) -> Entity:
     """Returns a view's entity. Several Feast entities become one entity with several join keys."""
-    keys = {name_of(field.name): data_type(field.dtype.to_value_type()) for field in table.entity_columns}
-    return Entity(name="-and-".join(map(name_of, table.entities)), join_keys=keys)
+    keys = {covey_name(field.name): data_type(field.dtype.to_value_type()) for field in table.entity_columns}
+    return Entity(name="-and-".join(map(covey_name, table.entities)), join_keys=keys)
 
 
 def declare(project: str, tables: Sequence[Any]) -> Plan[None]:
     """Declares the views of a project with their entities."""
-    catalog = yield from effects.ask(api.GET_CATALOG, features.GetCatalogRequest())
-    known = {view.definition.name: view.definition for view in catalog.views}
+    catalog = yield from effects.call(api.GET_CATALOG, features.GetCatalogRequest())
+    declared = {view.definition.name: view.definition for view in catalog.views}
     entities = {entity.name for entity in catalog.entities}
     for table in tables:
         request = features.ApplyCatalogRequest()
-        view = known.get(table.name)
+        view = declared.get(table.name)
         if view is None:
             entity = entity_of(table)
             if entity.name not in entities:
@@ -52,11 +52,11 @@ def declare(project: str, tables: Sequence[Any]) -> Plan[None]:
                 description=f"{_ORIGIN}`{project}`",
             )
             request.views.append(created.wire())
-        elif _complete(view, project, table):
+        elif _add_missing_columns(view, project, table):
             request.views.append(view)
         if request.views:
-            yield from effects.ask(api.APPLY_CATALOG, request)
-    yield from forget()
+            yield from effects.call(api.APPLY_CATALOG, request)
+    yield from invalidate_schemas()
 
 
 def _columns(table: Any) -> list[Column]:
@@ -65,16 +65,16 @@ def _columns(table: Any) -> list[Column]:
     return [Column(name, data_type(kind), nullable=True) for name, kind in kinds]
 
 
-def _complete(view: features.FeatureView, project: str, table: Any) -> bool:
+def _add_missing_columns(view: features.FeatureView, project: str, table: Any) -> bool:
     """Adds the missing parts of a view and returns whether it changed."""
     origin = view.description
     if origin.startswith(_ORIGIN) and origin != f"{_ORIGIN}`{project}`":
         reason = f"view `{view.name}` is {origin}, and this is `{project}`"
         raise InvalidError(reason, "rename one of the views: Covey does not isolate Feast projects")
-    known = {column.name: column for column in view.columns}
+    declared = {column.name: column for column in view.columns}
     missing = []
     for column in (column.wire() for column in _columns(table)):
-        existing = known.get(column.name)
+        existing = declared.get(column.name)
         if existing is None:
             missing.append(column)
         elif existing.data_type != column.data_type:

@@ -19,27 +19,27 @@ from ..errors import InvalidError
 _SETTINGS = "feature_store.yaml"
 
 
-def read(folder: Path) -> Any:
+def read(directory: Path) -> Any:
     """Loads a repository's definitions, inferring omitted types from its data like `feast apply`."""
-    settings = folder / _SETTINGS
+    settings = directory / _SETTINGS
     if not settings.is_file():
         next_step = "specify a Feast repository directory"
-        raise InvalidError(f"`{folder}` has no {_SETTINGS}", next_step)
-    with _working_in(folder), redirect_stdout(sys.stderr):
+        raise InvalidError(f"`{directory}` has no {_SETTINGS}", next_step)
+    with _working_directory(directory), redirect_stdout(sys.stderr):
         config = load_repo_config(Path(), Path(_SETTINGS))
         contents = parse_repo(Path().resolve())
         provider = get_provider(config)
         views = [*contents.feature_views, *contents.stream_feature_views]
         for view in views:
-            _complete(view, (provider, contents.entities, config))
+            _infer_types(view, (provider, contents.entities, config))
         for service in contents.feature_services:
             service.infer_features({view.name: view for view in views})
     return contents
 
 
-def _complete(view: Any, known: tuple[Any, ...]) -> None:
+def _infer_types(view: Any, context: tuple[Any, ...]) -> None:
     """Infers the types that a view omits."""
-    provider, entities, config = known
+    provider, entities, config = context
     try:
         infer(provider, [view], entities, config)
     except Exception as error:
@@ -49,13 +49,13 @@ def _complete(view: Any, known: tuple[Any, ...]) -> None:
 
 
 @contextmanager
-def _working_in(folder: Path) -> Iterator[None]:
+def _working_directory(directory: Path) -> Iterator[None]:
     """Resolves relative paths and imports from the repository root, as Feast does."""
-    before = Path.cwd()
-    os.chdir(folder)
+    previous = Path.cwd()
+    os.chdir(directory)
     sys.path.insert(0, str(Path.cwd()))
     try:
         yield
     finally:
         sys.path.pop(0)
-        os.chdir(before)
+        os.chdir(previous)

@@ -16,15 +16,15 @@ from ..client import Client
 from ..columns import TIMESTAMP
 from ..declared import CREATED_TIME, EVENT_TIME
 from . import declaring, values
-from .asking import Asker
-from .declaring import name_of
+from .asking import HttpClient
+from .declaring import covey_name
 
 # Rows per request, which is a node's limit for reads.
 _ROWS_MAX = 10_000
 
 # Entity key, values by feature, event time and creation time.
 Row = tuple[Any, dict[str, Any], datetime, datetime | None]
-Found = tuple[datetime | None, dict[str, Any] | None]
+ReadResult = tuple[datetime | None, dict[str, Any] | None]
 
 
 class CoveyOnlineStoreConfig(FeastConfigBaseModel):  # type: ignore[misc] # Feast has no types here
@@ -49,21 +49,21 @@ class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types 
 
     def __init__(self) -> None:
         self._client: Client | None = None
-        self._http_client: Asker | None = None
+        self._http_client: HttpClient | None = None
 
-    def _connected(self, config: Any) -> tuple[Client, Asker]:
+    def _clients(self, config: Any) -> tuple[Client, HttpClient]:
         """Returns the connections, opening them on first use."""
         if self._client is None or self._http_client is None:
             provided = config.online_store.model_dump(exclude={"type"})
-            reach = access(provided.pop("endpoint"), **provided)
-            self._client, self._http_client = Client(reach), Asker(reach)
+            settings = access(provided.pop("endpoint"), **provided)
+            self._client, self._http_client = Client(settings), HttpClient(settings)
         return self._client, self._http_client
 
     def online_write_batch(
         self, config: Any, table: Any, data: list[Row], progress: Callable[[int], Any] | None
     ) -> None:
         """Writes rows. Existing rows are skipped, so a batch is safe to retry."""
-        client, _ = self._connected(config)
+        client, _ = self._clients(config)
         if data:
             client.push(table.name, _rows(table, data))
         if progress:
@@ -75,19 +75,19 @@ class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types 
         table: Any,
         entity_keys: list[Any],
         requested_features: list[str] | None = None,
-    ) -> list[Found]:
+    ) -> list[ReadResult]:
         """Reads the features of many entities in one request."""
-        _, http_client = self._connected(config)
+        _, http_client = self._clients(config)
         kinds = {field.name: field.dtype.to_value_type() for field in table.features}
         requested = [name for name in requested_features or kinds if name in kinds]
-        found: list[Found] = []
+        results: list[ReadResult] = []
         for start in range(0, len(entity_keys), _ROWS_MAX):
             entities = _entities(table, entity_keys[start : start + _ROWS_MAX])
             response = http_client.features(entities, [f"{table.name}:{name}" for name in requested])
-            found += _parse_response(
+            results += _parse_response(
                 response, {f"{table.name}__{name}": (name, kinds[name]) for name in requested}
             )
-        return found
+        return results
 
     def update(
         self,
@@ -99,7 +99,7 @@ class CoveyOnlineStore(OnlineStore):  # type: ignore[misc] # Feast has no types 
         partial: bool,  # noqa: ARG002 (Feast API)
     ) -> None:
         """Declares the views in Covey, with their entities."""
-        client, _ = self._connected(config)
+        client, _ = self._clients(config)
         client._connection.run(declaring.declare(config.project, tables_to_keep))  # noqa: SLF001 (internal)
         _warn_retained(tables_to_delete)
 
@@ -127,7 +127,7 @@ def _rows(table: Any, data: list[Row]) -> pa.Table:
     columns = {}
     for field in table.entity_columns:
         keys = (dict(zip(row[0].join_keys, row[0].entity_values, strict=True)) for row in data)
-        columns[name_of(field.name)] = values.column(
+        columns[covey_name(field.name)] = values.column(
             field.dtype.to_value_type(), [key[field.name] for key in keys]
         )
     provided = {name for row in data for name in row[1]}
@@ -142,8 +142,8 @@ def _rows(table: Any, data: list[Row]) -> pa.Table:
 
 def _timestamps(times: list[datetime | None]) -> pa.Array:
     """Converts timestamps, treating naive ones as UTC."""
-    zoned = [at.replace(tzinfo=timezone.utc) if at and at.tzinfo is None else at for at in times]
-    return pa.array(zoned, TIMESTAMP)
+    aware = [at.replace(tzinfo=timezone.utc) if at and at.tzinfo is None else at for at in times]
+    return pa.array(aware, TIMESTAMP)
 
 
 def _entities(table: Any, entity_keys: list[Any]) -> dict[str, list[Any]]:
@@ -153,10 +153,12 @@ def _entities(table: Any, entity_keys: list[Any]) -> dict[str, list[Any]]:
     for key in entity_keys:
         for name, each in zip(key.join_keys, key.entity_values, strict=True):
             columns[name].append(each)
-    return {name_of(name): values.column(kinds[name], column).to_pylist() for name, column in columns.items()}
+    return {
+        covey_name(name): values.column(kinds[name], column).to_pylist() for name, column in columns.items()
+    }
 
 
-def _parse_response(response: dict[str, Any], requested: dict[str, tuple[str, Any]]) -> list[Found]:
+def _parse_response(response: dict[str, Any], requested: dict[str, tuple[str, Any]]) -> list[ReadResult]:
     """Returns each entity's event time and features, or neither if it has no row."""
     names = response["metadata"]["feature_names"]
     vectors = [
@@ -164,13 +166,13 @@ def _parse_response(response: dict[str, Any], requested: dict[str, tuple[str, An
         for name, vector in zip(names, response["results"], strict=True)
         if name in requested
     ]
-    found: list[Found] = []
+    results: list[ReadResult] = []
     for row in range(len(vectors[0][2]["values"]) if vectors else 0):
         if all(vector["statuses"][row] == "NOT_FOUND" for _, _, vector in vectors):
-            found.append((None, None))
+            results.append((None, None))
             continue
-        at = datetime.fromisoformat(vectors[0][2]["event_timestamps"][row].replace("Z", "+00:00"))
-        found.append(
-            (at, {name: values.value(kind, vector["values"][row]) for name, kind, vector in vectors})
+        event_time = datetime.fromisoformat(vectors[0][2]["event_timestamps"][row].replace("Z", "+00:00"))
+        results.append(
+            (event_time, {name: values.value(kind, vector["values"][row]) for name, kind, vector in vectors})
         )
-    return found
+    return results

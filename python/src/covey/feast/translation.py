@@ -12,8 +12,8 @@ from typing import Any
 
 from feast.feature_view import DUMMY_ENTITY_NAME
 
-from .declaring import entity_of, name_of
-from .values import data_type, is_plain
+from .declaring import covey_name, entity_of
+from .values import data_type, is_native
 
 # A definition as a YAML document.
 Document = dict[str, Any]
@@ -37,28 +37,28 @@ class Translation:
     def __init__(self) -> None:
         self.documents: list[Document] = []
         # Omitted items, each with its reason.
-        self.remarks: list[str] = []
+        self.omissions: list[str] = []
         # The Covey features of each translated view.
         self._features: dict[str, list[str]] = {}
         self._entities: dict[str, Document] = {}
 
     def _unsupported(self, subject: str, reason: str) -> None:
-        self.remarks.append(f"{subject}: {reason}")
+        self.omissions.append(f"{subject}: {reason}")
 
     def view(self, view: Any) -> None:
         """Translates a view with its entity."""
         subject = f"view `{view.name}`"
         columns = list(self._columns(subject, view))
-        if not _is_name(view.name):
-            return self._unsupported(subject, _WRONG_NAME)
+        if not _is_valid_name(view.name):
+            return self._unsupported(subject, _INVALID_NAME)
         if not columns:
             return self._unsupported(subject, "no feature is left, so there is nothing to declare")
         entity = self._entity(subject, view)
         if entity is None:
             return None
-        document = {"kind": "FeatureView", "name": view.name, **_described(view), "entity": entity}
+        document = {"kind": "FeatureView", "name": view.name, **_metadata(view), "entity": entity}
         if view.ttl:
-            document["ttl"] = length(view.ttl)
+            document["ttl"] = format_duration(view.ttl)
         document["columns"] = columns
         aggregates = list(self._aggregates(subject, view, {column["name"] for column in columns}))
         if aggregates:
@@ -71,20 +71,22 @@ class Translation:
         return None
 
     def _entity(self, subject: str, view: Any) -> str | None:
-        """The name of a view's entity, which is declared if it is a new one."""
+        """Returns the name of a view's entity, declaring the entity if it is new."""
         entity = entity_of(view)
-        wrong = [name for name in (entity.name, *entity.join_keys) if not _is_name(name)]
-        if wrong:
-            self._unsupported(subject, f"its entity has the name `{wrong[0]}`; {_WRONG_NAME}")
+        invalid = [name for name in (entity.name, *entity.join_keys) if not _is_valid_name(name)]
+        if invalid:
+            self._unsupported(subject, f"its entity has the name `{invalid[0]}`; {_INVALID_NAME}")
             return None
-        others = [name for name, kind in entity.join_keys.items() if kind not in ("int64", "string")]
-        if others:
-            self._unsupported(subject, f"join key `{others[0]}` is neither an integer nor a string")
+        unsupported_keys = [
+            name for name, kind in entity.join_keys.items() if kind not in ("int64", "string")
+        ]
+        if unsupported_keys:
+            self._unsupported(subject, f"join key `{unsupported_keys[0]}` is neither an integer nor a string")
             return None
         keys = [{"name": name, "type": kind} for name, kind in entity.join_keys.items()]
         document = {"kind": "Entity", "name": entity.name, "join_keys": keys}
-        known = self._entities.setdefault(entity.name, document)
-        if known["join_keys"] != keys:
+        declared = self._entities.setdefault(entity.name, document)
+        if declared["join_keys"] != keys:
             self._unsupported(
                 subject,
                 f"its entity `{entity.name}` has different join keys or key types in another view",
@@ -95,46 +97,50 @@ class Translation:
     def _columns(self, subject: str, view: Any) -> Iterator[Document]:
         for field in view.features:
             kind = field.dtype.to_value_type()
-            if not is_plain(kind):
+            if not is_native(kind):
                 reason = f"Covey has no type for {field.dtype}; its online store keeps it for Feast alone"
                 self._unsupported(f"feature `{field.name}` of {subject}", reason)
-            elif not _is_name(field.name):
-                self._unsupported(f"feature `{field.name}` of {subject}", _WRONG_NAME)
+            elif not _is_valid_name(field.name):
+                self._unsupported(f"feature `{field.name}` of {subject}", _INVALID_NAME)
             else:
                 yield {"name": field.name, "type": data_type(kind), "nullable": True}
 
     def _aggregates(self, subject: str, view: Any, columns: set[str]) -> Iterator[Document]:
         for aggregation in getattr(view, "aggregations", None) or ():
             function, window = _FUNCTIONS.get(aggregation.function), aggregation.time_window
-            named = f"aggregation `{aggregation.function}` of `{aggregation.column}` in {subject}"
+            label = f"aggregation `{aggregation.function}` of `{aggregation.column}` in {subject}"
             if function is None:
-                self._unsupported(named, "Covey does not support this function")
+                self._unsupported(label, "Covey does not support this function")
             elif aggregation.column not in columns:
                 self._unsupported(
-                    named, "the view has no such column; add it to `schema`, and push it with the rows"
+                    label, "the view has no such column; add it to `schema`, and push it with the rows"
                 )
             elif not window:
-                self._unsupported(named, "Covey requires a window for each aggregation")
+                self._unsupported(label, "Covey requires a window for each aggregation")
             else:
-                document = {"column": aggregation.column, "function": function, "window": length(window)}
+                document = {
+                    "column": aggregation.column,
+                    "function": function,
+                    "window": format_duration(window),
+                }
                 yield document | ({"name": aggregation.name} if aggregation.name else {})
 
     def service(self, service: Any) -> None:
         """Translates a feature service, keeping the features that were translated."""
         subject = f"feature service `{service.name}`"
-        if not _is_name(service.name):
-            return self._unsupported(subject, _WRONG_NAME)
+        if not _is_valid_name(service.name):
+            return self._unsupported(subject, _INVALID_NAME)
         selections = []
         for projection in service.feature_view_projections:
-            known = self._features.get(projection.name)
-            if known is None:
+            declared = self._features.get(projection.name)
+            if declared is None:
                 self._unsupported(subject, f"it omits `{projection.name}`, which is not translated")
                 continue
             requested = [field.name for field in projection.features]
-            existing = [name for name in requested if name in known]
+            existing = [name for name in requested if name in declared]
             if len(existing) < len(requested):
-                lost = ", ".join(f"`{name}`" for name in requested if name not in known)
-                self._unsupported(subject, f"it omits {lost} of `{projection.name}`")
+                missing = ", ".join(f"`{name}`" for name in requested if name not in declared)
+                self._unsupported(subject, f"it omits {missing} of `{projection.name}`")
             if existing:
                 selections.append(_selection(projection, existing))
         if not selections:
@@ -142,7 +148,7 @@ class Translation:
         document = {
             "kind": "FeatureService",
             "name": service.name,
-            **_described(service),
+            **_metadata(service),
             "views": selections,
         }
         self.documents.append(document)
@@ -160,7 +166,7 @@ class Translation:
         """Reports entities that no view uses, and moves the others to the front."""
         used = {part for name in self._entities for part in name.split("-and-")}
         for entity in entities:
-            if entity.name != DUMMY_ENTITY_NAME and name_of(entity.name) not in used:
+            if entity.name != DUMMY_ENTITY_NAME and covey_name(entity.name) not in used:
                 self._unsupported(
                     f"entity `{entity.name}`", "no translated view references it, so its type is unknown"
                 )
@@ -170,28 +176,28 @@ class Translation:
                 )
         self.documents[:0] = self._entities.values()
 
-    def others(self, kind: str, objects: Sequence[Any], reason: str) -> None:
+    def unsupported_objects(self, kind: str, objects: Sequence[Any], reason: str) -> None:
         """Reports objects of a kind that Covey does not support."""
         if objects:
             names = ", ".join(f"`{each.name}`" for each in objects)
             self._unsupported(f"{kind} {names}", reason)
 
 
-_WRONG_NAME = (
+_INVALID_NAME = (
     "Covey names use lowercase letters, digits, `-` and single `_` only, begin with a letter, and are at "
     "most 63 characters long; rename it in Feast first"
 )
 
 
-def _is_name(name: str) -> bool:
+def _is_valid_name(name: str) -> bool:
     return bool(_NAME.fullmatch(name)) and "__" not in name
 
 
-def _described(each: Any) -> Document:
+def _metadata(definition: Any) -> Document:
     """Returns an object's descriptive metadata. Covey tags have no separate values."""
-    tags = [f"{name}:{text}" if text else name for name, text in (each.tags or {}).items()]
-    described = {"description": each.description, "owner": each.owner, "tags": tags}
-    return {name: text for name, text in described.items() if text}
+    tags = [f"{name}:{text}" if text else name for name, text in (definition.tags or {}).items()]
+    metadata = {"description": definition.description, "owner": definition.owner, "tags": tags}
+    return {name: text for name, text in metadata.items() if text}
 
 
 def _selection(projection: Any, features: list[str]) -> Document:
@@ -204,34 +210,34 @@ def _selection(projection: Any, features: list[str]) -> Document:
     return selection
 
 
-def length(time: timedelta) -> str:
+def format_duration(duration: timedelta) -> str:
     """Formats a duration in the largest unit that divides it."""
-    seconds = int(time.total_seconds())
+    seconds = int(duration.total_seconds())
     unit, size = next((unit, size) for unit, size in _UNITS if seconds % size == 0)
     return f"{seconds // size}{unit}"
 
 
-def translated(contents: Any) -> Translation:
-    """The definitions of a repository whose types are known."""
+def translate_repository(contents: Any) -> Translation:
+    """Translates a repository after type inference."""
     translation = Translation()
-    each: list[tuple[Callable[[Any], None], Iterable[Any]]] = [
+    steps: list[tuple[Callable[[Any], None], Iterable[Any]]] = [
         (translation.view, [*contents.feature_views, *contents.stream_feature_views]),
         (translation.on_demand_view, contents.on_demand_feature_views),
         (translation.service, contents.feature_services),
     ]
-    for translate, objects in each:
-        for one in objects:
-            translate(one)
+    for translate, objects in steps:
+        for definition in objects:
+            translate(definition)
     translation.entities(contents.entities)
-    translation.others(
+    translation.unsupported_objects(
         "label view",
         contents.label_views,
         "declare a view with the labels, and name it as the spine of a training set",
     )
-    translation.others(
+    translation.unsupported_objects(
         "permission", contents.permissions, "Covey uses roles and role bindings (RBAC); see `covey auth`"
     )
-    translation.others(
+    translation.unsupported_objects(
         "data source",
         contents.data_sources,
         "data is not copied; push files with `covey feature push VIEW --file FILE` and others straight "

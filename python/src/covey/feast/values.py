@@ -32,7 +32,7 @@ _KINDS: dict[Any, tuple[DataType, str]] = {
     ValueType.TIME_UUID: ("string", "time_uuid_val"),
     ValueType.UNIX_TIMESTAMP: ("timestamp", "unix_timestamp_val"),
 }
-# The field of a `Value` for lists of them.
+# The `Value` field of each list type.
 _LISTS: dict[Any, str] = {
     ValueType.BOOL_LIST: "bool_list_val",
     ValueType.INT32_LIST: "int32_list_val",
@@ -45,30 +45,30 @@ _LISTS: dict[Any, str] = {
 _FIELDS = {field for _, field in _KINDS.values()}
 _ARROW = {"bool": pa.bool_(), "int64": pa.int64(), "float64": pa.float64(), "string": pa.string()}
 # The integer representation of NumPy's NaT, which Feast may send.
-_NO_TIME = -(1 << 63)
+_NAT = -(1 << 63)
 
 
-def is_plain(kind: Any) -> bool:
+def is_native(kind: Any) -> bool:
     """Whether Covey has a type for values of this kind."""
     return kind in _KINDS
 
 
 def data_type(kind: Any) -> DataType:
-    """The type of a column with such values."""
+    """Returns the column type for a Feast value type."""
     return _KINDS[kind][0] if kind in _KINDS else "string"
 
 
 def column(kind: Any, values: Iterable[Any]) -> pa.Array:
     """Feast's values as a column."""
-    plain = [_plain(value) for value in values]
+    raw = [_to_python(value) for value in values]
     target_type = data_type(kind)
     if target_type != "timestamp":
-        return pa.array(plain, _ARROW[target_type])
-    seconds = (None if value in (None, _NO_TIME) else value * 1_000_000 for value in plain)
-    return pa.array(list(seconds), pa.int64()).cast(TIMESTAMP)
+        return pa.array(raw, _ARROW[target_type])
+    micros = (None if value in (None, _NAT) else value * 1_000_000 for value in raw)
+    return pa.array(list(micros), pa.int64()).cast(TIMESTAMP)
 
 
-def _plain(value: Any) -> Any:
+def _to_python(value: Any) -> Any:
     field = value and value.WhichOneof("val")
     if field in (None, "null_val"):
         return None
@@ -79,17 +79,17 @@ def _plain(value: Any) -> Any:
     return b64encode(value.SerializeToString()).decode()
 
 
-def value(kind: Any, plain: Any) -> Any:
+def value(kind: Any, raw: Any) -> Any:
     """Converts a value from a node's response to a Feast value."""
-    if plain is None:
+    if raw is None:
         return Value()
     if kind in _KINDS:
-        return Value(**{_KINDS[kind][1]: plain})
+        return Value(**{_KINDS[kind][1]: raw})
     if kind not in _LISTS:
-        return Value.FromString(b64decode(plain))
-    found = Value()
-    listed = getattr(found, _LISTS[kind])
+        return Value.FromString(b64decode(raw))
+    result = Value()
+    list_value = getattr(result, _LISTS[kind])
     # An empty list is a value, too.
-    listed.SetInParent()
-    listed.val.extend(json.loads(plain))
-    return found
+    list_value.SetInParent()
+    list_value.val.extend(json.loads(raw))
+    return result
