@@ -33,9 +33,9 @@ use comfy_table::Table;
 pub(crate) struct BenchOptions {
     /// The benchmark to run; `None` runs all.
     pub name: Option<String>,
-    /// The folder to which each benchmark writes its results, as `<name>.json`.
+    /// The directory to which each benchmark writes its results, as `<name>.json`.
     pub output_dir: PathBuf,
-    /// The program that the nodes of `distance` and `age` run; `None` means this program.
+    /// The node binary for `distance` and `age`. Defaults to the current executable.
     pub binary: Option<PathBuf>,
     /// For `restart`: the number of log entries of 1 KiB.
     pub small_entries: usize,
@@ -74,17 +74,17 @@ const NAMES: [&str; 18] = [
 /// The results of a benchmark, by name.
 type Figures = Vec<(&'static str, f64)>;
 
-/// Runs one benchmark, or all of them. One that fails does not keep the others from being measured.
+/// Runs one benchmark, or all of them. A failure does not stop the remaining benchmarks.
 pub(crate) async fn run(options: BenchOptions) -> Result<()> {
     let Some(name) = &options.name else {
         let mut failed = Vec::new();
         for name in NAMES {
             if let Err(error) = write_one(name, &options).await {
-                eprintln!("{name} could not be measured: {error:#}\n");
+                eprintln!("benchmark {name} failed: {error:#}\n");
                 failed.push(name);
             }
         }
-        ensure!(failed.is_empty(), "not measured: {}", failed.join(", "));
+        ensure!(failed.is_empty(), "failed benchmarks: {}", failed.join(", "));
         return Ok(());
     };
     if name == training::PROCESS {
@@ -96,7 +96,7 @@ pub(crate) async fn run(options: BenchOptions) -> Result<()> {
 /// Runs a benchmark, shows its results and writes them to a file.
 async fn write_one(name: &str, options: &BenchOptions) -> Result<()> {
     std::fs::create_dir_all(&options.output_dir)
-        .with_context(|| format!("cannot make {}", options.output_dir.display()))?;
+        .with_context(|| format!("cannot create {}", options.output_dir.display()))?;
     let figures = measure(name, options).await?;
     show(name, &figures);
     let file = options.output_dir.join(format!("{name}.json"));
@@ -130,7 +130,7 @@ async fn measure(name: &str, options: &BenchOptions) -> Result<Vec<(String, f64)
         "groups" => named(large_group::measure(options.group_mib).await?),
         "entities" => named(entities::measure(options.entities).await?),
         unknown => bail!(
-            "there is no benchmark `{unknown}`; there are: {}",
+            "unknown benchmark `{unknown}`; expected one of: {}",
             NAMES.join(", ")
         ),
     })

@@ -22,27 +22,27 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
 
 /// The value of a hyper-parameter.
 #[derive(Debug, Clone, PartialEq, serde::Deserialize)]
-#[serde(untagged, expecting = "a number or a word is expected")]
+#[serde(untagged, expecting = "expected a number or a string")]
 pub(crate) enum Setting {
     /// A number.
     Number(f64),
-    /// A word.
+    /// A string.
     Text(String),
 }
 
-/// Parses a `name=value` argument, whose value is a number or a word.
+/// Parses a `name=value` argument, whose value is a number or a string.
 pub(crate) fn setting(text: &str) -> Result<(String, Setting), String> {
     let (name, value) = pair(text)?;
     match value.parse::<f64>() {
         Ok(number) if number.is_finite() => Ok((name, Setting::Number(number))),
-        Ok(_) => Err(format!("`{value}` of `{name}` is not finite")),
+        Ok(_) => Err(format!("`{value}` for `{name}` is not finite")),
         Err(_) if value.is_empty() => Err(format!("`{name}` has no value")),
-        Err(_) if is_number(&name) => Err(format!("`{value}` of `{name}` is not a number")),
+        Err(_) if is_number(&name) => Err(format!("`{value}` for `{name}` is not a number")),
         Err(_) => Ok((name, Setting::Text(value.to_owned()))),
     }
 }
 
-/// Whether an algorithm has a hyper-parameter of this name that is a number. None has a word of the same name.
+/// Whether any algorithm has a numeric hyper-parameter with this name. No name is both numeric and a string.
 fn is_number(name: &str) -> bool {
     ALGORITHMS.iter().any(|known| {
         let alias = known.aliases.iter().find(|(alias, _)| *alias == name);
@@ -51,7 +51,7 @@ fn is_number(name: &str) -> bool {
     })
 }
 
-/// Separates the hyper-parameters that are numbers from those that are words.
+/// Separates numeric from string hyper-parameters.
 pub(crate) fn settings(
     given: impl IntoIterator<Item = (String, Setting)>,
 ) -> (BTreeMap<String, f64>, BTreeMap<String, String>) {
@@ -65,12 +65,12 @@ pub(crate) fn settings(
     (numbers, texts)
 }
 
-/// The names and the columns of a table that a node has returned.
+/// Decodes the named columns of a table returned by a node.
 pub(crate) fn columns_of(table: covey_proto::v1::Table) -> Result<Vec<(String, Vec<Value>)>, CliError> {
     let (names, columns) = covey_proto::convert::table::from_wire(table).map_err(|fault| {
         CliError::refused(
-            format!("the node's answer: {fault}"),
-            "compare the versions of both sides",
+            format!("invalid response from the node: {fault}"),
+            "check that the client and node versions are compatible",
         )
     })?;
     Ok(names.into_iter().zip(columns).collect())
@@ -105,8 +105,8 @@ mod tests {
         assert_eq!(setting("eta=").unwrap_err(), "`eta` has no value");
         for name in ["clusters", "n_estimators"] {
             let refused = setting(&format!("{name}=many")).unwrap_err();
-            assert_eq!(refused, format!("`many` of `{name}` is not a number"));
+            assert_eq!(refused, format!("`many` for `{name}` is not a number"));
         }
-        assert_eq!(setting("eta=inf").unwrap_err(), "`inf` of `eta` is not finite");
+        assert_eq!(setting("eta=inf").unwrap_err(), "`inf` for `eta` is not finite");
     }
 }

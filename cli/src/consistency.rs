@@ -21,7 +21,7 @@ pub(super) fn consistency(text: &str) -> Result<v1::Consistency, String> {
         }),
         _ => {
             let known = "linearizable, local, bounded=500ms or at-least=g1:120,g3:88";
-            return Err(format!("`{text}` is no consistency such as {known}"));
+            return Err(format!("invalid consistency `{text}`; expected {known}"));
         }
     };
     Ok(v1::Consistency { kind: Some(kind) })
@@ -33,7 +33,7 @@ fn bound(text: &str) -> Result<u64, String> {
 }
 
 fn position(text: &str) -> Result<v1::LogPosition, String> {
-    let wrong = || format!("`{text}` is no place in a group's log such as g1:120");
+    let wrong = || format!("`{text}` is not a log position such as g1:120");
     let (group, index) = text.split_once(':').ok_or_else(wrong)?;
     Ok(v1::LogPosition {
         group: group_number(group)?,
@@ -47,10 +47,10 @@ pub(super) fn places(positions: &BTreeMap<u64, u64>) -> String {
     places.collect::<Vec<_>>().join(",")
 }
 
-/// The staleness of an answer, in words. It is unknown if the replica has not heard from a leader since it started.
+/// Formats the staleness of a read. It is unknown if the replica has not heard from a leader since it started.
 pub(super) fn staleness(point: &v1::ReadPoint) -> String {
     match point.staleness_micros {
-        u64::MAX => "unknown, as no leader was heard from yet".to_owned(),
+        u64::MAX => "unknown (no leader contact yet)".to_owned(),
         micros => format!("{} ms", micros / 1_000),
     }
 }

@@ -1,7 +1,7 @@
-//! The clusters that a user works with: a file with endpoints and tokens, each under a name.
+//! The contexts file, which stores named cluster endpoints and tokens.
 //!
-//! Invariants: only its owner can read the file, and one that others can read is not used; a token goes to the endpoint of its own
-//! context only.
+//! Invariants: only the owner can read the file, and a file that others can read is rejected. A token is only sent to its own
+//! context's endpoint.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
 
-/// The rights that nobody but the owner may have.
+/// The permission bits for group and others, which must be clear.
 const OF_OTHERS: u32 = 0o077;
 
 /// A cluster, and how to reach it.
@@ -23,10 +23,10 @@ const OF_OTHERS: u32 = 0o077;
 pub(crate) struct Context {
     /// Any node of the cluster.
     pub(crate) endpoint: String,
-    /// The API token, if the cluster asks for one.
+    /// The API token, if the cluster requires one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<String>,
-    /// The certificate of the cluster's authority, if it speaks TLS.
+    /// The cluster's CA certificate, if it uses TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ca: Option<PathBuf>,
     /// The user's certificate, and its key.
@@ -38,7 +38,7 @@ pub(crate) struct Context {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Contexts {
-    /// The name of the context that counts when none is named.
+    /// The name of the default context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) current: Option<String>,
     /// The contexts by name.
@@ -46,8 +46,8 @@ pub(crate) struct Contexts {
     pub(crate) contexts: BTreeMap<String, Context>,
 }
 
-/// Where the file is: `COVEY_CONTEXTS`, or `covey/contexts.json` in the user's folder for settings. `None` if there is no such
-/// folder.
+/// The file's path: `COVEY_CONTEXTS`, or `covey/contexts.json` in the user's config directory. `None` if there is no such
+/// directory.
 pub(crate) fn path() -> Option<PathBuf> {
     let set = |name: &str| {
         env::var_os(name)
@@ -61,7 +61,7 @@ pub(crate) fn path() -> Option<PathBuf> {
 }
 
 impl Context {
-    /// Makes the paths independent of the folder that a command runs in.
+    /// Makes the paths independent of the working directory.
     pub(crate) fn make_absolute(&mut self) -> Result<(), CliError> {
         let own = self
             .certificate
@@ -93,9 +93,9 @@ impl Contexts {
         let shown = path.display();
         if mode & OF_OTHERS != 0 {
             return Err(CliError::refused(
-                format!("other users can read `{shown}`, which has tokens"),
+                format!("other users can read `{shown}`, which contains tokens"),
                 format!(
-                    "chmod 600 {shown}; if somebody has seen it, make new tokens with `covey token create`"
+                    "chmod 600 {shown}; if it was exposed, create new tokens with `covey token create`"
                 ),
             ));
         }
@@ -105,12 +105,12 @@ impl Contexts {
         })
     }
 
-    /// Writes the file, so that only its owner can read it at any moment.
+    /// Writes the file without ever making it readable by other users.
     pub(crate) fn store(&self) -> Result<(), CliError> {
         let path = path().ok_or_else(|| {
             CliError::refused(
-                "there is no folder for settings",
-                "set HOME or COVEY_CONTEXTS, and repeat",
+                "no config directory found",
+                "set HOME or COVEY_CONTEXTS, then retry",
             )
         })?;
         self.write(&path).map_err(|error| CliError::file(&path, &error))
@@ -120,7 +120,7 @@ impl Contexts {
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
         let folder = folder.unwrap_or(Path::new("."));
         fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-        // A new file of this kind is readable by its owner only.
+        // Temporary files are created with owner-only permissions.
         let mut file = tempfile::NamedTempFile::new_in(folder)?;
         serde_json::to_writer_pretty(&mut file, self)?;
         file.write_all(b"\n")?;
@@ -146,9 +146,9 @@ impl Contexts {
     }
 }
 
-/// The refusal of a name that no context has.
+/// The error for an unknown context name.
 pub(crate) fn unknown(name: &str) -> CliError {
-    let next = "see `covey context list`, or make it with `covey login`";
+    let next = "see `covey context list`, or create it with `covey login`";
     CliError::refused(format!("context `{name}` does not exist"), next)
 }
 

@@ -1,10 +1,10 @@
 //! A learning curve in one line of text.
 
-/// The most bars of a curve.
+/// The maximum number of bars.
 const BARS_MAX: usize = 60;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// The first loss, a bar for each of the others or for several together, and the last loss. Steps without a loss have 0 and are left out.
+/// Draws a sparkline between the first and last loss. A bar may average several steps. Steps without a loss (0) are skipped.
 pub(crate) fn draw(losses: &[f64]) -> String {
     let losses: Vec<f64> = losses
         .iter()

@@ -37,7 +37,7 @@ pub(crate) enum Kind {
     FeatureView,
     /// The features that a model is trained on and served with.
     FeatureService,
-    /// A place from which the cluster fetches rows.
+    /// An external location from which the cluster ingests rows.
     Source,
     /// A model that another library has trained.
     Model,
@@ -51,11 +51,11 @@ pub(crate) enum Kind {
     Deployment,
     /// Drift detection on a deployment.
     Monitor,
-    /// What is an alert, and who is told.
+    /// An alert condition and its receivers.
     AlertRule,
-    /// Named rights.
+    /// A named set of permissions.
     Role,
-    /// Who has a role.
+    /// Assigns a role to subjects.
     RoleBinding,
     /// Predictions for every row of a file.
     BatchPrediction,
@@ -167,7 +167,7 @@ impl Object {
     }
 }
 
-/// The objects of a file, or of every `.yaml` and `.yml` file in a folder, in the order in which they are applied.
+/// The objects of a file, or of every `.yaml` and `.yml` file in a directory, in the order in which they are applied.
 pub(crate) fn load(path: &Path) -> Result<Vec<Object>, CliError> {
     let mut objects = Vec::new();
     for file in source::files(path)? {
@@ -175,10 +175,10 @@ pub(crate) fn load(path: &Path) -> Result<Vec<Object>, CliError> {
         objects.extend(parse(&file, &text)?);
     }
     if objects.is_empty() {
-        let what = format!("`{}` holds no definitions", path.display());
+        let what = format!("`{}` contains no definitions", path.display());
         return Err(CliError::refused(
             what,
-            "name a YAML file, or a folder of them, with -f",
+            "pass a YAML file, or a directory of them, with -f",
         ));
     }
     objects.sort_by_key(Object::kind);
@@ -195,7 +195,7 @@ fn parse(file: &Path, text: &str) -> Result<Vec<Object>, CliError> {
         .collect()
 }
 
-/// The object of a document in a file of this folder.
+/// Parses a document, resolving relative paths against `folder`.
 fn object(document: &source::Document, folder: &Path) -> Result<Object, source::Fault> {
     match document.kind()? {
         Kind::Namespace => document
@@ -262,7 +262,7 @@ fn object(document: &source::Document, folder: &Path) -> Result<Object, source::
     .map_err(|reason: String| document.fault(reason))
 }
 
-/// Refuses two definitions of the same kind and name.
+/// Rejects two definitions with the same kind and name.
 pub(super) fn refuse_repeated(objects: &[Object]) -> Result<(), CliError> {
     let mut seen = BTreeSet::new();
     for object in objects {
@@ -332,7 +332,7 @@ mod tests {
     fn a_namespace_has_home_and_goal_or_neither() {
         let refused = refused("kind: Namespace\nname: payments\nhome: eu\n");
         assert!(
-            refused.contains("`home` and `survive` belong together"),
+            refused.contains("`home` and `survive` must be set together"),
             "{refused}"
         );
         let text = "kind: Namespace\nname: payments\nhome: eu\nsurvive: region\ngroups: 4\n";

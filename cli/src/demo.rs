@@ -50,13 +50,13 @@ use story::Story;
 pub(crate) struct DemoOptions {
     /// Whether to leave the cluster running at the end.
     pub keep: bool,
-    /// The folder for the nodes' data and for the report.
+    /// The directory for the nodes' data and for the report.
     pub dir: PathBuf,
-    /// The folder with the definitions, and with the subfolders `data` and `models`; `None` means the flights example.
+    /// The directory with the definitions and the `data` and `models` subdirectories. Defaults to the flights example.
     pub definitions: Option<PathBuf>,
 }
 
-/// Runs the demo to its end.
+/// Runs the demo to completion.
 pub(crate) async fn run(options: DemoOptions) -> Result<()> {
     let started = Instant::now();
     let root = prepare(&options.dir)?;
@@ -82,28 +82,28 @@ pub(crate) async fn run(options: DemoOptions) -> Result<()> {
         }
         Err(error) => {
             if let Err(second) = story.stop().await {
-                eprintln!("the nodes did not stop well: {second:#}");
+                eprintln!("cannot stop the nodes cleanly: {second:#}");
             }
             let logs = root.display();
-            Err(error.context(format!("the demo did not get to its end (logs are in {logs})")))
+            Err(error.context(format!("the demo did not complete (logs are in {logs})")))
         }
     }
 }
 
-/// Creates the folder, or empties it if it is from an earlier demo. A folder with anything else in it is refused.
+/// Creates the directory, or empties it if an earlier demo created it. Rejects any other non-empty directory.
 fn prepare(dir: &Path) -> Result<PathBuf> {
     const MARK: &str = ".covey-demo";
     if dir.exists() {
         let empty = std::fs::read_dir(dir)?.next().is_none();
         if !empty && !dir.join(MARK).exists() {
             bail!(
-                "{} is not empty and no earlier demo made it; choose another folder with --dir",
+                "{} is not empty and was not created by an earlier demo; choose another directory with --dir",
                 dir.display()
             );
         }
         std::fs::remove_dir_all(dir)?;
     }
-    std::fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     std::fs::write(dir.join(MARK), "made by covey demo; removed by the next one\n")?;
     Ok(dir.canonicalize()?)
 }

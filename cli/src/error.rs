@@ -1,4 +1,4 @@
-//! The error of a verb, for people and scripts: a message, what to do next, and an exit code.
+//! CLI errors: a message, a hint and an exit code.
 
 use std::error::Error;
 use std::fmt;
@@ -19,7 +19,7 @@ pub struct CliError {
     next: String,
 }
 
-/// Classes of errors, which scripts tell apart by the exit code.
+/// Error classes, each with its own exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Refused,
@@ -28,7 +28,7 @@ enum Kind {
 }
 
 impl CliError {
-    /// The cluster refused the request, or it failed; exit code 1.
+    /// The cluster rejected the request, or it failed; exit code 1.
     pub fn refused(what: impl Into<String>, next: impl Into<String>) -> Self {
         Self {
             kind: Kind::Refused,
@@ -60,7 +60,7 @@ impl CliError {
         self.kind == Kind::Unavailable
     }
 
-    /// What went wrong, without what to do about it.
+    /// The message without the hint.
     pub fn what(&self) -> &str {
         &self.what
     }
@@ -70,18 +70,18 @@ impl CliError {
         let what = format!("file `{}`: {}", path.display(), chain(error));
         Self::refused(
             what,
-            "check the path and its permissions, then repeat the command",
+            "check the path and its permissions, then retry",
         )
     }
 
-    /// Puts the operation that failed in front of the message.
+    /// Prefixes the message with the failed operation.
     #[must_use]
     pub fn during(mut self, doing: &str) -> Self {
         self.what = format!("{doing}: {}", self.what);
         self
     }
 
-    /// Replaces the advice on what to do next.
+    /// Replaces the hint.
     #[must_use]
     pub fn and_next(mut self, next: impl Into<String>) -> Self {
         self.next = next.into();
@@ -109,7 +109,7 @@ impl From<Status> for CliError {
         let what = status.message().to_owned();
         let name = code_of(&status).to_owned();
         if hangs_up(&status) {
-            let next = "look whether the node runs, and whether this was carried out; a node that speaks TLS wants --ca, and a --cert of its own cluster";
+            let next = "check that the node is running and whether the request took effect; a node with TLS requires --ca, and a --cert of its own cluster";
             return Self::unavailable(what, next);
         }
         let missing = status.metadata().get(metadata::MISSING_ARTIFACT);
@@ -117,41 +117,41 @@ impl From<Status> for CliError {
             Code::Unavailable if missing.is_some_and(|value| value == metadata::ARTIFACT_LOST) => {
                 Self::unavailable(what, "upload the same content again, or restore a backup")
             }
-            Code::Unavailable => Self::unavailable(what, "see `covey status`, and repeat the command"),
+            Code::Unavailable => Self::unavailable(what, "see `covey status`, then retry"),
             Code::DeadlineExceeded | Code::Cancelled => {
                 let next =
-                    "it may have been carried out: look, then repeat it, with a longer --timeout if need be";
+                    "the request may have taken effect: check, then retry with a longer --timeout if needed";
                 Self::unavailable(what, next)
             }
             Code::ResourceExhausted if name == "busy" => {
-                Self::unavailable(what, "repeat the command in a moment")
+                Self::unavailable(what, "retry in a moment")
             }
             Code::ResourceExhausted if name == "disk_full" => Self::refused(
                 what,
-                "make room, and repeat the command; `covey node list` shows how full the disks are",
+                "free up disk space, then retry; `covey node list` shows disk usage",
             ),
             Code::Unauthenticated => Self::refused(
                 what,
-                "log in with `covey login`, or give a token with --token or COVEY_TOKEN",
+                "log in with `covey login`, or pass a token with --token or COVEY_TOKEN",
             ),
             Code::PermissionDenied => Self::refused(what, "ask an admin for one of these roles"),
-            Code::NotFound => Self::refused(what, "see what there is with the verb's `list`"),
-            Code::InvalidArgument => Self::refused(what, "nothing has changed; correct the value and repeat"),
+            Code::NotFound => Self::refused(what, "use the `list` subcommand to see what exists"),
+            Code::InvalidArgument => Self::refused(what, "nothing has changed; correct the value and retry"),
             Code::AlreadyExists => {
-                Self::refused(what, "choose another name, or look at what is there with `show`")
+                Self::refused(what, "choose another name, or inspect the existing object with `show`")
             }
             Code::Aborted => {
-                Self::refused(what, "somebody else was faster; look at what is there and repeat")
+                Self::refused(what, "a concurrent change conflicted; check the current state and retry")
             }
             Code::FailedPrecondition => Self::refused(
                 what,
-                "nothing has changed; bring it into the state that the message asks for, then repeat",
+                "nothing has changed; meet the precondition in the message, then retry",
             ),
             Code::Unimplemented => Self::refused(
                 what,
                 "the node runs another version of covey; compare `covey version` with `covey node list`",
             ),
-            _ => Self::refused(what, "nothing more is known here; the node's log has the rest"),
+            _ => Self::refused(what, "see the node's log for details"),
         }
     }
 }
@@ -160,7 +160,7 @@ impl From<EncodeError> for CliError {
     fn from(error: EncodeError) -> Self {
         Self::refused(
             format!("the rows cannot be written as Parquet: {}", chain(&error)),
-            "correct the value, and repeat the command",
+            "correct the value and retry",
         )
     }
 }

@@ -1,8 +1,8 @@
-//! The client side of the command line: the verbs, the demo and the benchmarks. They use the public API like any other client; no
-//! decision of the cluster is made here.
+//! The client side of the CLI: subcommands, the demo and the benchmarks. They use the public API like any other client and make
+//! no decisions for the cluster.
 //!
-//! Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 not available now. Results go to standard output, remarks
-//! and progress to standard error; every error ends with what to do next.
+//! Exit codes: 0 success, 1 rejected or failed, 2 usage error, 3 temporarily unavailable. Results go to stdout, notices and
+//! progress to stderr. Every error ends with a hint.
 
 pub mod access;
 pub mod backup;

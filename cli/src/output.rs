@@ -1,4 +1,4 @@
-//! Prints the results of verbs from one set of rows: tables for people, JSON for programs.
+//! Prints command results as tables or JSON.
 
 use std::io::{IsTerminal, Write};
 
@@ -61,7 +61,7 @@ impl Listing {
         self.keys.len() - 1
     }
 
-    /// How many columns there are.
+    /// The number of columns.
     pub(crate) fn width(&self) -> usize {
         self.keys.len()
     }
@@ -71,15 +71,15 @@ impl Listing {
         self.rows.push(values.into_iter().collect());
     }
 
-    /// How many rows there are.
+    /// The number of rows.
     pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Prints the rows. A table without rows prints `nothing there`.
+    /// Prints the rows. A table without rows prints `no results`.
     pub(crate) fn print(&self, output: Output) {
         match output {
-            Output::Table if self.rows.is_empty() => say("nothing there"),
+            Output::Table if self.rows.is_empty() => say("no results"),
             Output::Table => say(&self.table()),
             Output::Json => say_json(&self.json()),
         }
@@ -103,25 +103,25 @@ impl Listing {
     }
 }
 
-/// Named facts about one object.
+/// The named fields of one object.
 #[derive(Debug, Clone, Default)]
 pub struct Card(Map<String, Json>);
 
 impl Card {
-    /// Adds a fact.
+    /// Adds a field.
     #[must_use]
     pub fn with(mut self, name: &str, value: impl Into<Json>) -> Self {
         self.0.insert(name.to_owned(), value.into());
         self
     }
 
-    /// The facts as a JSON object, with their names in JSON notation.
+    /// The fields as a JSON object, with underscores in the keys.
     fn json(&self) -> Json {
         let fact = |(name, value): (&String, &Json)| (key(name), value.clone());
         Json::Object(self.0.iter().map(fact).collect())
     }
 
-    /// Prints the facts.
+    /// Prints the fields.
     pub fn print(&self, output: Output) {
         match output {
             Output::Table => {
@@ -187,10 +187,10 @@ pub fn say(line: &str) {
 
 /// Prints JSON on standard output.
 pub fn say_json(value: &Json) {
-    say(&serde_json::to_string_pretty(value).expect("JSON values can be written"));
+    say(&serde_json::to_string_pretty(value).expect("JSON values always serialize"));
 }
 
-/// Prints a line on standard error: progress and remarks, never results.
+/// Prints a line on standard error: progress and notices, never results.
 pub fn remark(line: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{line}");
 }

@@ -1,4 +1,4 @@
-//! The verbs, one per file. Each parses its options, calls the API and prints the answer; the cluster makes the decisions.
+//! The subcommands, one per file. Each parses its options, calls the API and prints the response.
 
 pub(crate) mod alert;
 pub(crate) mod apply;
@@ -271,7 +271,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    /// Runs the verb and prints its result.
+    /// Runs the subcommand and prints its result.
     pub async fn run(self, access: &Access) -> Result<(), CliError> {
         match self {
             Self::Status(verb) => verb.run(access).await,

@@ -1,6 +1,6 @@
-//! What the backups of a folder share: contents under their SHA-256, each stored once.
+//! Content-addressed blobs, keyed by SHA-256 and shared by all backups in a directory.
 //!
-//! Invariant: a content has its name only when all of it is there and durable.
+//! Invariant: a blob gets its final name only once it is complete and durable.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write as _};
@@ -13,7 +13,7 @@ use super::store::Store;
 use super::{Backup, FILES, Piece, UNFINISHED, stored_file};
 use crate::error::CliError;
 
-/// The shared contents of a folder that are encrypted with the same key, or not at all.
+/// The blobs in a backup directory that share an encryption key, or are unencrypted.
 pub(crate) struct Shelf<'a> {
     store: &'a Store,
     root: &'a Path,
@@ -22,7 +22,7 @@ pub(crate) struct Shelf<'a> {
 }
 
 impl<'a> Shelf<'a> {
-    /// The shelf for new backups in `root` with the present key.
+    /// The blob store for new backups in `root`, using the current key.
     pub(crate) fn new(store: &'a Store, root: &'a Path, keys: &'a Keys) -> Self {
         let key = keys.present();
         Self {
@@ -33,7 +33,7 @@ impl<'a> Shelf<'a> {
         }
     }
 
-    /// Stores a content, unless it is there. Returns its name, and how many bytes that took.
+    /// Stores a blob unless it already exists. Returns its reference and the number of bytes added.
     pub(crate) fn put(&self, content: &[u8]) -> Result<(Piece, u64), CliError> {
         let piece = Piece {
             sha256: Digest::of(content).to_string(),
@@ -48,7 +48,7 @@ impl<'a> Shelf<'a> {
         Ok((piece, new))
     }
 
-    /// Begins the content with this SHA-256; `None` if it is there.
+    /// Starts writing the blob with this SHA-256. Returns `None` if it already exists.
     pub(crate) fn begin(&self, sha256: &str) -> Result<Option<Target>, CliError> {
         let path = self.path(sha256);
         if self.store.has(&path)? {
@@ -58,7 +58,7 @@ impl<'a> Shelf<'a> {
         target.map(Some).map_err(|error| self.failed(sha256, &error))
     }
 
-    /// The error of a content that cannot be written.
+    /// Builds the error for a failed blob write.
     pub(crate) fn failed(&self, sha256: &str, error: &io::Error) -> CliError {
         self.store.failed(&self.path(sha256), error)
     }
@@ -68,7 +68,7 @@ impl<'a> Shelf<'a> {
     }
 }
 
-/// Reads pieces one after the other.
+/// Reads a sequence of chunks as one stream.
 pub(super) struct Joined<'a> {
     backup: &'a Backup,
     left: std::slice::Iter<'a, Piece>,
@@ -76,7 +76,7 @@ pub(super) struct Joined<'a> {
 }
 
 impl Backup {
-    /// The content that these pieces are made of.
+    /// Returns a reader over the concatenated chunks.
     pub(super) fn joined<'a>(&'a self, pieces: &'a [Piece]) -> Joined<'a> {
         Joined {
             backup: self,
@@ -103,8 +103,8 @@ impl Read for Joined<'_> {
     }
 }
 
-/// Deletes a backup, and every content that no other backup of its folder refers to, also of backups that were given up. Returns the bytes
-/// that became free.
+/// Deletes a backup and every blob that no other backup in its directory references, including blobs of abandoned backups.
+/// Returns the bytes freed.
 pub(crate) fn remove(backup: &Backup) -> Result<u64, CliError> {
     let Backup { store, root, .. } = backup;
     let folders = store.folders(root)?;
@@ -112,7 +112,7 @@ pub(crate) fn remove(backup: &Backup) -> Result<u64, CliError> {
         if store.is_unfinished(&folder)? {
             return Err(CliError::refused(
                 format!("`{}` is being written, or was not completed", folder.display()),
-                "wait until it is complete; if nobody writes it, delete that folder, then repeat the command",
+                "wait for it to complete, or delete that directory if no backup is running, then retry",
             ));
         }
     }
@@ -133,7 +133,7 @@ pub(crate) fn remove(backup: &Backup) -> Result<u64, CliError> {
     Ok(freed)
 }
 
-/// Whether a backup has written this file of a shelf. A bucket may hold other things under names that begin alike.
+/// Whether this file is a backup blob. A bucket may hold unrelated objects with the same prefix.
 fn is_content(shelf: &Path, path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let sha256 = name.strip_suffix(UNFINISHED).unwrap_or(&name);
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
     use crate::backup::{FORMAT, Group, GroupFile, Manifest};
 
-    /// A backup with one file of a group, made of these contents.
+    /// Writes a backup with one group file made of these chunks.
     fn written(root: &Path, name: &str, contents: &[&[u8]]) -> u64 {
         let (keys, mut pieces, mut added) = (Keys::default(), Vec::new(), 0);
         for content in contents {

@@ -1,6 +1,6 @@
-//! What keeps a folder with backups: a disk of this machine, or an S3-compatible store. Paths in a store begin with `s3://BUCKET`.
+//! Backup storage: a local disk or an S3-compatible object store, whose paths start with `s3://BUCKET`.
 //!
-//! Invariant: a file has its name only when all of it is there and durable; so has a backup its description.
+//! Invariant: a file gets its final name, and a backup its manifest, only once it is complete and durable.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Write};
@@ -12,26 +12,26 @@ use covey_sources::{Address, Bucket, Folder, ObjectWriter};
 use super::{MANIFEST, Manifest, UNFINISHED};
 use crate::error::{CliError, chain};
 
-/// A store has no empty folders, so this object stands in that of a backup that is being written.
+/// Marks a backup in progress, because object stores have no empty directories.
 const BEGUN: &str = "begun";
 
-/// Where the files of backups are.
+/// The storage backend for backup files.
 #[derive(Debug, Clone)]
 pub(crate) enum Store {
     Disk,
-    /// With `s3://BUCKET`.
+    /// A bucket and its `s3://BUCKET` root.
     Bucket(Bucket, PathBuf),
 }
 
-/// A file that does not have its name yet.
+/// A file that does not have its final name yet.
 pub(crate) enum Unfinished {
-    /// With the path that it is to have.
+    /// A temporary file and its final path.
     File(File, PathBuf),
     Object(ObjectWriter),
 }
 
 impl Store {
-    /// The store that a path of the command line lies in.
+    /// Selects the backend for a command-line path.
     pub(crate) fn of(path: &Path) -> Result<Self, CliError> {
         let Some(text) = path.to_str().filter(|text| text.contains("://")) else {
             return Ok(Self::Disk);
@@ -40,26 +40,26 @@ impl Store {
             Ok(Address::Folder(Folder::Bucket { name, .. })) => {
                 return Ok(Self::Bucket(Bucket::open(&name)?, format!("s3://{name}").into()));
             }
-            // The address is not repeated if it may have a password in it.
+            // Do not echo a URL that may contain a password.
             Err(reason) if text.contains('@') => reason,
-            _ => format!("`{text}` is no place for backups"),
+            _ => format!("`{text}` is not a valid backup location"),
         };
-        let next = "name a folder, or s3://BUCKET/PREFIX without `..` in it";
+        let next = "specify a directory, or s3://BUCKET/PREFIX without `..`";
         Err(CliError::usage(what, next))
     }
 
-    /// The error of a file that cannot be read or written.
+    /// Builds the error for a failed read or write.
     pub(crate) fn failed(&self, path: &Path, error: &io::Error) -> CliError {
         match self {
             Self::Disk => CliError::file(path, error),
             Self::Bucket(..) => CliError::refused(
                 format!("`{}`: {}", path.display(), chain(error)),
-                "check the address, and AWS_ENDPOINT_URL, AWS_REGION and the keys in the environment",
+                "check the URL, AWS_ENDPOINT_URL, AWS_REGION and the credentials in the environment",
             ),
         }
     }
 
-    /// Whether a file is there.
+    /// Whether a file exists.
     pub(crate) fn has(&self, path: &Path) -> Result<bool, CliError> {
         match self {
             Self::Disk => Ok(path.exists()),
@@ -70,7 +70,7 @@ impl Store {
         }
     }
 
-    /// The path with the name of its last part spelled out, even if it is relative or ends in `..`.
+    /// Resolves the path so that it has a file name, even if it is relative or ends in `..`.
     pub(crate) fn absolute(&self, path: &Path) -> Result<PathBuf, CliError> {
         match self {
             Self::Disk => path.canonicalize().map_err(|error| self.failed(path, &error)),
@@ -78,7 +78,7 @@ impl Store {
         }
     }
 
-    /// The names of the folders in one. A prefix without any is refused as a missing folder is, because it may be misspelled.
+    /// Lists subdirectory names. A prefix with none is treated as a missing directory, because it may be misspelled.
     pub(crate) fn folders(&self, folder: &Path) -> Result<Vec<String>, CliError> {
         let listed = || -> io::Result<Vec<String>> {
             let Self::Bucket(bucket, top) = self else {
@@ -88,14 +88,14 @@ impl Store {
             };
             let names = bucket.folders(key(top, folder)?)?;
             match names.is_empty() {
-                true => Err(io::Error::new(io::ErrorKind::NotFound, "it holds no backup")),
+                true => Err(io::Error::new(io::ErrorKind::NotFound, "no backup found")),
                 false => Ok(names),
             }
         };
         listed().map_err(|error| self.failed(folder, &error))
     }
 
-    /// The files in the folders of a folder, with their lengths; in a store, all that are below it.
+    /// Lists the files in each subdirectory with their sizes. In a bucket, the listing is recursive.
     pub(crate) fn files(&self, folder: &Path) -> Result<Vec<(PathBuf, u64)>, CliError> {
         let listed = || -> io::Result<Vec<(PathBuf, u64)>> {
             if let Self::Bucket(bucket, top) = self {
@@ -114,7 +114,7 @@ impl Store {
         listed().map_err(|error| self.failed(folder, &error))
     }
 
-    /// The content of a file.
+    /// Opens a file for reading.
     pub(crate) fn open(&self, path: &Path) -> io::Result<Box<dyn Read>> {
         Ok(match self {
             Self::Disk => Box::new(File::open(path)?),
@@ -122,7 +122,7 @@ impl Store {
         })
     }
 
-    /// Begins a file.
+    /// Starts writing a file.
     pub(crate) fn create(&self, path: &Path) -> io::Result<Unfinished> {
         match self {
             Self::Disk => {
@@ -142,7 +142,7 @@ impl Store {
         removed.map_err(|error| self.failed(path, &error))
     }
 
-    /// Shows others that the backup with this path is being written, so that they delete nothing that it shares.
+    /// Marks the backup as in progress, so that other processes do not delete its shared blobs.
     pub(crate) fn begin(&self, backup: &Path) -> Result<(), CliError> {
         let folder = unfinished(backup);
         let begun = match self {
@@ -152,7 +152,7 @@ impl Store {
         begun.map_err(|error| self.failed(&folder, &error))
     }
 
-    /// Whether this is the folder of a backup that was begun and not completed. Some stores go on listing a prefix without objects.
+    /// Whether this directory belongs to an incomplete backup. Some object stores keep listing empty prefixes.
     pub(crate) fn is_unfinished(&self, folder: &Path) -> Result<bool, CliError> {
         match self {
             _ if !folder.to_string_lossy().ends_with(UNFINISHED) => Ok(false),
@@ -161,15 +161,15 @@ impl Store {
         }
     }
 
-    /// Writes what a backup holds and gives it its name, durably. Everything else must be durable.
+    /// Durably writes the manifest and publishes the backup. All other files must already be durable.
     pub(crate) fn complete(&self, backup: &Path, manifest: &Manifest) -> Result<(), CliError> {
         let folder = unfinished(backup);
         if !self.is_unfinished(&folder)? {
             let what = format!(
-                "`{}` was deleted meanwhile, so its files may be gone",
+                "`{}` was deleted during the backup, so its files may be missing",
                 folder.display()
             );
-            return Err(CliError::refused(what, "repeat the command"));
+            return Err(CliError::refused(what, "retry the command"));
         }
         let describe = |folder: &Path| -> io::Result<()> {
             let mut file = self.create(&folder.join(MANIFEST))?;
@@ -186,7 +186,7 @@ impl Store {
         }
     }
 
-    /// Deletes the folder of a backup, its description first.
+    /// Deletes a backup's directory, manifest first.
     pub(crate) fn remove_backup(&self, backup: &Path) -> Result<(), CliError> {
         self.remove(&backup.join(MANIFEST))?;
         match self {
@@ -200,7 +200,7 @@ impl Store {
 }
 
 impl Unfinished {
-    /// Makes the file durable and gives it its name.
+    /// Makes the file durable under its final name.
     pub(crate) fn finish(self) -> io::Result<()> {
         match self {
             Self::File(file, path) => file.sync_all().and_then(|()| name(&path)),
@@ -225,23 +225,23 @@ impl Write for Unfinished {
 /// The key of a path in the bucket `top`.
 fn key<'a>(top: &Path, path: &'a Path) -> io::Result<&'a str> {
     let key = path.strip_prefix(top).ok().and_then(Path::to_str);
-    key.ok_or_else(|| io::Error::other(format!("it is not in `{}`", top.display())))
+    key.ok_or_else(|| io::Error::other(format!("path is outside `{}`", top.display())))
 }
 
-/// The path of a file or a folder while it is written.
+/// The temporary path used while writing a file or directory.
 fn unfinished(path: &Path) -> PathBuf {
     let mut path = path.as_os_str().to_owned();
     path.push(UNFINISHED);
     path.into()
 }
 
-/// Gives a finished file or folder of a disk its name, durably.
+/// Durably renames a local file or directory to its final path.
 fn name(path: &Path) -> io::Result<()> {
     fs::rename(unfinished(path), path)?;
     File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
 
-/// Makes a folder that only its owner can read: backups hold personal data.
+/// Creates a directory that only its owner can read, because backups contain personal data.
 fn private_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }

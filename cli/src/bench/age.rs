@@ -1,8 +1,8 @@
-//! The cost of a node's age: latency and throughput of single-row writes on its first day, and after 2, 30 and 400 days of use.
+//! Latency and throughput of single-row writes as a node ages: on its first day, and after 2, 30 and 400 days of use.
 //!
-//! The node's clock is moved forward, and the days in between are filled with requests. At each age the node takes turns with a
-//! fresh node that runs on the same day and with the same clock library. A node remembers answers for a day, so the requests of
-//! all earlier days have expired; `requests_past_day_…` says how many these are.
+//! The node's clock is advanced, with requests on each intervening day. At each age, runs alternate with a fresh node that uses
+//! the same date and clock library. A node retains responses for a day, so requests from earlier days have expired;
+//! `requests_past_day_…` counts them.
 
 mod node;
 mod writers;
@@ -39,7 +39,7 @@ struct AtAge {
     fresh: Vec<Seen>,
 }
 
-/// Measures nodes that run `binary`, or this program, and returns the results by name.
+/// Measures nodes that run `binary`, or the current executable, and returns the results by name.
 pub(super) async fn measure(binary: Option<PathBuf>) -> Result<Vec<(String, f64)>> {
     let binary = binary.map_or_else(std::env::current_exe, Ok)?;
     let folder = tempfile::tempdir()?;
@@ -62,7 +62,7 @@ pub(super) async fn measure(binary: Option<PathBuf>) -> Result<Vec<(String, f64)
     Ok(figures)
 }
 
-/// Runs the node from day `from` to the day before `until`, with requests on each day. Returns the number of answered requests.
+/// Runs the node from day `from` to the day before `until`, with requests on each day. Returns the number of completed requests.
 async fn live(node: &mut AgingNode, from: u32, until: u32) -> Result<usize> {
     let first = (from == 0).then_some((0, FIRST_DAY, FIRST_DAY_WITHIN));
     let others = (from.max(1)..until).map(|day| (day, OTHER_DAY, OTHER_DAY_WITHIN));
@@ -81,7 +81,7 @@ async fn live(node: &mut AgingNode, from: u32, until: u32) -> Result<usize> {
     Ok(requests)
 }
 
-/// Measures the aged node and fresh nodes in turns.
+/// Measures the aged node and fresh nodes alternately.
 async fn compare(node: &mut AgingNode, binary: &Path, root: &Path, age: u32) -> Result<AtAge> {
     let mut measured = AtAge::default();
     let limit = || Limit::span(WARM_UP, MEASURED);
@@ -107,7 +107,7 @@ impl AtAge {
         let slowest = |seen: &Seen| seen.percentile(0.99);
         let (writes, fresh_writes) = (median(&self.aged, rate), median(&self.fresh, rate));
         let (p99, fresh_p99) = (median(&self.aged, slowest), median(&self.fresh, slowest));
-        #[allow(clippy::cast_precision_loss)] // Far fewer than a float counts.
+        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
         let past = past as f64;
         let figures = [
             ("writes_per_second", writes),

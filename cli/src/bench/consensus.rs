@@ -1,9 +1,9 @@
 //! Compares Covey's Raft host with etcd: puts and linearizable gets of 256-byte values. Closed-loop clients are spread over three
 //! processes on loopback; fsync is on; client and protocol are the same for both systems, in one run.
 //!
-//! The systems take turns, and each result is the mean of its turns, so that a slowdown of the machine affects both.
+//! Runs alternate between the systems and are averaged, so that a slowdown of the machine affects both.
 //!
-//! Then single rows are written to two whole clusters, one of them with TLS, tokens and the audit trail.
+//! Single-row writes are then measured on two full clusters, one with TLS, tokens and the audit log.
 
 mod load;
 mod servers;
@@ -24,13 +24,13 @@ use crate::demo::{DemoCluster, Security};
 use load::{Clients, Operation, Rate, Span};
 use servers::{NODES, Servers, System};
 
-/// Turns of each system.
+/// Runs per system.
 const TURNS: usize = 2;
 /// Numbers of concurrent clients.
 const CLIENTS: [usize; 3] = [1, 64, 256];
 /// The number of groups used for the ratios: the default of `covey init`.
 const GROUPS: u64 = 8;
-/// Entities whose rows are written to whole clusters.
+/// Entities written in the full-cluster comparison.
 const ENTITIES: usize = 10_000;
 /// The systems that are compared.
 const SYSTEMS: [System; 4] = [
@@ -51,7 +51,7 @@ type Cell = (System, &'static str, usize);
 /// Selects one value of a cell.
 type Figure = fn(&Sums) -> f64;
 
-/// The measurements of one cell, summed over the turns.
+/// The measurements of one cell, summed over the rounds.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sums {
     turns: f64,
@@ -80,7 +80,7 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
     Ok(figures)
 }
 
-/// The cost of TLS, tokens and the audit trail for writes of one row.
+/// Measures the overhead of TLS, tokens and the audit log on single-row writes.
 async fn secured() -> Result<Figures> {
     let folders = [tempfile::tempdir()?, tempfile::tempdir()?];
     let security = Security::make(folders[1].path())?;
@@ -94,7 +94,7 @@ async fn secured() -> Result<Figures> {
         let reply = client.features().push(rows(&[key], "a value")).await;
         ensure!(
             reply.context("a push failed")?.get_ref().accepted == 1,
-            "a row was refused"
+            "a row was rejected"
         );
         Ok(())
     };
@@ -148,7 +148,7 @@ impl Sums {
         self.per_second += rate.per_second;
         self.p50_ms += rate.percentile(0.50);
         self.p99_ms += rate.percentile(0.99);
-        // The resource counters include the warm-up, so its answers are added, at the measured rate.
+        // The resource counters include the warm-up, so extrapolate its requests from the measured rate.
         let all = rate.per_second * (SPAN.warm_up + SPAN.measured).as_secs_f64();
         self.cpu_us += (after.cpu_seconds - before.cpu_seconds) * 1e6 / all;
         // Every node syncs every write.

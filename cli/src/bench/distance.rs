@@ -1,4 +1,4 @@
-//! The cost of network latency between nodes: the throughput across it, and the latency of small writes at the same time.
+//! The effect of inter-node latency on bulk throughput and on the latency of concurrent small writes.
 //!
 //! Each of three nodes is reached by the others through a relay that delays all data by half a round trip in both directions.
 //! Clients connect without a delay. The relay does not limit bandwidth, so the benchmark measures flow-control windows and
@@ -31,12 +31,12 @@ const FORM_WITHIN: Duration = Duration::from_secs(300);
 /// The logs are truncated within this time after a snapshot.
 const PURGED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Measures nodes that run `binary`, or this program, and returns the results by name.
+/// Measures nodes that run `binary`, or the current executable, and returns the results by name.
 pub(super) async fn measure(binary: Option<PathBuf>) -> Result<Vec<(String, f64)>> {
     let mut figures = Vec::new();
     for round_trip in ROUND_TRIPS {
         let measured = one(binary.as_deref(), Duration::from_millis(round_trip)).await;
-        let measured = measured.with_context(|| format!("over {round_trip} ms"))?;
+        let measured = measured.with_context(|| format!("with a round trip of {round_trip} ms"))?;
         for (name, value) in measured {
             println!("{name}_{round_trip}ms {value:.1}");
             figures.push((format!("{name}_{round_trip}ms"), value));
@@ -60,7 +60,7 @@ async fn one(binary: Option<&Path>, round_trip: Duration) -> Result<Vec<(&'stati
         relays.push(relay);
         nodes.push(node);
     }
-    let last = nodes.pop().context("there is no node")?;
+    let last = nodes.pop().context("no nodes")?;
     let mut cluster = DemoCluster::form_of(nodes, GROUPS, FORM_WITHIN).await?;
     let measured = on_a_cluster(&mut cluster, last).await;
     cluster.stop().await?;

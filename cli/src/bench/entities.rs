@@ -1,5 +1,5 @@
-//! The cost of many entities: a node with little memory receives one row for each entity, and is then asked for random ones. Few
-//! of them are in its cache, so the latencies are those of a node that holds far more data than fits into its memory.
+//! High entity counts: writes one row per entity to a node with little memory, then reads random entities. Few are cached, so the
+//! latencies reflect a data set far larger than memory.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -20,16 +20,16 @@ use covey_client::{TableBuilder, Transport};
 const MEMORY: &str = "1GiB";
 /// Data groups.
 const GROUPS: u64 = 8;
-/// Numbers in each row.
+/// Numeric columns per row.
 const COLUMNS: usize = 10;
 /// The name of the view and of the service.
 const NAME: &str = "entities";
-/// Rows of one push, and pushes in flight at the same time.
+/// Rows per push, and concurrent pushes.
 const ROWS: usize = 5_000;
 const PUSHES: usize = 8;
 /// Measured requests, both for one entity and for a hundred.
 const READS: usize = 3_000;
-/// Time limit for the node's first answer.
+/// Time limit for the node's first response.
 const START_WITHIN: Duration = Duration::from_secs(120);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// 2013-06-01T12:00:00Z, the event time of every row.
@@ -58,7 +58,7 @@ async fn all(node: &mut NodeProcess, entities: usize) -> Result<Figures> {
         .try_collect::<()>()
         .await?;
     let write_s = begun.elapsed().as_secs_f64();
-    let process = node.process_id().context("the node has ended")?;
+    let process = node.process_id().context("the node has exited")?;
     let written = use_of(process)?;
     node.stop().await?;
     let bytes = bytes_below(&node.dir().join("state"))? as f64;
@@ -68,7 +68,7 @@ async fn all(node: &mut NodeProcess, entities: usize) -> Result<Figures> {
     let start_s = begun.elapsed().as_secs_f64();
     let one = read(&mut features, entities, 1).await?;
     let hundred = read(&mut features, entities, 100).await?;
-    let process = node.process_id().context("the node has ended")?;
+    let process = node.process_id().context("the node has exited")?;
     Ok(vec![
         ("entities", entities as f64),
         ("write_rows_per_second", entities as f64 / write_s),
@@ -180,7 +180,7 @@ async fn write(mut features: FeaturesClient<Transport>, entities: std::ops::Rang
                 return Ok(());
             }
             Err(status) if status.code() == tonic::Code::ResourceExhausted => {
-                // sleep: the node refused the push as busy.
+                // sleep: the node rejected the push as busy.
                 tokio::time::sleep(LOOK_EVERY).await;
             }
             Err(status) => return Err(status).context("writing"),
@@ -205,7 +205,7 @@ async fn read(features: &mut FeaturesClient<Transport>, entities: usize, rows: u
         let begun = Instant::now();
         let reply = features.get_online_features(request).await.context("reading")?;
         times.push(begun.elapsed().as_secs_f64() * 1e3);
-        let found = reply.into_inner().features.context("a reply without features")?;
+        let found = reply.into_inner().features.context("the response has no features")?;
         let expected = v1::value::Kind::Float64Value(number(chosen[0], 0));
         let first = found.columns.first().and_then(|column| column.values.first());
         ensure!(
@@ -217,7 +217,7 @@ async fn read(features: &mut FeaturesClient<Transport>, entities: usize, rows: u
     Ok(times)
 }
 
-/// The total size of all files below a folder, in bytes.
+/// The total size of all files under a directory, in bytes.
 fn bytes_below(folder: &Path) -> Result<u64> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(folder)? {

@@ -1,4 +1,4 @@
-//! What clients notice when nodes go away: leaders are killed, nodes are drained, one is replaced under load, and 1 GiB is moved.
+//! Client-visible impact of losing nodes: leaders are killed, nodes are drained, one is replaced under load, and 1 GiB is moved.
 //!
 //! The nodes are real processes and are killed with SIGKILL. Failover times are measured by a client, from the kill to the first
 //! acknowledged write.
@@ -57,7 +57,7 @@ async fn kills(cluster: &mut DemoCluster) -> Result<Vec<(&'static str, f64)>> {
     for kill in 0..KILLS {
         let (victim, group, killed) = cluster.kill_busiest_leader().await?;
         let entity =
-            entity_of_group(group, groups).ok_or_else(|| anyhow!("no key falls into group {group}"))?;
+            entity_of_group(group, groups).ok_or_else(|| anyhow!("no key maps to group {group}"))?;
         push_one(&cluster.fleet, &entity, &format!("kill {kill}")).await?;
         outages.push(killed.elapsed().as_secs_f64() * 1e3);
         cluster.restart(victim).await?;

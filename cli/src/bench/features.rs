@@ -1,9 +1,9 @@
-//! Covey's feature store beside Redis and Feast, on the same machine in the same run.
+//! Compares Covey's feature store with Redis and Feast on the same machine in one run.
 //!
-//! The same fifty numbers of each entity lie in three Covey nodes, in Redis and in Feast's server. A request asks for one entity or for a
-//! hundred, and its answer counts when the client has the numbers. The systems take turns, so that a slowdown of the machine affects all of
-//! them. A prediction reads windows and scores them; it stands beside what Redis needs to read numbers that somebody else has computed.
-//! At last a training set is joined beside polars and DuckDB. The figures of a peer that is not installed are left out.
+//! The same 50 numeric features per entity are stored in three Covey nodes, Redis and Feast. A request reads 1 or 100 entities
+//! and is timed until the client has the values. Runs alternate between the systems, so that a slowdown of the machine affects
+//! all of them. A prediction, which reads and scores windows, is compared with reading precomputed values from Redis. Finally, a
+//! training set join is compared with polars and DuckDB. Systems that are not installed are skipped.
 
 mod feast;
 mod growth;
@@ -26,23 +26,23 @@ use load::{Cell, Session};
 use redis::Redis;
 use store::Store;
 
-/// Turns of each line.
+/// Runs per scenario.
 const TURNS: usize = 3;
-/// Clients that keep a server busy.
+/// Enough clients to saturate a server.
 const BUSY: usize = 16;
-/// Entities of a large request.
+/// Entities per batch request.
 const MANY: usize = 100;
 
-/// A system, and how it is asked.
+/// A system and the kind of request sent to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Asked {
-    /// Covey, for stored numbers.
+    /// Reads stored features from Covey.
     Covey,
-    /// Covey, for predictions with windows.
+    /// Requests predictions with window features from Covey.
     Predict,
-    /// Redis, for the fields of hashes.
+    /// Reads Redis hash fields.
     Redis,
-    /// Redis, for one value with all numbers.
+    /// Reads one packed Redis value per entity.
     RedisPacked,
     /// Feast's server.
     Feast,
@@ -60,7 +60,7 @@ impl Asked {
     }
 }
 
-/// A line of the table: so many clients that ask for so many entities.
+/// One result row: a workload, request size and client count.
 struct Line {
     asked: Asked,
     entities: usize,
@@ -68,7 +68,7 @@ struct Line {
     cell: Cell,
 }
 
-/// The systems that run.
+/// The running systems.
 struct Systems {
     store: Store,
     redis: Option<Redis>,
@@ -97,13 +97,13 @@ async fn all(systems: &Systems, root: &Path) -> Result<Vec<(String, f64)>> {
             }
             let processes = systems.processes(line.asked)?;
             let measured = line.cell.measure(sessions, line.entities, &processes).await;
-            measured.with_context(|| format!("asking {}", line.asked.name()))?;
+            measured.with_context(|| format!("querying {}", line.asked.name()))?;
         }
     }
     println!("{}", table(&lines));
     let mut figures = figures(&lines);
     figures.extend(writes::measure(&systems.store, root).await?);
-    figures.extend(growth::measure(&systems.store, root).await.context("growing")?);
+    figures.extend(growth::measure(&systems.store, root).await.context("measuring growth")?);
     Ok(figures)
 }
 
@@ -127,30 +127,30 @@ impl Systems {
     }
 
     async fn connect(&self, asked: Asked) -> Result<Session> {
-        let redis = self.redis.as_ref().context("Redis does not run");
+        let redis = self.redis.as_ref().context("Redis is not running");
         Ok(match asked {
             Asked::Covey => Session::Covey(self.store.reader()?),
             Asked::Predict => Session::Predict(self.store.predictor()?),
             Asked::Redis => Session::Redis(redis?.connect().await?),
             Asked::RedisPacked => Session::RedisPacked(redis?.connect().await?),
             Asked::Feast => {
-                let feast = self.feast.as_ref().context("Feast's server does not run")?;
+                let feast = self.feast.as_ref().context("the Feast server is not running")?;
                 Session::Feast(FeastClient::connect(feast).await?)
             }
         })
     }
 
-    /// The processes whose time counts.
+    /// The processes whose CPU time is counted.
     fn processes(&self, asked: Asked) -> Result<Vec<u32>> {
         Ok(match asked {
             Asked::Covey | Asked::Predict => self.store.process_ids(),
             Asked::Redis | Asked::RedisPacked => {
-                vec![self.redis.as_ref().context("Redis does not run")?.id()?]
+                vec![self.redis.as_ref().context("Redis is not running")?.id()?]
             }
             Asked::Feast => self
                 .feast
                 .as_ref()
-                .context("Feast's server does not run")?
+                .context("the Feast server is not running")?
                 .process_ids()?,
         })
     }
@@ -176,7 +176,7 @@ impl Systems {
     }
 }
 
-/// The ratios, each the peer's time or cost divided by Covey's, and then the measurements of each line.
+/// The ratios (the other system's time or cost divided by Covey's), followed by each scenario's measurements.
 fn figures(lines: &[Line]) -> Vec<(String, f64)> {
     let of = |asked, entities, clients| {
         let mut lines = lines.iter();
@@ -258,12 +258,12 @@ fn table(lines: &[Line]) -> Table {
     table
 }
 
-/// Fails unless an answer has the numbers that were stored: otherwise the systems would not do the same work.
+/// Verifies that a response has the stored values, so that all systems do the same work.
 fn check(system: &str, entity: u64, found: &[f64]) -> Result<()> {
     let stored = numbers::of(entity);
     ensure!(
         found == stored,
-        "{system} answers {found:?} for entity {entity}, stored were {stored:?}"
+        "{system} returned {found:?} for entity {entity}, expected {stored:?}"
     );
     Ok(())
 }

@@ -11,19 +11,19 @@ use tokio::task::JoinSet;
 use super::failover::load::rows;
 use crate::demo::Fleet;
 
-/// Each push takes its value from another position of one random text: `PLACES` positions, `STRIDE` apart.
+/// Each push slices its value from one random string, at one of `PLACES` offsets that are `STRIDE` apart.
 const PLACES: usize = 1 << 20;
 const STRIDE: usize = 7_919;
 
-/// What to write.
+/// The write workload.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Filling {
     /// The number of requests. If all rows of a request belong to the same group, the request makes one log entry.
     pub(super) pushes: usize,
-    /// Rows of one request.
+    /// Rows per request.
     pub(super) rows: usize,
-    /// The size of each row's value. All rows of a request share one value. Compression still finds no repetition, if a request
-    /// has only one row or the values have 64 KiB, which is further than the compressor looks back.
+    /// The size of each row's value. All rows in a request share one value. It is still incompressible if the request has one
+    /// row, or if values are 64 KiB, which exceeds the compressor's window.
     pub(super) value_bytes: usize,
     /// Clients that write concurrently.
     pub(super) writers: usize,
@@ -35,9 +35,9 @@ impl Filling {
         self.pushes * self.rows * self.value_bytes
     }
 
-    /// Writes all rows and repeats refused requests; the keys are used in turn.
+    /// Writes all rows, cycling through the keys and retrying rejected requests.
     pub(super) async fn run(self, fleet: &Fleet, keys: Arc<[String]>) -> Result<()> {
-        ensure!(keys.len() >= self.rows, "{} keys are too few", keys.len());
+        ensure!(keys.len() >= self.rows, "too few keys: {}", keys.len());
         let noise: Arc<str> = noise(self.value_bytes + PLACES).into();
         let begun = Arc::new(AtomicUsize::new(0));
         let bar = ProgressBar::new(self.pushes as u64);
@@ -61,7 +61,7 @@ impl Filling {
                         async move { connection.features().push(request).await }
                     });
                     let accepted = pushed.await?.into_inner().accepted;
-                    ensure!(accepted == self.rows as u64, "{accepted} rows were taken");
+                    ensure!(accepted == self.rows as u64, "{accepted} rows were accepted");
                     bar.inc(1);
                 }
             });

@@ -113,5 +113,5 @@ async fn restart(cluster: &mut DemoCluster, groups: u64) -> Result<f64> {
         // sleep: the node is starting; polling more often would slow it down.
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    bail!("the restarted node did not have its groups within {FORM_WITHIN:?}")
+    bail!("the restarted node did not recover its groups within {FORM_WITHIN:?}")
 }

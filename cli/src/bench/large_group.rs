@@ -1,6 +1,5 @@
-//! The effect of a large group on the others: the longest read and write latency in another group while a replica of the large
-//! one moves, which makes, sends, installs and deletes a snapshot; and the bytes written to disk for each byte that clients
-//! write.
+//! The effect of a large group on others: peak read and write latency in another group while a large replica moves (building,
+//! sending, installing and deleting a snapshot). Also measures write amplification.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +25,7 @@ const WATCHED: u64 = 2;
 const VOTERS: usize = 3;
 /// The smallest useful size, in MiB. In a smaller group the log still has every entry, and a new member needs no snapshot.
 pub(crate) const LEAST_MIB: usize = 1_000;
-/// Rows of one request and bytes of each value, which make a log entry of nearly 1 MiB. A node stores each row twice: as the
+/// Rows per request and bytes per value, which make a log entry of nearly 1 MiB. A node stores each row twice: as the
 /// latest row and in the history.
 const ROWS: usize = 15;
 const VALUE_BYTES: usize = 64 << 10;
@@ -82,7 +81,7 @@ async fn everything(cluster: &DemoCluster, mebibytes: usize) -> Result<Figures> 
     ])
 }
 
-/// Fills the group. Returns the bytes that a node with a replica has written to disk for each byte of the rows.
+/// Fills the group. Returns each replica's disk bytes written per byte of row data.
 async fn fill(cluster: &DemoCluster, mebibytes: usize) -> Result<f64> {
     let filling = Filling {
         pushes: (mebibytes << 20) / (2 * ROWS * VALUE_BYTES),
@@ -102,7 +101,7 @@ async fn fill(cluster: &DemoCluster, mebibytes: usize) -> Result<f64> {
     Ok((written()? - before) as f64 / (VOTERS * filling.bytes()) as f64)
 }
 
-/// Moves a replica of the large group to the node that has none, and waits until the node that had it has deleted its replica.
+/// Moves a replica of the large group to the node that has none, and waits until the source has deleted its copy.
 async fn move_replica(cluster: &DemoCluster) -> Result<()> {
     let nodes = DemoCluster::status(&cluster.fleet).await?.nodes;
     let holders = holders(&cluster.fleet).await?;
@@ -110,7 +109,7 @@ async fn move_replica(cluster: &DemoCluster) -> Result<()> {
     let to = to.ok_or_else(|| anyhow!("every node has a replica"))?.id.clone();
     let from = holders
         .first()
-        .ok_or_else(|| anyhow!("nobody has a replica"))?
+        .ok_or_else(|| anyhow!("no node has a replica"))?
         .clone();
     let request = v1::MoveReplicaRequest {
         group: LARGE,
@@ -131,7 +130,7 @@ async fn move_replica(cluster: &DemoCluster) -> Result<()> {
         }
         ensure!(
             started.elapsed() < MOVE_WITHIN,
-            "it has not moved after {MOVE_WITHIN:?}"
+            "the replica did not move within {MOVE_WITHIN:?}"
         );
         // sleep: the replica is moving; polling more often would not speed it up.
         tokio::time::sleep(LOOK_EVERY).await;
@@ -155,7 +154,7 @@ struct Waits {
     writes_ms: Vec<f64>,
 }
 
-/// A reader and a writer of the other group; each sends one request after the other.
+/// A closed-loop reader and writer for the other group.
 struct Watch {
     stop: Arc<AtomicBool>,
     reader: JoinHandle<Result<Vec<f64>>>,
@@ -164,7 +163,7 @@ struct Watch {
 
 impl Watch {
     fn start(fleet: &Fleet) -> Result<Self> {
-        let key = entity_of_group(WATCHED, GROUPS).ok_or_else(|| anyhow!("no key falls into the group"))?;
+        let key = entity_of_group(WATCHED, GROUPS).ok_or_else(|| anyhow!("no key maps to the group"))?;
         let stop = Arc::new(AtomicBool::new(false));
         let reader = {
             let (fleet, key) = (fleet.clone(), key.clone());

@@ -1,6 +1,6 @@
-//! Memory use while a follower is stopped for minutes: what the other nodes keep for it, and what catching up takes.
+//! Memory use while a follower is paused for minutes, and while it catches up.
 //!
-//! The peaks come from the kernel, and are those of the node that used most.
+//! Peaks are reported by the kernel, and are the maximum over all nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::demo::DemoCluster;
 
 /// Nodes of the cluster.
 const NODES: usize = 3;
-/// The index of the node that is stopped, counted from 0, and for how long.
+/// The zero-based index of the paused node, and the length of the pause.
 const STOPPED: usize = 2;
 const STANDS_STILL: Duration = Duration::from_secs(600);
 /// The load in the meantime: clients, rows per request, bytes per row.
@@ -57,7 +57,7 @@ async fn stopped_follower(cluster: &DemoCluster) -> Result<Figures> {
     while !caught_up(cluster).await? {
         ensure!(
             begun.elapsed() < CATCH_UP_WITHIN,
-            "it has not caught up after {CATCH_UP_WITHIN:?}"
+            "the follower did not catch up within {CATCH_UP_WITHIN:?}"
         );
         // sleep: the node is catching up; polling more often would not speed it up.
         tokio::time::sleep(LOOK_EVERY).await;
@@ -86,7 +86,7 @@ async fn write_for(endpoints: &[String], groups: u64, span: Duration) -> Result<
             while Instant::now() < until {
                 let request = rows(&keys[place..place + ROWS], &value);
                 place = (place + WRITERS * ROWS) % (keys.len() - ROWS);
-                // A request may be refused, or time out at a leader that is stopped. The next request finds the new leader.
+                // A request may be rejected, or time out at a paused leader. The next request finds the new leader.
                 if let Ok(Ok(reply)) = tokio::time::timeout(PATIENCE, features.push(request)).await {
                     taken = taken.saturating_add(u32::try_from(reply.get_ref().accepted).unwrap_or(0));
                 }

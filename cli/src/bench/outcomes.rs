@@ -14,10 +14,10 @@ pub(super) struct Outcomes(BTreeMap<String, (u32, String)>);
 
 /// The two expected outcomes.
 const ACKNOWLEDGED: &str = "acknowledged";
-const REFUSED_BUSY: &str = "refused as busy";
+const REFUSED_BUSY: &str = "rejected as busy";
 
 impl Outcomes {
-    /// Counts an answer and returns whether the request was refused as busy.
+    /// Records a result and returns whether the request was rejected as busy.
     pub(super) fn add<T>(&mut self, answer: Result<Result<Response<T>, Status>, Elapsed>) -> bool {
         let (name, told) = match answer {
             Ok(Ok(_)) => (ACKNOWLEDGED.to_owned(), String::new()),
@@ -25,14 +25,14 @@ impl Outcomes {
                 (REFUSED_BUSY.to_owned(), status.message().to_owned())
             }
             Ok(Err(status)) => (format!("{:?}", status.code()), chain(&status)),
-            Err(late) => ("no answer in time".to_owned(), late.to_string()),
+            Err(late) => ("timed out".to_owned(), late.to_string()),
         };
         let busy = name == REFUSED_BUSY;
         self.0.entry(name).or_insert((0, told)).0 += 1;
         busy
     }
 
-    /// Adds the counts of another value.
+    /// Merges another set of counts into this one.
     pub(super) fn add_all(&mut self, others: Self) {
         for (name, (count, told)) in others.0 {
             self.0.entry(name).or_insert((0, told)).0 += count;

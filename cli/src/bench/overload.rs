@@ -1,8 +1,8 @@
 //! Overloads a cluster in three ways: with slow disk syncs, with clients that do not read their responses, and with a million
 //! requests at once.
 //!
-//! Each request must end in an acknowledgement or in a refusal as busy, and memory must stay bounded. The peaks come from the
-//! kernel, and are those of the node that used most.
+//! Each request must be acknowledged or rejected as busy, and memory must stay bounded. Peaks are reported by the kernel, and are
+//! the maximum over all nodes.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ const LEFT_ALONE: Duration = Duration::from_secs(20);
 /// The number of concurrent requests and of connections that carry them. A node serves 200 requests of a connection at a time.
 const OFFERED: usize = 1_000_000;
 const CONNECTIONS: usize = 600;
-/// The timeout of one request, from the moment at which all are sent.
+/// The request timeout, measured from the start of the burst.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Runs the benchmark and returns the results by name.
@@ -46,7 +46,7 @@ pub(super) async fn measure() -> Result<Figures> {
 async fn on_a_cluster(cluster: &DemoCluster) -> Result<Figures> {
     declare(&cluster.fleet).await?;
     let unread = unread_streams(cluster).await;
-    let mut figures = told(unread.context("streams that nobody reads")?);
+    let mut figures = told(unread.context("unread streams")?);
     let million = a_million(cluster).await;
     figures.extend(told(million.context("a million requests")?));
     Ok(figures)
@@ -86,7 +86,7 @@ async fn upload(endpoint: &str) -> Result<v1::Artifact> {
     Ok(registry.upload_artifact(parts).await?.into_inner())
 }
 
-/// Sends all requests before it waits for the first answer.
+/// Sends all requests before waiting for any response.
 async fn a_million(cluster: &DemoCluster) -> Result<Figures> {
     let groups = DemoCluster::status(&cluster.fleet).await?.groups;
     let keys: Vec<String> = (1..=groups)

@@ -1,11 +1,10 @@
-//! Latency of a prediction, in which features are read and scored in one call; by a client on loopback, with three otherwise idle
-//! nodes.
+//! Latency of a prediction that reads and scores features in one call, with a loopback client and three otherwise idle nodes.
 //!
 //! Each flight is predicted as of its scheduled departure, so that window features and rows with a time to live are present.
 //! Small requests use the prediction cache, so they are measured twice: with repeated flights, and with feature vectors that are
-//! all different. The share of answers from the cache is reported.
+//! all different. The cache hit rate is reported.
 //!
-//! Then a second cluster with TLS, tokens and the audit trail is asked in turns with the first one.
+//! Runs then alternate between this cluster and a second one with TLS, tokens and the audit log.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -24,7 +23,7 @@ const WARM_UP: usize = 300;
 const REQUESTS_1: usize = 4_000;
 /// Measured requests of a hundred rows.
 const REQUESTS_100: usize = 1_000;
-/// The smallest share of feature values that must be present. With a wrong event time, windows and old rows would be missing.
+/// The minimum fraction of feature values that must be present. With a wrong event time, windows and old rows would be missing.
 const PRESENT_MIN: f64 = 0.8;
 
 /// Runs the benchmark and returns the results by name.
@@ -41,19 +40,19 @@ pub(super) async fn measure() -> Result<Vec<(&'static str, f64)>> {
     measured
 }
 
-/// The cost of TLS, tokens and the audit trail for predictions of one row.
+/// Measures the overhead of TLS, tokens and the audit log on single-row predictions.
 async fn secured(open: &Prepared) -> Result<Vec<(&'static str, f64)>> {
     let folder = tempfile::tempdir()?;
     let security = Security::make(folder.path())?;
     let guarded = Prepared::three_nodes_with(folder.path(), Some(&security)).await?;
-    // Made beforehand, because the clients take their time from the same processors.
+    // Build the requests up front, because clients and nodes share the same CPUs.
     let requests = (0..REQUESTS_1).map(|number| request(open, (number, 1), Vectors::AsTheyCome));
     let requests: Arc<Vec<v1::PredictRequest>> = Arc::new(requests.collect());
     let ask = move |client: Client, number: usize| {
         let request = requests[number % requests.len()].clone();
         async move {
             let reply = client.serving().predict(request).await.context("predicting")?;
-            ensure!(reply.get_ref().predictions.len() == 1, "no prediction came");
+            ensure!(reply.get_ref().predictions.len() == 1, "no prediction returned");
             Ok(())
         }
     };
@@ -70,7 +69,7 @@ async fn all(prepared: &Prepared) -> Result<Vec<(&'static str, f64)>> {
     let present = present(prepared).await?;
     ensure!(
         present >= PRESENT_MIN,
-        "only {present:.2} of the feature values are there; the measurement would be too good"
+        "only {present:.2} of the feature values are present; the results would be too optimistic"
     );
     let one = run(prepared, (1, REQUESTS_1), Vectors::AsTheyCome).await?;
     let distinct = run(prepared, (1, REQUESTS_1), Vectors::Distinct).await?;
@@ -93,11 +92,11 @@ async fn all(prepared: &Prepared) -> Result<Vec<(&'static str, f64)>> {
 struct Measured {
     /// Sorted latencies in milliseconds.
     latencies: Vec<f64>,
-    /// The share of rows that were answered from the prediction cache.
+    /// The fraction of rows served from the prediction cache.
     cached_share: f64,
 }
 
-/// Sends the requests one after the other.
+/// Sends the requests sequentially.
 async fn run(prepared: &Prepared, (rows, requests): (usize, usize), vectors: Vectors) -> Result<Measured> {
     let mut serving = prepared.connection()?.serving();
     let mut latencies = Vec::with_capacity(requests);
@@ -109,7 +108,7 @@ async fn run(prepared: &Prepared, (rows, requests): (usize, usize), vectors: Vec
         let took = started.elapsed();
         ensure!(
             reply.predictions.len() == rows,
-            "{} of {rows} rows were answered",
+            "got {} predictions for {rows} rows",
             reply.predictions.len()
         );
         if number >= WARM_UP {
@@ -124,7 +123,7 @@ async fn run(prepared: &Prepared, (rows, requests): (usize, usize), vectors: Vec
     })
 }
 
-/// The share of feature values that are present for a hundred flights.
+/// The fraction of feature values that are present for a hundred flights.
 async fn present(prepared: &Prepared) -> Result<f64> {
     let request = v1::PredictRequest {
         return_features: true,

@@ -1,4 +1,4 @@
-//! The resources that a process has used, as counted by the kernel.
+//! Process resource usage, as reported by the kernel.
 
 use anyhow::{Context, Result};
 use covey_client::Client;
@@ -8,14 +8,14 @@ use crate::demo::DemoCluster;
 /// Clock ticks per second in `/proc`; Linux always reports 100 to user space.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// The resources that a process has used.
+/// Resource usage of a process.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ProcessUse {
-    /// CPU time in seconds, in user and kernel mode, since the process began.
+    /// Total user and kernel CPU time, in seconds.
     pub(super) cpu_seconds: f64,
     /// Current resident memory.
     pub(super) rss_mib: f64,
-    /// Peak resident memory since the process began, or since [`forget_peak`].
+    /// Peak resident memory since the process started, or since [`forget_peak`].
     pub(super) peak_mib: f64,
 }
 
@@ -33,7 +33,7 @@ pub(super) fn peak(cluster: &DemoCluster) -> Result<f64> {
     peaks.try_fold(0.0, |most, peak: Result<f64>| Ok(f64::max(most, peak?)))
 }
 
-/// Connects a client that does not retry, so that the caller sees every refusal.
+/// Connects a client that does not retry, so that the caller sees every rejection.
 pub(super) async fn connect(endpoint: &str) -> Result<Client> {
     let client = Client::builder(endpoint).without_retries();
     client.connect().await.context("connecting")
@@ -67,7 +67,7 @@ pub(super) fn tree_cpu_seconds(id: u32) -> Result<f64> {
     let mut seconds = use_of(id)?.cpu_seconds;
     let tasks = format!("/proc/{id}/task");
     for task in std::fs::read_dir(&tasks).with_context(|| format!("cannot read {tasks}"))? {
-        // A thread that has just ended has no children any more.
+        // The thread may have just exited, in which case it has no children.
         let children = std::fs::read_to_string(task?.path().join("children")).unwrap_or_default();
         for child in children.split_whitespace() {
             seconds += tree_cpu_seconds(child.parse()?)?;
@@ -76,7 +76,7 @@ pub(super) fn tree_cpu_seconds(id: u32) -> Result<f64> {
     Ok(seconds)
 }
 
-/// The bytes that a process has caused to be written to disks since it began.
+/// Total bytes that a process has written to disk.
 pub(super) fn bytes_to_disk(id: u32) -> Result<u64> {
     let path = format!("/proc/{id}/io");
     let read = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;

@@ -27,7 +27,7 @@ pub(super) async fn measure(small: usize, large: usize) -> Result<Figures> {
         value_bytes: 1 << 10,
         writers: 256,
     };
-    // Each push makes an entry of a little less than 1 MiB, which is the limit of an entry.
+    // Each push produces an entry just under the 1 MiB limit.
     let large = Filling {
         pushes: large,
         rows: 15,
@@ -64,12 +64,12 @@ async fn killed_after(filling: Filling) -> Result<(f64, f64)> {
     let answered = loop {
         let request: v1::PushRequest = rows(&keys[..1], "after");
         if let Ok(reply) = connection.features().push(request).await {
-            ensure!(reply.into_inner().accepted == 1, "the row was refused");
+            ensure!(reply.into_inner().accepted == 1, "the row was rejected");
             break started.elapsed().as_secs_f64();
         }
         ensure!(
             started.elapsed() < START_WITHIN,
-            "it does not answer after {START_WITHIN:?}"
+            "the node did not respond within {START_WITHIN:?}"
         );
         // sleep: the node is starting; polling more often would slow it down.
         tokio::time::sleep(LOOK_EVERY).await;

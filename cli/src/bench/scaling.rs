@@ -1,4 +1,4 @@
-//! Replicas that follow the load on three nodes: ten times as many clients and back, then none, and the request that finds no replica.
+//! Replica autoscaling on three nodes: a tenfold load spike, scale to zero, and cold starts.
 
 use std::time::{Duration, Instant};
 
@@ -12,11 +12,11 @@ use super::predict::request;
 use crate::demo::{Prepared, Vectors};
 use crate::waiting::{Look, wait_for};
 
-/// Each phase with its clients and its seconds.
+/// The name, client count and duration in seconds of each phase.
 const PHASES: [(&str, usize, u64); 3] = [("before", 3, 20), ("tenfold", 30, 30), ("after", 3, 50)];
-/// The rows of a request: so many that requests spend their time at the replicas, and not on their way.
+/// Rows per request, enough for scoring time to dominate transport time.
 const ROWS: usize = 20;
-/// How often a request meets a deployment without replicas.
+/// The number of requests sent to a deployment with no replicas.
 const COLD_STARTS: usize = 3;
 const SCALING: v1::Scaling = v1::Scaling {
     min: 0,
@@ -24,7 +24,7 @@ const SCALING: v1::Scaling = v1::Scaling {
     target: Some(Target::InFlight(2.0)),
     calm_micros: Some(5_000_000),
 };
-/// How long the replicas may take to go.
+/// Timeout for scaling to zero.
 const GONE_WITHIN: Duration = Duration::from_secs(120);
 
 /// Runs the benchmark and returns the results by name.
@@ -72,12 +72,12 @@ async fn all(prepared: &Prepared) -> Result<Vec<(String, f64)>> {
             Ok(if are_gone {
                 Look::Reached(())
             } else {
-                Look::NotYet("some are left".to_owned())
+                Look::NotYet("replicas remain".to_owned())
             })
         };
-        let waited = wait_for("waiting for the replicas to go", GONE_WITHIN, gone).await;
+        let waited = wait_for("waiting for the deployment to scale to zero", GONE_WITHIN, gone).await;
         waited.map_err(|error| anyhow::anyhow!("{}", error.what()))?;
-        slowest = slowest.max(once(prepared, number).await?.context("a cold start has failed")?);
+        slowest = slowest.max(once(prepared, number).await?.context("a cold start failed")?);
     }
     figures.push(("cold_start_max_ms".to_owned(), slowest));
     Ok(figures)
@@ -94,10 +94,10 @@ async fn deployment(prepared: &Prepared) -> Result<v1::Deployment> {
         .into_inner()
         .deployments
         .pop()
-        .context("the deployment is gone")
+        .context("deployment not found")
 }
 
-/// Asks the nodes in turn as one of so many clients, and returns what became of each request.
+/// Runs one of `clients` clients round-robin against the nodes. Returns each request's outcome.
 async fn ask(
     prepared: &Prepared,
     (client, clients): (usize, usize),
@@ -110,7 +110,7 @@ async fn ask(
     Ok(asked)
 }
 
-/// The milliseconds of the request with this number; `None` if it has failed.
+/// Returns the latency of request `number` in milliseconds, or `None` if it fails.
 async fn once(prepared: &Prepared, number: usize) -> Result<Option<f64>> {
     let (asked, begun) = (
         request(prepared, (number * ROWS, ROWS), Vectors::AsTheyCome),

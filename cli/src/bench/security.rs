@@ -1,7 +1,7 @@
-//! The cost of TLS, tokens and the audit trail: the same requests to two clusters in turns, one that has them and one that has not.
+//! The overhead of TLS, tokens and the audit log. The same requests alternate between a secured and an unsecured cluster.
 //!
-//! The median latency is that of a single client, the throughput that of many. Both clusters run all the time, so a slowdown of the
-//! machine affects both.
+//! Median latency is measured with one client, throughput with many. Both clusters run throughout, so a slowdown of the machine
+//! affects both.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ use crate::demo::{DemoCluster, Security};
 
 /// Measurements of each cluster.
 const TURNS: usize = 3;
-/// Clients that send requests at one time when the throughput is measured.
+/// Concurrent clients in the throughput measurement.
 const CLIENTS: usize = 32;
 /// The length of a measurement: the warm-up, then the measured part.
 const WARM_UP: Duration = Duration::from_secs(1);
@@ -26,15 +26,15 @@ const MEASURED: Duration = Duration::from_secs(3);
 pub(super) struct Side(Vec<Client>);
 
 impl Side {
-    /// Clients of a cluster that everybody may use.
+    /// Clients for an unsecured cluster.
     pub(super) fn open(cluster: &DemoCluster) -> Result<Self> {
         Self::of(cluster, |builder| builder)
     }
 
-    /// Clients with a token, of a cluster with TLS that asks for one from now on.
+    /// Enables authentication on a TLS cluster and returns clients with a token.
     pub(super) async fn secured(cluster: &DemoCluster, security: &Security) -> Result<Self> {
         let token = security.guard(&cluster.fleet.connection()?).await;
-        let token = token.context("turning authentication on")?;
+        let token = token.context("enabling authentication")?;
         let identity = security.identity()?;
         Self::of(cluster, |builder| builder.tls(identity.clone()).token(&token))
     }
@@ -52,14 +52,14 @@ impl Side {
     }
 }
 
-/// Medians and rates of one cluster, a value for each turn.
+/// One cluster's median latency and throughput in each round.
 #[derive(Default)]
 struct Seen {
     p50_ms: Vec<f64>,
     per_second: Vec<f64>,
 }
 
-/// Measures requests of one kind, each with a number of its own, and returns the cost in percent and what it was calculated from.
+/// Sends numbered requests to both clusters. Returns the overhead in percent and the underlying measurements.
 pub(super) async fn cost<F, A>(open: &Side, secured: &Side, request: F) -> Result<Figures>
 where
     F: Fn(Client, usize) -> A + Clone + Send + 'static,
@@ -72,7 +72,7 @@ where
             let one = run(side, 1, &numbers, request.clone()).await?;
             seen.p50_ms.push(percentile(&one, 0.5));
             let many = run(side, CLIENTS, &numbers, request.clone()).await?;
-            #[allow(clippy::cast_precision_loss)] // Far fewer than a float counts.
+            #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
             seen.per_second.push(many.len() as f64 / MEASURED.as_secs_f64());
         }
     }
@@ -87,7 +87,7 @@ where
     ]))
 }
 
-/// Lets `count` clients, spread over the nodes, send one request after the other. Returns the sorted latencies in milliseconds.
+/// Runs `count` closed-loop clients spread over the nodes. Returns sorted latencies in milliseconds.
 async fn run<F, A>(side: &Side, count: usize, numbers: &Arc<AtomicUsize>, request: F) -> Result<Vec<f64>>
 where
     F: Fn(Client, usize) -> A + Clone + Send + 'static,
@@ -117,7 +117,7 @@ where
     for finished in try_join_all(clients.collect::<Vec<_>>()).await? {
         latencies.extend(finished?);
     }
-    ensure!(!latencies.is_empty(), "no answer while the clock ran");
+    ensure!(!latencies.is_empty(), "no responses in the measurement window");
     latencies.sort_by(f64::total_cmp);
     Ok(latencies)
 }

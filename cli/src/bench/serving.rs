@@ -1,8 +1,8 @@
-//! Covey beside other servers: the same LightGBM model, asked by the same client for another row on every call.
+//! Compares Covey with other model servers, using the same LightGBM model, the same client and a new row per call.
 //!
-//! MLServer gets the inputs of the model, as Covey does. Where the features are stored, Covey answers in one call, and Feast's
-//! server and MLServer are chained. The systems take turns, so that a slowdown of the machine affects all of them. The figures of
-//! a peer that is not installed are left out. At last the same model is asked while others are imported, loaded and unloaded.
+//! Covey and MLServer both receive the model inputs. For stored features, one Covey call is compared with Feast followed by
+//! MLServer. Runs alternate between the systems, so that a slowdown of the machine affects all of them. Systems that are not
+//! installed are skipped. Finally, the model is queried while others are imported, loaded and unloaded.
 
 pub(super) mod feast;
 pub(super) mod http;
@@ -28,13 +28,13 @@ use target::{Call, Target};
 
 use crate::demo::example;
 
-/// Turns of each line.
+/// Runs per scenario.
 const TURNS: usize = 3;
-/// Clients that keep a server busy.
+/// Enough clients to saturate a server.
 const BUSY: usize = 16;
-/// Questions for which the answers of the systems are compared.
+/// Rows whose predictions are compared across systems.
 const COMPARED: u64 = 100;
-/// The largest difference between two answers to the same question, as a share of them.
+/// The maximum relative difference between two predictions for the same row.
 const SAME: f64 = 1e-12;
 
 const EMPTY: &str = "covey, an empty call";
@@ -43,7 +43,7 @@ const MLSERVER: &str = "mlserver";
 const ONE_CALL: &str = "covey, with features";
 const CHAIN: &str = "feast and mlserver";
 
-/// A line of the table: a target with some number of clients, and what was measured.
+/// One result row: a target, a client count and the measurements.
 struct Line {
     name: &'static str,
     clients: usize,
@@ -88,7 +88,7 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
     Ok(figures)
 }
 
-/// What is measured, with the peers that are there.
+/// Builds the scenarios for the installed systems.
 fn lines(node: &Node, mlserver: Option<&Peer>, feast: Option<&FeastServer>) -> Result<Vec<Line>> {
     let line = |name, clients, target| Line {
         name,
@@ -114,7 +114,7 @@ fn lines(node: &Node, mlserver: Option<&Peer>, feast: Option<&FeastServer>) -> R
     Ok(lines)
 }
 
-/// Fails if two systems answer the same question differently, because then they do not do the same work.
+/// Verifies that the systems return the same predictions, and so do the same work.
 async fn compare_answers(lines: &[Line]) -> Result<()> {
     let connect = async |name: &str| match lines.iter().find(|line| line.name == name) {
         Some(line) => line.target.connect().await.map(Some),
@@ -135,7 +135,7 @@ async fn compare_answers(lines: &[Line]) -> Result<()> {
     Ok(())
 }
 
-/// The ratios, and then the measurements of each line. A ratio with a peer that is not there is left out.
+/// The ratios for the installed systems, followed by each scenario's measurements.
 fn figures(lines: &[Line]) -> Vec<(String, f64)> {
     let p50 = |name: &str| {
         let alone = lines.iter().find(|line| line.name == name && line.clients == 1);

@@ -1,9 +1,9 @@
-//! Covey beside MLflow's tracking server: the same clients make the same calls of MLflow's REST API. They make runs, log ten metrics with
-//! one, and search by a metric among 5,000 and 100,000 runs.
+//! Compares Covey with the MLflow tracking server, using the same clients and REST calls: create a run, log ten metrics, and
+//! search 5,000 and 100,000 runs by metric.
 //!
-//! MLflow keeps its runs in SQLite, as it does by default, and in PostgreSQL where that is installed. The systems take turns, so that a
-//! slowdown of the machine affects all of them. The ratios are those of the calls in a second that many clients get, because runs come
-//! from many at one time; beside them stands the time of a single client.
+//! MLflow uses SQLite (its default), and also PostgreSQL if installed. Measurements alternate between the systems, so that a
+//! slowdown of the machine affects all of them. The ratios compare throughput with many clients, because runs are logged
+//! concurrently. Single-client latency is also reported.
 
 mod calls;
 mod load;
@@ -20,15 +20,15 @@ use system::System;
 
 use super::serving::peers;
 
-/// Turns of each line.
+/// Measurements per scenario.
 const TURNS: usize = 2;
-/// Clients that keep a server busy.
+/// Enough clients to saturate a server.
 const BUSY: usize = 16;
-/// The runs among which is searched: first so many, then so many.
+/// The run counts for the two search measurements.
 const FEW: u64 = 5_000;
 const MANY: u64 = 100_000;
 
-/// A line of the table: a call to a system with some number of clients, and what was measured.
+/// One result row: a call, a system, a client count and the measurements.
 struct Line {
     /// The call, with the number of runs for a search.
     name: &'static str,
@@ -61,7 +61,7 @@ pub(super) async fn measure() -> Result<Vec<(String, f64)>> {
     Ok(figures(&lines))
 }
 
-/// Measures a call to all systems, by so many clients each.
+/// Measures a call on every system at each client count.
 async fn turns(
     systems: &[System],
     (name, call): (&'static str, Call),
@@ -82,31 +82,31 @@ async fn turns(
     for _ in 0..TURNS {
         for (system, line) in &mut lines {
             let measured = line.cell.measure(system, call, line.clients).await;
-            measured.with_context(|| format!("measuring {name} of {}", line.system))?;
+            measured.with_context(|| format!("measuring {name} on {}", line.system))?;
         }
     }
     Ok(lines.into_iter().map(|(_, line)| line).collect())
 }
 
-/// Adds runs to the sweep of each system. Fails if the same search then finds other runs, because then they do not do the same work.
+/// Adds runs to each system's sweep, then verifies that a search returns the same runs on all systems.
 async fn fill(systems: &[System], first: u64, end: u64) -> Result<()> {
     let mut expected: Option<Vec<String>> = None;
     for system in systems {
         system.fill(first, end).await?;
         let mut session = Session::open(&system.address, Call::Search, &system.sweep).await?;
         let found = session.search(0).await?;
-        ensure!(!found.is_empty(), "{} finds none of {end} runs", system.name);
+        ensure!(!found.is_empty(), "{} found none of {end} runs", system.name);
         let expected = expected.get_or_insert_with(|| found.clone());
         ensure!(
             found == *expected,
-            "{} finds other runs than covey among {end}",
+            "{} and covey return different search results for {end} runs",
             system.name
         );
     }
     Ok(())
 }
 
-/// The ratios, and then the measurements of each line. A ratio with a peer that is not there is left out.
+/// The ratios for the installed systems, followed by each scenario's measurements.
 fn figures(lines: &[Line]) -> Vec<(String, f64)> {
     let cell = |name: &str, system: &str, clients| {
         let mut lines = lines.iter();

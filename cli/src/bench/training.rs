@@ -1,9 +1,9 @@
-//! The trainer for trees beside LightGBM and XGBoost: what a hundred trees of 63 leaves cost and how good they are, on a year of flights
-//! and on made rows that are hard in one way each. Where labels are rare, a single tree and a forest are compared with those of scikit-learn, too,
-//! and on one set k-means.
+//! Compares the tree trainer with LightGBM and XGBoost: cost and quality of 100 trees with 63 leaves, on a year of flights and on
+//! synthetic data sets that each pose one difficulty. Decision trees and random forests (on imbalanced labels) and k-means (on
+//! one data set) are compared with scikit-learn.
 //!
-//! Each training has a process of its own, which takes in the rows, trains, and says what that cost. This times the learner alone;
-//! [`job`] times a whole training job. All libraries get the same rows and the same parameters.
+//! Each training run is a separate process that loads the rows, trains and reports its cost. This times only the learner; [`job`]
+//! times a whole training job. All libraries get the same rows and parameters.
 
 mod flights;
 pub(super) mod job;
@@ -21,7 +21,7 @@ use covey_ml::metrics;
 use made::{ROWS, Recipe};
 use trainer::{Cost, Request, Trainers};
 
-/// The name under which this program trains in a process of its own.
+/// The benchmark name that runs this binary as a trainer subprocess.
 pub(super) const PROCESS: &str = "trainer";
 
 const OURS: &str = "covey";
@@ -31,16 +31,16 @@ const TRAINERS: [&str; 3] = [OURS, LIGHTGBM, XGBOOST];
 const BOOSTING: &str = "gradient_boosting";
 const FOREST: &str = "random_forest";
 const CLUSTERING: &str = "k_means";
-/// On so many draws of the rows a single tree and a forest are compared.
+/// The number of random samples on which decision trees and forests are compared.
 const TREE_DRAWS: u64 = 6;
 const FOREST_DRAWS: u64 = 2;
-/// They learn from so many rows of a draw, because scikit-learn takes most of a minute for a forest of all.
+/// Training rows per sample. scikit-learn needs most of a minute for a forest on all rows.
 const DRAWN_ROWS: usize = 100_000;
 const THREADS: [usize; 2] = [1, 2];
-/// The last set is trained on with so many times its rows, too, which shows whether the cost of a row stays the same.
+/// The last data set is also scaled by this factor, to check that the cost per row stays constant.
 const MORE: usize = 10;
 
-/// Rows to learn from and others to measure on, by name. The flights need no recipe.
+/// Named data sets, each with training and test rows. The flights data set has no generator.
 static SETS: [(&str, Option<Recipe>); 6] = [
     ("flights", None),
     ("rare_3_percent", Some(made::RARE)),
@@ -50,7 +50,7 @@ static SETS: [(&str, Option<Recipe>); 6] = [
     ("missing_values", Some(made::MISSING)),
 ];
 
-/// One training.
+/// The result of one training run.
 struct Line {
     set: &'static str,
     trainer: &'static str,
@@ -60,7 +60,7 @@ struct Line {
     log_loss: f64,
 }
 
-/// Trains in this process, as the request on the standard input says.
+/// Runs the training request from stdin in this process.
 pub(super) fn serve() -> Result<()> {
     trainer::serve(ours::measure)
 }
@@ -82,7 +82,7 @@ fn compare() -> Result<Vec<(String, f64)>> {
             Some(recipe) => trainers.give(recipe.rows(ROWS))?,
         };
         for threads in THREADS {
-            // No aim is set against XGBoost, which is the slowest: on made rows it trains only with two threads.
+            // XGBoost is the slowest and has no performance target, so on synthetic data it runs only with two threads.
             let takes_part = |trainer: &&str| *trainer != XGBOOST || recipe.is_none() || threads > 1;
             for trainer in TRAINERS
                 .into_iter()
@@ -113,7 +113,7 @@ fn compare() -> Result<Vec<(String, f64)>> {
 }
 
 impl Line {
-    /// Trains on the rows that the trainers have been given.
+    /// Trains on the current data set.
     fn measure(
         trainers: &Trainers<'_>,
         (set, trainer, threads): (&'static str, &'static str, usize),
@@ -148,8 +148,8 @@ impl Line {
     }
 }
 
-/// Ours beside LightGBM where we do worst, over all sets and numbers of threads: processor time, memory and wall time divided by LightGBM's,
-/// and by how much the AUC is below its AUC; 0 if it is nowhere below.
+/// Covey's worst case against LightGBM over all data sets and thread counts: the CPU time, memory and wall time ratios, and the
+/// AUC deficit (0 if there is none).
 fn ratios(lines: &[Line]) -> Vec<(String, f64)> {
     let of = |trainer| lines.iter().filter(move |line| line.trainer == trainer);
     let worst = |name: &str, figure: fn(&Line, &Line) -> f64| {
@@ -173,8 +173,8 @@ fn ratios(lines: &[Line]) -> Vec<(String, f64)> {
     figures.into_iter().flatten().collect()
 }
 
-/// The mean AUC and processor time of a single tree and of a forest, ours and scikit-learn's, and the least and greatest amount by which our
-/// AUC is higher. Which question a tree asks first is often a near tie, so one draw of the rows says little.
+/// Mean AUC and CPU time of a decision tree and a forest in Covey and scikit-learn, and Covey's minimum and maximum AUC lead. The
+/// first split is often a near tie, so a single sample is too noisy.
 fn averaged(trainers: &Trainers<'_>, set: &str, recipe: &Recipe) -> Result<Vec<(String, f64)>> {
     let mut measured: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for draw in 0..TREE_DRAWS {
@@ -222,7 +222,7 @@ fn averaged(trainers: &Trainers<'_>, set: &str, recipe: &Recipe) -> Result<Vec<(
     Ok(figures)
 }
 
-/// The processor time of 50 rounds of k-means with 16 clusters on the rows that the trainers have been given, ours and scikit-learn's.
+/// CPU time in Covey and scikit-learn for 50 k-means iterations with 16 clusters on the current data set.
 fn clustered(trainers: &Trainers<'_>) -> Result<Vec<(String, f64)>> {
     let measure = |trainer: &str| {
         let (cost, _) = trainers.train(&Request {
@@ -239,7 +239,7 @@ fn clustered(trainers: &Trainers<'_>) -> Result<Vec<(String, f64)>> {
     present.map(measure).collect()
 }
 
-/// What ten times the rows of the last set cost us with one thread, divided by ten times what its rows cost.
+/// Covey's single-threaded cost per row with ten times the last data set, relative to the original size.
 fn growth(trainers: &Trainers<'_>, lines: &[Line]) -> Result<Vec<(String, f64)>> {
     let Some((set, Some(recipe))) = SETS.last() else {
         return Ok(Vec::new());

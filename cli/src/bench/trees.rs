@@ -1,8 +1,8 @@
-//! The kernel for tree ensembles beside other libraries: the time to score batches of several sizes with ensembles of several sizes,
-//! and how many times longer the fastest of the others takes.
+//! Compares the tree ensemble kernel with other libraries: scoring time by batch and ensemble size, and the ratio to the fastest
+//! other library.
 //!
-//! The ensembles are LightGBM's, so our answers must be its answers, bit for bit; otherwise nothing is measured. Every call gets other
-//! rows.
+//! The ensembles come from LightGBM, and Covey's predictions must be bit-identical before anything is measured. Every call scores
+//! different rows.
 
 mod ours;
 mod peers;
@@ -12,9 +12,9 @@ use anyhow::{Context, Result};
 use ours::Ours;
 use peers::Peers;
 
-/// The ensembles: trees and leaves of each tree.
+/// Ensemble shapes: trees by leaves per tree.
 const SHAPES: [&str; 3] = ["100x31", "500x63", "1000x255"];
-/// The rows of a call.
+/// Batch sizes.
 const ROWS: [usize; 4] = [1, 16, 256, 100_000];
 /// The libraries. Treelite has an interpreter and a compiler, `tl2cgen`.
 const PEERS: [&str; 6] = [
@@ -29,7 +29,7 @@ const PEERS: [&str; 6] = [
 /// A measurement.
 #[derive(Debug, Clone, Copy)]
 struct Cell {
-    /// The rows of a call.
+    /// Rows per call.
     rows: usize,
     /// The threads that may score them.
     threads: usize,
@@ -62,7 +62,7 @@ fn compare() -> Result<Vec<(String, f64)>> {
     Ok(figures)
 }
 
-/// Measures a cell: the nanoseconds per row and tree of each library, and how many times longer than ours the fastest takes.
+/// Measures a cell: each library's nanoseconds per row and tree, and the ratio of the fastest to Covey.
 fn one(
     ours: &Ours,
     peers: &mut Peers,
@@ -74,10 +74,10 @@ fn one(
     for peer in PEERS {
         match peers.measure(peer, shape, cell)? {
             Ok(nanoseconds) => figures.push((format!("{name}_{peer}_ns"), nanoseconds)),
-            Err(reason) => println!("{name}: without {peer}: {reason}"),
+            Err(reason) => println!("{name}: skipping {peer}: {reason}"),
         }
     }
-    // What else the machine does only ever takes time, and it may have begun or ended meanwhile.
+    // Background load only adds time and may have changed since, so take the faster of two runs.
     let took = before.min(ours.measure(cell)?);
     let best = figures
         .iter()

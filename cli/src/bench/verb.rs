@@ -1,4 +1,4 @@
-//! `covey bench`: the command line of the benchmarks.
+//! Command-line options of `covey bench`.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
-//! Roles and bindings as they are written in YAML.
+//! YAML definitions of roles and bindings.
 //!
-//! They are read as the cluster reads them, so that a wrong word is refused where it stands, and a definition equals what the cluster
-//! says of it.
+//! They use the cluster's own conversion, so that an invalid value is reported with its location and a definition compares equal
+//! to the stored object.
 
 use std::num::NonZeroU64;
 
@@ -26,7 +26,7 @@ pub(super) struct RoleDefinition {
     limits: LimitsDefinition,
 }
 
-/// Each is left out for no limit.
+/// An omitted field means no limit.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LimitsDefinition {
@@ -128,7 +128,7 @@ mod tests {
             parse(Path::new("f"), &text)
         };
         let Object::Role(read) = &role("20").unwrap()[0] else {
-            panic!("it is a role")
+            panic!("expected a role")
         };
         assert_eq!(read.limits.as_ref().unwrap().in_flight, 20);
         assert!(role("0").is_err());

@@ -1,4 +1,4 @@
-//! `kind: AlertRule`: what is an alert, and who is told.
+//! `kind: AlertRule`: an alert condition and its receivers.
 
 use covey_proto::v1;
 use covey_proto::v1::Severity;
@@ -8,7 +8,7 @@ use covey_state::window::HOUR;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// An alert rule as it is written in YAML.
+/// The YAML definition of an alert rule.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AlertDefinition {
@@ -18,9 +18,9 @@ pub(super) struct AlertDefinition {
     watch: String,
     #[serde(default)]
     of: String,
-    /// The largest number that is fine, or how long something may take.
+    /// The upper threshold, as a number or a duration.
     above: Option<Limit>,
-    /// The smallest number that is fine.
+    /// The lower threshold.
     below: Option<f64>,
     r#for: Option<Length>,
     #[serde(default)]
@@ -45,34 +45,34 @@ enum SeverityName {
     Critical,
 }
 
-/// How often receivers are told again if the rule does not say, in microseconds.
+/// The default interval between repeat notifications, in microseconds.
 const REPEAT: i64 = 4 * HOUR;
 
 impl AlertDefinition {
-    /// The limit that the rule needs, and no other.
+    /// Returns the threshold, checking that it matches the watched signal.
     fn limit(&self) -> Result<f64, String> {
         let watch = Watch::ALL.into_iter().find(|watch| watch.name() == self.watch);
         match (watch, self.above, self.below) {
             (Some(Watch::Quality), None, Some(least)) => Ok(least),
             (Some(Watch::Quality), ..) => Err(
-                "`quality` needs the field `below`, an area under the curve such as 0.8, and no `above`"
+                "`quality` needs the field `below`, an AUC such as 0.8, and no `above`"
                     .to_owned(),
             ),
             (Some(Watch::Errors), Some(Limit::Number(share)), None) => Ok(share),
             (Some(Watch::Errors), ..) => {
-                Err("`errors` needs the field `above`, a share such as 0.01, and no `below`".to_owned())
+                Err("`errors` needs the field `above`, a fraction such as 0.01, and no `below`".to_owned())
             }
             (Some(Watch::Latency | Watch::Freshness), Some(Limit::Time(time)), None) => {
                 Ok(time.duration().as_secs_f64())
             }
             (Some(Watch::Latency | Watch::Freshness), ..) => Err(format!(
-                "`{}` needs the field `above`, a length of time such as 50ms or 2h, and no `below`",
+                "`{}` needs the field `above`, a duration such as 50ms or 2h, and no `below`",
                 self.watch
             )),
-            // The node names what can be watched.
+            // The node validates `watch` and lists the valid values.
             (_, None, None) => Ok(0.0),
             (..) => Err(format!(
-                "`{}` has no limit: leave out `above` and `below`",
+                "`{}` has no limit: omit `above` and `below`",
                 self.watch
             )),
         }
@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(read("watch: disk").unwrap().limit, 0.0);
         for (text, part) in [
             ("watch: latency", "50ms"),
-            ("watch: latency\nabove: 3", "length of time"),
+            ("watch: latency\nabove: 3", "duration"),
             ("watch: quality\nabove: 0.8", "`below`"),
             ("watch: disk\nabove: 3", "no limit"),
         ] {

@@ -1,4 +1,4 @@
-//! Entities and feature views as they are written in YAML.
+//! YAML definitions of entities and feature views.
 
 use covey_proto::v1;
 use covey_state::catalog::Column;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer};
 use super::source::empty_is_default;
 use covey_state::Length;
 
-/// Default limit for how far an event time may lie ahead of the cluster's clock, in microseconds.
+/// Default limit for how far an event time may be ahead of the cluster's clock, in microseconds.
 const FUTURE_TOLERANCE_DEFAULT: i64 = HOUR;
 
 /// A name with a type.
@@ -23,7 +23,7 @@ pub(super) struct TypedName {
     pub(super) data_type: DataType,
 }
 
-/// A type in its written form, such as `int64` or `list(string)`.
+/// Parses a type name such as `int64` or `list(string)`.
 fn data_type<'de, D: Deserializer<'de>>(deserializer: D) -> Result<DataType, D::Error> {
     let text = String::deserialize(deserializer)?;
     text.parse().map_err(D::Error::custom)
@@ -56,7 +56,7 @@ impl TryFrom<EntityDefinition> for v1::Entity {
 
     fn try_from(entity: EntityDefinition) -> Result<Self, String> {
         if entity.join_keys.is_empty() {
-            return Err("field `join_keys` is empty; an entity has at least one".to_owned());
+            return Err("field `join_keys` is empty; an entity needs at least one".to_owned());
         }
         for key in &entity.join_keys {
             if !key.data_type.can_be_key() {
@@ -175,7 +175,7 @@ impl AggregateDefinition {
             count: self.count.unwrap_or(0).into(),
             ..v1::Aggregate::from(plain)
         };
-        // On the way back a condition gets the form that the cluster has it in, with which it is compared.
+        // The round trip normalizes the condition, so that it compares equal to the stored one.
         let aggregate = Aggregate::try_from(given);
         let aggregate = aggregate.map_err(|error| format!("aggregate over `{}`: {error}", self.column))?;
         Ok(aggregate.into())
@@ -227,7 +227,7 @@ impl TryFrom<ViewDefinition> for v1::FeatureView {
 
     fn try_from(view: ViewDefinition) -> Result<Self, String> {
         if view.columns.is_empty() {
-            return Err("field `columns` is empty; a view has at least one".to_owned());
+            return Err("field `columns` is empty; a view needs at least one".to_owned());
         }
         for aggregate in &view.aggregates {
             if !view.columns.iter().any(|column| column.name == aggregate.column) {

@@ -1,4 +1,4 @@
-//! The other models of a deployment as they are written in YAML.
+//! YAML definitions of a deployment's ensemble members.
 
 use covey_proto::v1;
 use covey_proto::v1::ensemble::member::Target;
@@ -68,7 +68,7 @@ pub(super) struct FallbackDefinition {
 }
 
 impl Fields {
-    /// The message; `None` if no field is given.
+    /// Converts to the wire message. `None` if no field is set.
     pub(super) fn into_wire(self) -> Result<Option<v1::Ensemble>, String> {
         let is_given = self.service.is_some()
             || !self.steps.is_empty()
@@ -136,7 +136,7 @@ impl AverageDefinition {
     }
 }
 
-/// On the wire, 0 is a weight that is not given.
+/// Rejects 0, which means unset on the wire.
 fn weight(given: Option<f64>) -> Result<f64, String> {
     match given {
         Some(weight) if weight > 0.0 => Ok(weight),

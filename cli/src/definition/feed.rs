@@ -1,4 +1,4 @@
-//! `kind: Source`: a place from which the cluster fetches the rows of a view.
+//! `kind: Source`: an external location from which the cluster ingests a view's rows.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 
 use super::source::empty_is_default;
 
-/// A source as it is written in YAML.
+/// The YAML definition of a source.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SourceDefinition {

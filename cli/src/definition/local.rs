@@ -1,4 +1,4 @@
-//! Definitions that name local files: models of other libraries, and batch predictions. Paths are relative to the YAML file.
+//! Definitions that reference local files: imported models and batch predictions. Paths are relative to the YAML file.
 
 use std::path::{Path, PathBuf};
 
@@ -10,13 +10,13 @@ use crate::verbs::feature::AsOf;
 use crate::verbs::model::{External, Import};
 use crate::verbs::predict::{BatchPrediction, RowSource};
 
-/// The path of a file that a definition in this folder names.
+/// Resolves a path against the definition's directory and checks that the file exists.
 fn found(folder: &Path, file: &Path) -> Result<PathBuf, String> {
     let path = folder.join(file);
     match path.is_file() {
         true => Ok(path),
         false => Err(format!(
-            "there is no file `{}`; its path is relative to this one",
+            "file not found: `{}`; paths are relative to the YAML file",
             path.display()
         )),
     }
@@ -43,7 +43,7 @@ pub(super) struct ModelDefinition {
 }
 
 impl ModelDefinition {
-    /// The definition in a YAML file of this folder.
+    /// Converts the definition, resolving relative paths against `folder`.
     pub(super) fn of_folder(self, folder: &Path) -> Result<Import, String> {
         let is_external = !self.command.is_empty() || self.image.is_some();
         match (&self.file, is_external) {
@@ -51,7 +51,7 @@ impl ModelDefinition {
                 return Err("one of the fields `file`, `command` and `image` is needed".to_owned());
             }
             (Some(_), true) => {
-                return Err("`command` and `image` of a model with a `file` stand in that file".to_owned());
+                return Err("a model with a `file` must set `command` and `image` in that file".to_owned());
             }
             (Some(_), false) | (None, true) => {}
         }
@@ -72,7 +72,7 @@ impl ModelDefinition {
     }
 }
 
-/// `kind: BatchPrediction`. The job id makes applying the definition again harmless.
+/// `kind: BatchPrediction`. The job id makes applying the definition idempotent.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BatchDefinition {
@@ -90,7 +90,7 @@ pub(super) struct BatchDefinition {
 }
 
 impl BatchDefinition {
-    /// The definition in a YAML file of this folder.
+    /// Converts the definition, resolving relative paths against `folder`.
     pub(super) fn of_folder(self, folder: &Path) -> Result<BatchPrediction, String> {
         let rows = match (self.dataset, self.file) {
             (Some(dataset), None) => RowSource::Dataset(dataset.parse()?),
@@ -155,7 +155,7 @@ mod tests {
         let model = "kind: Model\nname: fraud\nfile: model.ubj\n";
         let refused = load(&written(folder.path(), model)).unwrap_err().to_string();
         assert!(
-            refused.contains("there is no file") && refused.contains("model.ubj"),
+            refused.contains("file not found") && refused.contains("model.ubj"),
             "{refused}"
         );
         let both = "kind: Model\nname: fraud\nfile: model.ubj\ncommand: [serve]\n";

@@ -1,4 +1,4 @@
-//! Namespaces as they are written in YAML.
+//! YAML definitions of namespaces.
 
 use covey_proto::v1;
 use serde::Deserialize;
@@ -32,7 +32,7 @@ impl TryFrom<NamespaceDefinition> for v1::PutNamespaceRequest {
 
     fn try_from(namespace: NamespaceDefinition) -> Result<Self, String> {
         if namespace.home.is_some() != namespace.survive.is_some() {
-            return Err("fields `home` and `survive` belong together; give both, or none".to_owned());
+            return Err("fields `home` and `survive` must be set together; set both or neither".to_owned());
         }
         let survive = match namespace.survive {
             None => v1::Survival::Unspecified,

@@ -1,4 +1,4 @@
-//! Datasets, training jobs, pipelines, deployments and monitors as they are written in YAML.
+//! YAML definitions of datasets, training jobs, pipelines, deployments and monitors.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -61,7 +61,7 @@ impl TryFrom<SpineDefinition> for spine::Kind {
                 until_micros: until.ok_or_else(|| missing("until"))?,
             })),
             (None, Some(_)) if spine.timestamp.is_some() => Err(
-                "a spine of a deployment has no field `timestamp`: features are as they were served"
+                "a deployment spine has no field `timestamp`: it uses features as they were served"
                     .to_owned(),
             ),
             (None, Some(deployment)) => Ok(Self::Served(spine::ServedSpine {
@@ -104,7 +104,7 @@ impl TryFrom<DatasetDefinition> for v1::DatasetSpec {
     }
 }
 
-/// `kind: Training`. The job id makes applying the definition again harmless.
+/// `kind: Training`. The job id makes applying the definition idempotent.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct TrainingDefinition {
@@ -161,13 +161,13 @@ impl TryFrom<String> for GateMetric {
             true => Ok(Self(name)),
             false => {
                 let names = GATE_METRICS.map(|(name, _)| name).join(", ");
-                Err(format!("metric `{name}` is none of {names}"))
+                Err(format!("metric `{name}` is not one of {names}"))
             }
         }
     }
 }
 
-/// When a pipeline runs by itself.
+/// The schedule for automatic pipeline runs.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ScheduleDefinition {
@@ -226,7 +226,7 @@ pub(super) struct PipelineDefinition {
 }
 
 impl PipelineDefinition {
-    /// The definition in a YAML file of this folder.
+    /// Converts the definition, resolving relative paths against `folder`.
     pub(super) fn of_folder(self, folder: &Path) -> Result<v1::Pipeline, String> {
         if self.algorithm.is_some() == self.run.is_some() {
             return Err("one of the fields `algorithm` and `run` is needed".to_owned());
@@ -340,7 +340,7 @@ pub(super) struct MonitorDefinition {
     pipeline: Option<String>,
 }
 
-/// With fewer rows, a distribution over ten bins says little.
+/// With fewer rows, a distribution over ten bins is too noisy.
 const fn rows_min_default() -> u64 {
     200
 }

@@ -1,4 +1,4 @@
-//! Jobs that run a command or a container image, as they are written in YAML. Paths are relative to the YAML file.
+//! YAML definitions of jobs that run a command or a container image. Paths are relative to the YAML file.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use serde::de::IgnoredAny;
 use super::Object;
 use super::source::empty_is_default;
 
-/// The units of memory, with their bytes.
+/// Memory units and their sizes in bytes.
 const UNITS: [(&str, u64); 2] = [("MiB", 1 << 20), ("GiB", 1 << 30)];
 
-/// `kind: Job`. The id makes applying the definition again harmless.
+/// `kind: Job`. The id makes applying the definition idempotent.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct JobDefinition {
@@ -50,7 +50,7 @@ struct ResourcesDefinition {
 }
 
 impl JobDefinition {
-    /// The definition in a YAML file of this folder.
+    /// Converts the definition, resolving relative paths against `folder`.
     pub(super) fn of_folder(self, folder: &Path) -> Result<Object, String> {
         let spec = v1::JobSpec {
             run: Some(self.run.of_folder(folder)?),
@@ -61,7 +61,7 @@ impl JobDefinition {
 }
 
 impl RunDefinition {
-    /// The program in a YAML file of this folder, with everything that it leaves out but the role.
+    /// Reads `files` relative to `folder` and fills in defaults for everything except the role.
     pub(super) fn of_folder(self, folder: &Path) -> Result<v1::Program, String> {
         let mut files = BTreeMap::new();
         for path in &self.files {
@@ -70,7 +70,7 @@ impl RunDefinition {
                 .insert(name.to_string(), text(&folder.join(path))?)
                 .is_some()
             {
-                return Err(format!("two of the `files` are called `{name}`"));
+                return Err(format!("two of the `files` are named `{name}`"));
             }
         }
         let written = v1::Program {
@@ -94,7 +94,7 @@ fn text(path: &Path) -> Result<String, String> {
     let failed = |error: std::io::Error| format!("`{shown}` cannot be read as text: {error}");
     if path.metadata().map_err(failed)?.len() > PROGRAM_BYTES_MAX as u64 {
         return Err(format!(
-            "`{shown}` has more than the {PROGRAM_BYTES_MAX} bytes that a job can bring"
+            "`{shown}` exceeds the job limit of {PROGRAM_BYTES_MAX} bytes"
         ));
     }
     std::fs::read_to_string(path).map_err(failed)
@@ -103,5 +103,5 @@ fn text(path: &Path) -> Result<String, String> {
 fn bytes(text: &str) -> Result<u64, String> {
     let read = |(unit, size): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(size);
     let found = UNITS.into_iter().find_map(read);
-    found.ok_or_else(|| format!("`memory` is `{text}`, and not a size such as 512MiB or 4GiB"))
+    found.ok_or_else(|| format!("`memory` is `{text}`; expected a size such as 512MiB or 4GiB"))
 }

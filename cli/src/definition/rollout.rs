@@ -1,4 +1,4 @@
-//! How a new version of a deployment takes over, as it is written in YAML.
+//! The YAML definition of a deployment's rollout.
 
 use covey_proto::v1;
 use covey_proto::v1::rollout::{Limits, Step};
@@ -62,7 +62,7 @@ impl TryFrom<RolloutDefinition> for v1::Rollout {
     }
 }
 
-/// The same rollout as the cluster gives it back, with its defaults, so that both can be compared.
+/// Fills in the cluster's defaults, so that the rollout can be compared with the stored one.
 pub(crate) fn as_kept(rollout: v1::Rollout) -> Result<v1::Rollout, String> {
     let kept = Rollout::try_from(rollout).map_err(|fault| fault.within("rollout").to_string());
     kept.map(v1::Rollout::from)

@@ -1,4 +1,4 @@
-//! The field `replicas` of a deployment as it is written in YAML: a number, or limits and a target for as many as the load needs.
+//! A deployment's `replicas` field in YAML: a fixed count, or autoscaling limits and a target.
 
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
@@ -7,13 +7,13 @@ use covey_state::scaling::Scaling;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
-/// How many replicas.
+/// The replica count.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Json")]
 pub(super) enum Replicas {
-    /// So many.
+    /// A fixed count.
     Fixed(u32),
-    /// As many as the load needs.
+    /// Scaled with the load.
     Following(ScalingDefinition),
 }
 
@@ -43,7 +43,7 @@ const fn min_default() -> u32 {
 impl TryFrom<Json> for Replicas {
     type Error = String;
 
-    /// Through JSON, so that an error names the field that is wrong, and not both forms.
+    /// Goes through JSON, so that an error names the invalid field instead of both forms.
     fn try_from(json: Json) -> Result<Self, String> {
         let read = match json {
             json @ Json::Object(_) => serde_json::from_value(json).map(Self::Following),
@@ -69,22 +69,22 @@ impl TryFrom<ScalingDefinition> for v1::Scaling {
             target: Some(target),
             calm_micros: scaling.calm.map(Length::micros),
         };
-        // As the cluster gives it back, with its defaults, so that both can be compared.
+        // Fill in the cluster's defaults, so that this can be compared with the stored value.
         let kept = Scaling::try_from(wire).map_err(|fault| fault.within("replicas").to_string());
         kept.map(Self::from)
     }
 }
 
-/// Milliseconds in microseconds.
+/// Converts milliseconds to microseconds.
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "it is checked to be positive, and too large ones become the largest"
+    reason = "the value is checked to be positive, and the cast saturates"
 )]
 pub(crate) fn micros(millis: f64) -> Result<u64, String> {
     match millis.is_finite() && millis > 0.0 {
         true => Ok((millis * 1e3).round() as u64),
-        false => Err(format!("{millis} is not a time above 0")),
+        false => Err(format!("{millis} is not a positive duration")),
     }
 }
 
@@ -126,7 +126,7 @@ mod tests {
             ("many", "replicas"),
             ("{min: 0, target: {queue_ms: 5}}", "max"),
             ("{max: 3, target: {cpu: 5}}", "cpu"),
-            ("{max: 3, target: {queue_ms: 0}}", "0 is not a time"),
+            ("{max: 3, target: {queue_ms: 0}}", "0 is not a positive duration"),
             ("{max: 3, target: {queue_ms: 5}, mni: 1}", "mni"),
         ] {
             let refused = defined(replicas).unwrap_err();

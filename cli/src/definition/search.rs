@@ -1,15 +1,15 @@
-//! The search for good hyper-parameters of a training, as it is written in YAML.
+//! The YAML definition of a hyper-parameter search.
 
 use std::collections::BTreeMap;
 
 use covey_proto::v1;
 use serde::Deserialize;
 
-/// The number of settings, and of parts of the rows that judge, if none is given. Nodes have the same defaults.
+/// The default numbers of trials and cross-validation folds, matching the nodes' defaults.
 pub(crate) const TRIALS: u32 = 20;
 pub(crate) const FOLDS: u32 = 3;
 
-/// How settings are tried.
+/// The search strategy.
 #[derive(Debug, Clone, Copy, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum SearchMethod {

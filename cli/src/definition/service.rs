@@ -1,4 +1,4 @@
-//! `kind: FeatureService`: the features of a model, as they are written in YAML.
+//! `kind: FeatureService`: the YAML definition of a model's features.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ impl TryFrom<ServiceDefinition> for v1::FeatureService {
     fn try_from(service: ServiceDefinition) -> Result<Self, String> {
         if service.views.is_empty() && service.request.is_empty() {
             return Err(
-                "fields `views` and `request` are both empty; a service has at least one feature".to_owned(),
+                "fields `views` and `request` are both empty; a service needs at least one feature".to_owned(),
             );
         }
         let view = |each: SelectionDefinition| v1::ViewSelection {

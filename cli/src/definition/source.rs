@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer};
 use super::Kind;
 use crate::error::CliError;
 
-/// The file itself, or the YAML files of the folder, sorted by name.
+/// The file itself, or the YAML files in the directory, sorted by name.
 pub(super) fn files(path: &Path) -> Result<Vec<PathBuf>, CliError> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -148,7 +148,7 @@ fn reason(error: &serde_saphyr::Error) -> String {
     let first = text.lines().next().unwrap_or_default();
     let first = first.split(" at line ").next().unwrap_or(first);
     if first.contains("use Option<") {
-        return "the field is empty, and a text is needed; write one, or \"\" for an empty one".to_owned();
+        return "the field is empty, but a string is required; use \"\" for an empty string".to_owned();
     }
     first.to_owned()
 }

@@ -30,13 +30,13 @@ impl DemoCluster {
         Self::form_with(root, GROUPS, SETTLE_WITHIN).await
     }
 
-    /// The same with a given number of data groups and a given time limit.
+    /// Like `form`, with a custom number of data groups and timeout.
     pub(crate) async fn form_with(root: &Path, groups: u64, within: Duration) -> Result<Self> {
         let nodes: Result<_> = (1..=3).map(|number| NodeProcess::new(root, number)).collect();
         Self::form_of(nodes?, groups, within).await
     }
 
-    /// The same with certificates for the nodes.
+    /// Like `form`, with TLS certificates for the nodes.
     pub(crate) async fn form_secured(root: &Path, security: &Security) -> Result<Self> {
         let mut nodes = Vec::new();
         for number in 1..=3 {
@@ -82,7 +82,7 @@ impl DemoCluster {
         self.join_as(NodeProcess::new(root, number)?).await
     }
 
-    /// The same with a prepared node. It joins through the last node of the list, which is already a member.
+    /// Starts a prepared node. It joins through the last node of the list, which is already a member.
     pub(crate) async fn join_as(&mut self, mut node: NodeProcess) -> Result<()> {
         let through = self.nodes.last().map(NodeProcess::address);
         node.start(through.as_deref())?;
@@ -97,7 +97,7 @@ impl DemoCluster {
         let reply = fleet
             .ask(|connection| async move { connection.cluster().get_status(v1::GetStatusRequest {}).await })
             .await
-            .context("asking for the status")?;
+            .context("fetching the cluster status")?;
         Ok(reply.into_inner())
     }
 
@@ -178,7 +178,7 @@ impl DemoCluster {
 
     /// Moves all replicas off the first node. Returns its id.
     pub(crate) async fn give_up_first(&self) -> Result<String> {
-        let first = self.nodes.first().ok_or_else(|| anyhow!("there is no node"))?;
+        let first = self.nodes.first().ok_or_else(|| anyhow!("no nodes"))?;
         let id = self.id_of(&first.address()).await?;
         self.set_state(&id, v1::NodeState::Decommissioning).await?;
         let deadline = Instant::now() + SETTLE_WITHIN;
@@ -220,7 +220,7 @@ impl DemoCluster {
                 async move { connection.cluster().set_node_state(request).await }
             })
             .await
-            .with_context(|| format!("making {node} {state:?}"))?;
+            .with_context(|| format!("setting {node} to {state:?}"))?;
         Ok(())
     }
 
@@ -229,7 +229,7 @@ impl DemoCluster {
         self.nodes.iter().map(NodeProcess::endpoint).collect()
     }
 
-    /// The process ids of the nodes that run.
+    /// The process IDs of the running nodes.
     pub(crate) fn process_ids(&self) -> Vec<u32> {
         self.nodes.iter().filter_map(NodeProcess::process_id).collect()
     }
@@ -242,7 +242,7 @@ impl DemoCluster {
         Ok(())
     }
 
-    /// Leaves all nodes running after this process has ended.
+    /// Leaves all nodes running after this process exits.
     pub(crate) fn leave_running(self) {
         self.nodes.into_iter().for_each(NodeProcess::leave_running);
     }
@@ -265,14 +265,14 @@ async fn comes_up(fleet: &Fleet, endpoint: &str) -> Result<()> {
             }
             Ok(_) | Err(_) if started.elapsed() < SETTLE_WITHIN => {}
             Ok(_) => bail!("the node at {address} is not active after {SETTLE_WITHIN:?}"),
-            Err(status) => bail!("the node at {address} does not serve after {SETTLE_WITHIN:?}: {status}"),
+            Err(status) => bail!("the node at {address} is not serving after {SETTLE_WITHIN:?}: {status}"),
         }
         // sleep: the process is starting; polling more often would not speed it up.
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-/// Waits until this many nodes are active, all replicas are in their planned places, and every group has a leader. Returns how
+/// Waits until this many nodes are active, all replicas are placed as planned, and every group has a leader. Returns how
 /// long that took.
 pub(crate) async fn settled(fleet: &Fleet, active: usize) -> Result<Duration> {
     settled_within(fleet, active, SETTLE_WITHIN).await

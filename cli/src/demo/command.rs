@@ -1,4 +1,4 @@
-//! Commands of this program, which the demo and the benchmarks run as users do.
+//! Runs `covey` subcommands for the demo and the benchmarks, as a user would.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -23,7 +23,7 @@ pub(crate) async fn run(endpoint: &str, words: &[&str]) -> Result<()> {
     carry_out(endpoint, words.iter().map(OsStr::new).collect()).await
 }
 
-/// If the command fails, the error has its words and what it said.
+/// On failure, the error includes the arguments and stderr.
 async fn carry_out(endpoint: &str, words: Vec<&OsStr>) -> Result<()> {
     let output = Command::new(std::env::current_exe()?)
         .args(&words)

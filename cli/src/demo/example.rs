@@ -1,5 +1,5 @@
-//! The flights example: definitions, a year of data, and models of other libraries. It is embedded in the program, so that the
-//! demo and the benchmarks run in any folder.
+//! The flights example: definitions, a year of data and third-party models. It is embedded in the binary, so that the demo and
+//! the benchmarks run from any directory.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ static EXAMPLE: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../examples/flights"
 /// The path of the example in a checkout, where the user may have changed it.
 const IN_CHECKOUT: &str = "examples/flights";
 
-/// The folder of the example: the one of the checkout if the current folder is a checkout, otherwise a copy extracted to `root`.
+/// Returns the checkout's example directory if run from a checkout, and otherwise extracts a copy into `root`.
 pub(crate) fn folder(root: &Path) -> Result<PathBuf> {
     let here = Path::new(IN_CHECKOUT);
     if here.is_dir() {

@@ -58,7 +58,7 @@ pub(super) struct Fates {
     pub(super) join_catchup: Option<Duration>,
 }
 
-/// The handle of the task, with the clock of the replayed year that drives it.
+/// A handle to the task and the replay clock that drives it.
 pub(super) struct Fate {
     clock: watch::Sender<i64>,
     killed: watch::Receiver<Option<Instant>>,
@@ -112,7 +112,7 @@ impl Fate {
 
     async fn finish(&mut self) -> Result<()> {
         if let Some(task) = self.task.take() {
-            self.done = Some(task.await?.context("something went wrong with a node")?);
+            self.done = Some(task.await?.context("a cluster change failed")?);
         }
         Ok(())
     }
@@ -146,7 +146,7 @@ impl Course {
 
         self.middle_of(RESTART_MONTH).await?;
         self.cluster.restart(number).await?;
-        self.happened(What::Restarted, format!("node {number} started again"));
+        self.happened(What::Restarted, format!("node {number} restarted"));
 
         self.middle_of(JOIN_MONTH).await?;
         self.happened(What::Joined, "a fourth node joins".to_owned());
@@ -159,7 +159,7 @@ impl Course {
         self.happened(What::CaughtUp, text);
 
         self.middle_of(REMOVE_MONTH).await?;
-        self.happened(What::Leaving, "the first node gives up its replicas".to_owned());
+        self.happened(What::Leaving, "the first node starts decommissioning".to_owned());
         self.cluster.remove_first().await?;
         self.happened(What::Removed, "the first node is removed".to_owned());
         Ok((self.cluster, self.fates))

@@ -1,8 +1,8 @@
 //! A client for all nodes of the demo cluster. It sends each request to one node, and to the next node if that one is gone.
-//! Writes carry a request id or a sequence number that is the same in all attempts, so repeating them is harmless.
+//! Writes carry a request id or a sequence number that is the same in all attempts, so retries are idempotent.
 //!
 //! The fleet knows which nodes are up, because the demo starts and stops them. It reports every error from a node that is up,
-//! also if a retry succeeds. It does not report errors of requests that were in flight to a node that has just been killed.
+//! even if a retry succeeds. It does not report errors of requests that were in flight to a node that has just been killed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -19,7 +19,7 @@ const TRY_WITHIN: Duration = Duration::from_secs(60);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How often `take_out` checks whether all requests to the node have been answered.
+/// How often `take_out` checks whether all requests to the node have completed.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// A node, and the client for it.
@@ -30,20 +30,20 @@ struct Node {
     is_up: AtomicBool,
 }
 
-/// The nodes, which are used in turn, and the number of retries.
+/// A round-robin client over all nodes that counts its retries.
 #[derive(Clone, Default)]
 pub(crate) struct Fleet {
     nodes: Arc<RwLock<Vec<Arc<Node>>>>,
     turn: Arc<AtomicUsize>,
     retries: Arc<AtomicU64>,
-    /// What the clients connect with; `None` without TLS.
+    /// The clients' TLS identity, if any.
     tls: Option<Identity>,
 }
 
-/// The final answer, with the errors of earlier attempts.
+/// The final response, with the errors of earlier attempts.
 #[derive(Debug)]
 pub(crate) struct Answer<T> {
-    /// The answer.
+    /// The response.
     pub(crate) value: T,
     /// The errors of earlier attempts on nodes that were up.
     pub(crate) faults: Vec<String>,
@@ -95,10 +95,10 @@ impl Fleet {
         let nodes = self.nodes.read();
         let node = nodes.iter().find(|node| node.endpoint == endpoint);
         node.map(|node| node.client.clone())
-            .ok_or_else(|| anyhow!("`{endpoint}` is not asked any more"))
+            .ok_or_else(|| anyhow!("`{endpoint}` is no longer in the fleet"))
     }
 
-    /// Removes the endpoint and waits until all requests in flight to it have been answered.
+    /// Removes the endpoint and waits for its in-flight requests to complete.
     pub(crate) async fn take_out(&self, endpoint: &str) -> Result<()> {
         let node = {
             let mut nodes = self.nodes.write();
@@ -109,9 +109,9 @@ impl Fleet {
         let started = Instant::now();
         while Arc::strong_count(&node) > 1 {
             if started.elapsed() > TRY_WITHIN {
-                bail!("{endpoint} has not answered everything after {TRY_WITHIN:?}");
+                bail!("{endpoint} still has requests in flight after {TRY_WITHIN:?}");
             }
-            // sleep: requests are in flight, and nothing can hurry them.
+            // sleep: wait for in-flight requests to complete.
             tokio::time::sleep(LOOK_EVERY).await;
         }
         Ok(())
@@ -139,8 +139,7 @@ impl Fleet {
         chosen.cloned().ok_or_else(|| anyhow!("no endpoint is left"))
     }
 
-    /// Repeats a request until it is answered, and uses another node if one is gone or busy. An error that every node would
-    /// return, such as a refusal, is returned at once.
+    /// Sends a request, retrying on another node if one is down or busy. Non-retryable errors are returned immediately.
     pub(crate) async fn ask<T, F>(&self, ask: impl FnMut(Client) -> F) -> Result<T>
     where
         F: Future<Output = Result<T, Status>>,
@@ -148,7 +147,7 @@ impl Fleet {
         Ok(self.ask_and_tell(ask).await?.value)
     }
 
-    /// The same, and also returns the errors of earlier attempts on nodes that were up.
+    /// Like `ask`, but also returns the errors of earlier attempts on nodes that were up.
     pub(crate) async fn ask_and_tell<T, F>(&self, mut ask: impl FnMut(Client) -> F) -> Result<Answer<T>>
     where
         F: Future<Output = Result<T, Status>>,
@@ -161,7 +160,7 @@ impl Fleet {
             let status = match answer {
                 Ok(Ok(value)) => return Ok(Answer { value, faults }),
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("no answer in time"),
+                Err(_) => Status::deadline_exceeded("request timed out"),
             };
             if !may_pass(status.code()) || started.elapsed() > GIVE_UP_AFTER {
                 return Err(anyhow!("{}", status.message()).context(format!("{:?}", status.code())));
@@ -177,7 +176,7 @@ impl Fleet {
     }
 }
 
-/// Whether another node, or the same one later, may answer the request.
+/// Whether the request may succeed later or on another node.
 fn may_pass(code: Code) -> bool {
     matches!(
         code,

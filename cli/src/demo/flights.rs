@@ -90,7 +90,7 @@ pub(super) struct Year {
 }
 
 impl Year {
-    /// Reads the data from the Parquet files in a folder.
+    /// Reads the data from the Parquet files in a directory.
     pub(super) fn load(folder: &Path) -> Result<Self> {
         let mut flights = read_flights(&Sheet::read(&folder.join("flights.parquet"))?)?;
         flights.sort_by(|a, b| (a.scheduled, &a.id).cmp(&(b.scheduled, &b.id)));

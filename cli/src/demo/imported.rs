@@ -1,4 +1,4 @@
-//! The example's models of other libraries: `examples/flights/train_boosted.py` has trained them on the demo's training set.
+//! The example's third-party models, trained by `examples/flights/train_boosted.py` on the demo's training set.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::command;
 use super::tally::Model;
 
-/// The file of each model in the folder of the example, its name in the registry, and its deployment.
+/// Each model's file in the example directory, registry name and deployment.
 const MODELS: [(&str, &str, Model); 2] = [
     ("models/xgboost.ubj", "flight_delay_xgboost", Model::Xgboost),
     ("models/lightgbm.txt", "flight_delay_lightgbm", Model::Lightgbm),

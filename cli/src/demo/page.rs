@@ -1,4 +1,4 @@
-//! The report as a self-contained HTML page: the promises, the events, charts and a table of the months. It follows the reader's
+//! The report as a self-contained HTML page: the guarantees, the events, charts and a table of the months. It follows the reader's
 //! light or dark colour scheme.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ pub(super) fn render(report: &Report) -> String {
          <title>Covey: a year of flights</title><style>{STYLE}</style></head><body><header><h1>A year of flights through \
          Covey</h1><p>Every flight that left New York from April to December 2013, predicted at its scheduled departure and \
          before it landed, by a model trained on January to March, on a cluster that lost its busiest leader in May, got it \
-         back in June, grew in July and gave up its first node in August.</p></header><main>"
+         back in June, grew in July and decommissioned its first node in August.</p></header><main>"
     );
     page.push_str(&tiles(report));
     for chart in [
@@ -48,7 +48,7 @@ pub(super) fn render(report: &Report) -> String {
 /// A tile of the page: a value, its name, and what it refers to.
 type Tile = (String, &'static str, String);
 
-/// The tiles with the promises and the measurements.
+/// The tiles with the guarantees and the measurements.
 fn tiles(report: &Report) -> String {
     let mut html = "<section class=\"tiles\">".to_owned();
     for (figure, name, note) in promises(report).into_iter().chain(measures(report)) {
@@ -81,7 +81,7 @@ fn promises(report: &Report) -> [Tile; 4] {
         ),
         (
             grouped(report.served_values_different),
-            "values served otherwise than trained",
+            "values with training-serving skew",
             format!("of {} in {} vectors", grouped(served), grouped(vectors)),
         ),
         (
@@ -102,8 +102,8 @@ fn measures(report: &Report) -> [Tile; 4] {
     [
         (
             format!("{:.0} ms", report.failover_ms),
-            "until all groups wrote again",
-            "after the kill of the busiest leader".to_owned(),
+            "until all groups accepted writes",
+            "after killing the busiest leader".to_owned(),
         ),
         (
             format!("{:.0} ms", report.join_catchup_ms),
@@ -120,13 +120,13 @@ fn measures(report: &Report) -> [Tile; 4] {
         ),
         (
             format!("{p99:.1} ms"),
-            "99th percentile of a request",
-            format!("median {p50:.1} ms, machine busy with everything else"),
+            "p99 request latency",
+            format!("median {p50:.1} ms, on a loaded machine"),
         ),
     ]
 }
 
-/// Formats a count with separated thousands.
+/// Formats a count with thousands separators.
 fn grouped(count: u64) -> String {
     let digits = count.to_string();
     let mut text = String::new();
@@ -197,7 +197,7 @@ fn live<'a>(report: &Report, frame: &'a Frame) -> Chart<'a> {
     };
     Chart {
         title: "Live performance by week, as the cluster measured it",
-        note: "from labels that came after landing and joined the logged predictions",
+        note: "from labels that arrived after landing, joined with the logged predictions",
         lines: vec![
             line("AUC", of(|point| point.auc)),
             line("log loss", of(|point| point.log_loss)),
@@ -215,7 +215,7 @@ fn latency<'a>(report: &Report, frame: &'a Frame) -> Chart<'a> {
     };
     Chart {
         title: "Latency of a prediction request",
-        note: "milliseconds, of all flights that are due in a stretch of about 90 minutes",
+        note: "milliseconds, for all flights due in an interval of about 90 minutes",
         lines: by_month([
             ("median", &percentile(|latency| latency.p50)),
             ("99th percentile", &percentile(|latency| latency.p99)),
@@ -239,7 +239,7 @@ fn by_month<const N: usize>(lines: [(&str, &BTreeMap<u32, f64>); N]) -> Vec<Line
 
 /// The events in chronological order.
 fn events(report: &Report) -> String {
-    let mut html = "<section><h2>What happened</h2><ol class=\"events\">".to_owned();
+    let mut html = "<section><h2>Events</h2><ol class=\"events\">".to_owned();
     for event in &report.events {
         let class = if event.what == What::Retrained {
             " class=\"learned\""
@@ -259,7 +259,7 @@ fn events(report: &Report) -> String {
 
 /// The table of the months.
 fn months(report: &Report) -> String {
-    let mut html = "<section><h2>The months</h2><div class=\"wide\"><table><thead><tr><th rowspan=\"2\">2013</th>\
+    let mut html = "<section><h2>Monthly results</h2><div class=\"wide\"><table><thead><tr><th rowspan=\"2\">2013</th>\
         <th colspan=\"6\">AUC</th><th colspan=\"3\">log loss</th><th rowspan=\"2\">p99 ms</th></tr><tr><th>retrained</th>\
         <th>never</th><th>no windows</th><th>boosted trees</th><th>XGBoost</th><th>LightGBM</th><th>retrained</th><th>never</th>\
         <th>no windows</th></tr></thead><tbody>"

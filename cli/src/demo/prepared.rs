@@ -20,7 +20,7 @@ const DAYS: i64 = 31;
 /// Whether requests may repeat feature vectors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Vectors {
-    /// The flights as they are; after the last one they start over.
+    /// Unmodified flights, wrapping around after the last one.
     AsTheyCome,
     /// Each flight is a little longer than any before it, so that no two feature vectors are equal.
     Distinct,
@@ -38,7 +38,7 @@ impl Prepared {
         Self::three_nodes_with(root, None).await
     }
 
-    /// The same with certificates for the nodes, if there is an authority.
+    /// Like `three_nodes`, with TLS certificates if `security` is given.
     pub(crate) async fn three_nodes_with(root: &Path, security: Option<&Security>) -> Result<Self> {
         let definitions = example::folder(root)?;
         let year = Year::load(&definitions.join("data"))?;

@@ -1,6 +1,6 @@
-//! The node processes of the demo. They run this binary on loopback, each with a separate data folder and two ports.
+//! The node processes of the demo. They run this binary on loopback, each with a separate data directory and two ports.
 //!
-//! Invariant: dropping a process value ends the process, unless [`NodeProcess::leave_running`] was called.
+//! Invariant: the process is killed on drop, unless [`NodeProcess::leave_running`] was called.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -23,7 +23,7 @@ pub(crate) struct NodeProcess {
     dir: PathBuf,
     api_port: u16,
     peer_port: u16,
-    /// The program that the node runs.
+    /// The binary that the node runs.
     binary: PathBuf,
     /// Additional options for `covey start`.
     options: Vec<String>,
@@ -31,10 +31,10 @@ pub(crate) struct NodeProcess {
 }
 
 impl NodeProcess {
-    /// A node that is not running yet, with its data folder and its log file in `root`.
+    /// A node that is not running yet, with its data directory and its log file in `root`.
     pub(crate) fn new(root: &Path, number: usize) -> Result<Self> {
         let dir = root.join(format!("node-{number}"));
-        std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         Ok(Self {
             number,
             dir,
@@ -46,7 +46,7 @@ impl NodeProcess {
         })
     }
 
-    /// Makes the node run another binary than this one, such as that of an earlier release.
+    /// Overrides the node's binary, for example with an earlier release.
     pub(crate) fn run_binary(&mut self, binary: &Path) {
         self.binary = binary.to_owned();
     }
@@ -56,7 +56,7 @@ impl NodeProcess {
         self.options.extend(words.iter().map(|&word| word.to_owned()));
     }
 
-    /// The data folder.
+    /// The data directory.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
@@ -81,7 +81,7 @@ impl NodeProcess {
         self.child.as_ref().and_then(Child::id)
     }
 
-    /// Initialises a new cluster with this name and number of data groups in the node's folder.
+    /// Initialises a new cluster with this name and number of data groups in the node's directory.
     pub(crate) async fn init(&self, name: &str, groups: u64) -> Result<()> {
         let output = self
             .command("init")
@@ -128,7 +128,7 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Sends SIGTERM and waits for the process to end.
+    /// Sends SIGTERM and waits for the process to exit.
     pub(crate) async fn stop(&mut self) -> Result<()> {
         let Some(mut child) = self.child.take() else {
             return Ok(());
@@ -149,7 +149,7 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Leaves the process running after this one has ended.
+    /// Leaves the process running after this one exits.
     pub(crate) fn leave_running(mut self) {
         self.child = None;
     }
@@ -164,7 +164,7 @@ impl NodeProcess {
 impl Drop for NodeProcess {
     fn drop(&mut self) {
         if let Some(child) = &mut self.child {
-            // An error means that the process has already ended.
+            // An error means that the process has already exited.
             let _ = child.start_kill();
         }
     }

@@ -1,4 +1,4 @@
-//! Progress on the terminal: one line for each act of the demo, with a progress bar for the long ones.
+//! Progress on the terminal: one line for each phase of the demo, with a progress bar for the long ones.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 /// The redraw interval of a bar, so that the elapsed time advances without steps.
 const MOVE_EVERY: Duration = Duration::from_millis(200);
 
-/// Prints lines above the progress bar of an act.
+/// Prints lines above the progress bar of a phase.
 #[derive(Clone)]
 pub(super) struct Voice(ProgressBar);
 
@@ -18,7 +18,7 @@ impl Voice {
     }
 }
 
-/// One act of the demo.
+/// One phase of the demo.
 pub(super) struct Act {
     bar: ProgressBar,
     name: String,
@@ -26,7 +26,7 @@ pub(super) struct Act {
 }
 
 impl Act {
-    /// An act with this number of steps; 0 if the number is unknown.
+    /// Starts a phase with this number of steps, or 0 if unknown.
     pub(super) fn begin(name: &str, steps: u64) -> Self {
         let (bar, template) = match steps {
             0 => (ProgressBar::new_spinner(), "{spinner} {msg}"),
@@ -52,17 +52,17 @@ impl Act {
         self.bar.inc(1);
     }
 
-    /// Prints a line that stays on the screen while the act continues.
+    /// Prints a line that stays on the screen while the phase continues.
     pub(super) fn say(&self, line: &str) {
         self.voice().say(line);
     }
 
-    /// A handle for printing lines from other tasks during the act.
+    /// A handle for printing lines from other tasks during the phase.
     pub(super) fn voice(&self) -> Voice {
         Voice(self.bar.clone())
     }
 
-    /// Ends the act and prints its result.
+    /// Ends the phase and prints its result.
     pub(super) fn end(self, result: &str) {
         self.bar.finish_and_clear();
         println!(

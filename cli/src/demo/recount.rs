@@ -17,7 +17,7 @@ use super::fleet::Fleet;
 use super::flights::Year;
 use sheet::{Cell, Sheet};
 
-/// Rows of one read request.
+/// Rows per read request.
 const READ_ROWS_MAX: usize = 4_000;
 /// Read requests in flight at the same time.
 const READS_IN_FLIGHT: usize = 6;
@@ -36,8 +36,8 @@ pub(super) struct Recount {
 }
 
 impl Recount {
-    /// Compares one row of an answer. If the sheet has a column that counts rows, the difference is the number of lost or
-    /// duplicated rows; otherwise a row without any value is lost.
+    /// Compares one response row. If the view has a count column, the difference is the number of lost or duplicated rows.
+    /// Otherwise, an all-null row is lost.
     fn row(&mut self, sheet: &Sheet, expected: &[Cell], found: &[Cell]) {
         self.compared += expected.len() as u64;
         let is_nothing = |cells: &[Cell]| cells.iter().all(|cell| *cell == Cell::Null);
@@ -70,7 +70,7 @@ pub(super) async fn recount(fleet: &Fleet, year: &Year) -> Result<Recount> {
     Ok(found)
 }
 
-/// The expected content, with one sheet for each view.
+/// The expected content of each view.
 fn sheets(year: &Year) -> Vec<Sheet> {
     let mut sheets = windows::sheets(year);
     sheets.extend(single::sheets(year));
@@ -219,7 +219,7 @@ mod tests {
             found.wrong >= 1 && found.lost == 0 && found.duplicated == 0,
             "{found:?}"
         );
-        // The row is counted in another window than expected.
+        // The row is counted in the wrong window.
         let mut held = year();
         held.flights[17].departed = held.flights[17]
             .departed

@@ -17,14 +17,14 @@ use super::rows::{self, Stream};
 use super::tally::{Asked, Model, is_sampled};
 use super::timeline::Stretch;
 
-/// Limit of rows in one push, and of labels in one request.
+/// Maximum rows per push, and labels per request.
 const PUSH_ROWS_MAX: usize = 4_000;
-/// Limit of flights in one prediction request.
+/// Maximum flights per prediction request.
 const PREDICT_ROWS_MAX: usize = 200;
 /// Outcomes are not used as features, so they are collected until there are this many, and then pushed together.
 const OUTCOMES_GATHERED: usize = 400;
 
-/// The flights of a prediction request, with its answer.
+/// The flights of a prediction request, with its response.
 pub(super) type Answered<'y> = (Vec<&'y Flight>, Asked);
 
 /// Pushes data to the cluster and requests predictions.
@@ -54,7 +54,7 @@ pub(super) struct Pushed {
 }
 
 impl<'y> Replay<'y> {
-    /// A replay at its beginning.
+    /// Creates an empty replay.
     pub(super) fn new(fleet: Fleet) -> Self {
         Self {
             fleet,
@@ -167,7 +167,7 @@ impl<'y> Replay<'y> {
         try_join_all(asked).await
     }
 
-    /// Keeps the labels of the flights that landed in an interval and were due at or after `first`.
+    /// Queues the labels of the flights that landed in an interval and were due at or after `first`.
     pub(super) fn remember_labels(&mut self, stretch: &Stretch<'_>, first: i64) {
         let predicted = stretch.landed.iter().filter(|flight| flight.scheduled >= first);
         let label = |flight: &&Flight| {

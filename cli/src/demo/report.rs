@@ -1,4 +1,4 @@
-//! The result of the demo: `report.json` for programs and an HTML page for people.
+//! The demo report: machine-readable `report.json` and an HTML page.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -90,7 +90,7 @@ pub(crate) struct Report {
     pub(super) auc_by_month: BTreeMap<u32, f64>,
     pub(super) auc_by_month_no_retrain: BTreeMap<u32, f64>,
     pub(super) auc_by_month_no_windows: BTreeMap<u32, f64>,
-    /// Of the models that other libraries have trained.
+    /// AUC of the tree ensemble models.
     pub(super) auc_by_month_boosted: BTreeMap<u32, f64>,
     pub(super) auc_by_month_xgboost: BTreeMap<u32, f64>,
     pub(super) auc_by_month_lightgbm: BTreeMap<u32, f64>,

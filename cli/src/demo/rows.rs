@@ -95,7 +95,7 @@ pub(super) fn carrier_arrivals(told: &[Told<'_>]) -> v1::Table {
     )
 }
 
-/// Rows for the view `tail_arrivals`. The cluster refuses rows without a tail number.
+/// Rows for the view `tail_arrivals`. The cluster rejects rows without a tail number.
 pub(super) fn tail_arrivals(told: &[Told<'_>]) -> v1::Table {
     let tails = told.iter().map(|told| told.flight.tail.as_deref());
     delays(

@@ -1,4 +1,4 @@
-//! A cluster of the demo with certificates, which then asks for tokens, for benchmarks of what that costs.
+//! TLS certificates and token authentication for a demo cluster, used to benchmark their overhead.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,17 +13,17 @@ use covey_tls::{Authority, Holder, Signed};
 use super::processes::NodeProcess;
 use crate::verbs::token::now;
 
-/// How long certificates are good.
+/// The certificate validity period.
 const LIFE: Duration = Duration::from_secs(86_400);
 
-/// The authority of a cluster, with its certificate and those of the nodes in a folder.
+/// A cluster CA, and the directory with its certificate and the nodes' certificates.
 pub(crate) struct Security {
     folder: PathBuf,
     authority: Authority,
 }
 
 impl Security {
-    /// Makes the authority of a new cluster.
+    /// Creates the CA for a new cluster.
     pub(crate) fn make(folder: &Path) -> Result<Self> {
         let signed = Authority::create("bench", LIFE)?;
         let this = Self {
@@ -34,18 +34,18 @@ impl Security {
         Ok(this)
     }
 
-    /// The file with the certificate of the authority.
+    /// The path of the CA certificate.
     pub(crate) fn ca(&self) -> PathBuf {
         self.path("ca", "crt")
     }
 
-    /// What clients connect with.
+    /// The TLS identity for clients.
     pub(crate) fn identity(&self) -> Result<Identity> {
         let ca = self.ca();
         Ok(Identity::open(Files { ca, own: None })?)
     }
 
-    /// Gives a node a certificate of its own.
+    /// Issues a certificate for a node and adds its TLS options.
     pub(crate) fn equip(&self, node: &mut NodeProcess) -> Result<()> {
         let name = format!("covey-{}", node.number);
         let holder = Holder::Node(name.clone());
@@ -56,13 +56,13 @@ impl Security {
             ("--tls-cert", self.path(&name, "crt")),
             ("--tls-key", self.path(&name, "key")),
         ] {
-            let path = path.to_str().context("the path of a certificate is no text")?;
+            let path = path.to_str().context("the certificate path is not valid UTF-8")?;
             node.option(&[option, path]);
         }
         Ok(())
     }
 
-    /// Has the cluster ask everybody for a token from now on. Returns one with which all may be done.
+    /// Enables authentication and returns an admin token.
     pub(crate) async fn guard(&self, client: &Client) -> Result<String> {
         let secret = Secret::new(rand::random());
         let token = v1::CreateTokenRequest {

@@ -1,4 +1,4 @@
-//! The acts of the demo, in order: it forms a cluster, trains models on the first three months, and serves predictions from April
+//! The phases of the demo, in order: it forms a cluster, trains models on the first three months, and serves predictions from April
 //! to December while nodes are killed, restarted, added and removed, and while drift triggers retraining. At the end it checks
 //! everything.
 
@@ -70,7 +70,7 @@ impl Story {
         })
     }
 
-    /// Runs all acts, from the definitions to the report.
+    /// Runs all phases, from the definitions to the report.
     pub(crate) async fn tell(&mut self, year: &Year) -> Result<Report> {
         self.define(&["entities.yaml", "views.yaml", "services.yaml"])
             .await?;
@@ -100,7 +100,7 @@ impl Story {
     }
 
     fn endpoint(&self) -> Result<String> {
-        let cluster = self.cluster.as_ref().context("the cluster is in other hands")?;
+        let cluster = self.cluster.as_ref().context("the chaos task owns the cluster")?;
         Ok(cluster.endpoints().first().cloned().unwrap_or_default())
     }
 
@@ -161,7 +161,7 @@ impl Story {
         Ok(())
     }
 
-    /// Takes in the models that other libraries have trained on the same training set.
+    /// Imports the models that other libraries have trained on the same training set.
     async fn import(&self) -> Result<()> {
         let act = Act::begin("Importing two models", 0);
         let files = imported::serve(&self.endpoint()?, &self.definitions).await?;
@@ -173,7 +173,7 @@ impl Story {
     async fn live<'y>(&mut self, timeline: &mut Timeline<'y>, replay: &mut Replay<'y>) -> Result<()> {
         let (mut at, end) = (month_start(FIRST_MONTH), month_start(13));
         let act = Act::begin("April to December: live", steps(end - at, DAY));
-        let cluster = self.cluster.take().context("the cluster is in other hands")?;
+        let cluster = self.cluster.take().context("the chaos task owns the cluster")?;
         let mut fate = Fate::begin(cluster, self.root.clone(), at, act.voice());
         let (mut month, mut drift_at, mut day) = (FIRST_MONTH, at + DRIFT_EVERY, at);
         while at < end || !timeline.is_over() {
@@ -246,7 +246,7 @@ impl Story {
         if let Some(took) = took {
             self.found.failover_ms = millis(took);
             act.say(&format!(
-                "all groups write again after {:.0} ms",
+                "all groups accept writes again after {:.0} ms",
                 self.found.failover_ms
             ));
         }
@@ -287,7 +287,7 @@ impl Story {
             "{} lost, {} duplicated, {} wrong of {} values",
             counted.lost, counted.duplicated, counted.wrong, counted.compared
         ));
-        let act = Act::begin("Comparing served with trained", 0);
+        let act = Act::begin("Checking training-serving skew", 0);
         let compared = trained::compare(&self.fleet, &self.tally.samples).await?;
         act.end(&format!(
             "{} of {} values differ",
@@ -342,7 +342,7 @@ impl Story {
     }
 }
 
-/// Reads the year's data from the subfolder `data` of the definitions.
+/// Reads the year's data from the subdirectory `data` of the definitions.
 pub(crate) async fn read(definitions: &Path) -> Result<Year> {
     let act = Act::begin("Reading the year 2013", 0);
     let data = definitions.join("data");

@@ -55,13 +55,13 @@ impl Report {
         }
     }
 
-    /// The totals as pairs of a name and a text.
+    /// The totals as name-value pairs.
     pub(super) fn summary(&self, took: Duration) -> Vec<(&'static str, String)> {
         let mut rows = vec![
             (
                 "rows",
                 format!(
-                    "{} in, {} refused with a reason",
+                    "{} accepted, {} rejected with a reason",
                     self.rows_accepted, self.rows_rejected
                 ),
             ),
@@ -106,7 +106,7 @@ impl Report {
             (
                 "late labels",
                 format!(
-                    "{} found their prediction, {} did not",
+                    "{} matched a prediction, {} did not",
                     self.labels_joined, self.labels_unmatched
                 ),
             ),

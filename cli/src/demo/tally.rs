@@ -66,7 +66,7 @@ pub(super) fn is_sampled(flights: &[&Flight]) -> bool {
         .is_some_and(|flight| crc32c::crc32c(flight.id.as_bytes()).is_multiple_of(SAMPLE_ONE_IN))
 }
 
-/// The answer to a prediction request.
+/// The outcome of a prediction request.
 pub(super) struct Asked {
     pub(super) model: Model,
     pub(super) took: Duration,
@@ -97,7 +97,7 @@ pub(super) struct Tally {
     pub(super) refused: u64,
     pub(super) reasons: BTreeMap<String, u64>,
     pub(super) predictions: u64,
-    /// Flights without an answer or with a score that is not a number, and flights of requests that failed on a node that was up,
+    /// Flights without a prediction or with a score that is not a number, and flights of requests that failed on a node that was up,
     /// even if a retry succeeded.
     pub(super) errors: u64,
     pub(super) error_reasons: BTreeMap<String, u64>,
@@ -124,7 +124,7 @@ impl Tally {
         }
     }
 
-    /// Counts answered predictions.
+    /// Records the predictions of one request.
     pub(super) fn predicted(&mut self, flights: &[&Flight], asked: Asked) {
         let Asked {
             model,
@@ -262,6 +262,6 @@ mod tests {
             tally.scored.insert((model, 9), september);
         }
         assert!(tally.month_line(8).unwrap().contains("AUC 1.000"));
-        assert!(tally.month_line(9).is_err(), "one class cannot be measured");
+        assert!(tally.month_line(9).is_err(), "AUC is undefined for a single class");
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct Told<'y> {
     pub(super) delay: f64,
 }
 
-/// Makes the reports of a flight that left or landed at a given time with a given delay.
+/// Generates the reports of a flight that left or landed at a given time with a given delay.
 pub(super) type Telling<'y> = fn(&'y Flight, (i64, f64)) -> Vec<Told<'y>>;
 
 impl<'y> Told<'y> {
@@ -48,8 +48,7 @@ impl<'y> Told<'y> {
         };
         match crc32c::crc32c(flight.id.as_bytes()) % ONE_IN {
             0 => vec![told(at + LATE_BY, delay)],
-            // The correction is one minute later than a day, so that it has another creation time than the reports of other
-            // flights.
+            // The extra minute keeps the correction's creation time distinct from other flights' reports.
             1 => vec![told(at, delay + WRONG_BY), told(at + DAY + MINUTE, delay)],
             _ => vec![told(at, delay)],
         }

@@ -23,7 +23,7 @@ use super::rows::day_name;
 use super::tally::Sample;
 use super::training;
 
-/// The size of an upload's message.
+/// Bytes per upload message.
 const UPLOAD_BYTES: usize = 1 << 20;
 
 /// The result of the comparison.

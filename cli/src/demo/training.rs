@@ -1,4 +1,4 @@
-//! The demo's requests besides rows and predictions: training sets, jobs, deployments, drift and pipelines.
+//! The demo's requests other than rows and predictions: training sets, jobs, deployments, drift and pipelines.
 
 use std::time::{Duration, Instant};
 
@@ -48,7 +48,7 @@ pub(super) struct Lesson {
     pub(super) sha256: String,
 }
 
-/// The training job with this id, which was applied before; an error unless it has succeeded.
+/// Summarizes a previously applied training job. Fails unless it succeeded.
 pub(super) async fn lesson(fleet: &Fleet, id: &str) -> Result<Lesson> {
     let job = fleet
         .ask(|connection| async move {
@@ -88,7 +88,7 @@ async fn dataset_rows(fleet: &Fleet, name: &str) -> Result<u64> {
         .into_iter()
         .max_by_key(|manifest| manifest.version);
     Ok(newest
-        .with_context(|| format!("dataset {name} is not there"))?
+        .with_context(|| format!("dataset {name} not found"))?
         .rows)
 }
 

@@ -1,4 +1,4 @@
-//! `covey demo`: the command line of the demo.
+//! Command-line options of `covey demo`.
 
 use std::path::PathBuf;
 
@@ -31,7 +31,7 @@ impl Demo {
         run(options).await.map_err(|error| {
             CliError::refused(
                 format!("{error:#}"),
-                "mend what the error names, and run the demo again; its folder holds the logs of the nodes",
+                "fix the error and run the demo again; node logs are in its directory",
             )
         })
     }

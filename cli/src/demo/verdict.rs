@@ -1,22 +1,22 @@
-//! Checks that the demo kept its promises, and names each broken promise with its value.
+//! Checks the demo's guarantees and reports each violation with its value.
 
 use anyhow::{Result, bail};
 
 use super::report::{Report, mean};
 use super::tally::FIRST_MONTH;
 
-/// The smallest number of served vectors that must be compared.
+/// The minimum number of served vectors that must be compared.
 const VECTORS_MIN: u64 = 10_000;
-/// The smallest area under the ROC curve in any month.
+/// The minimum AUC in any month.
 const AUC_MIN: f64 = 0.65;
-/// The smallest average gain in that area by window features.
+/// The minimum mean AUC gain from window features.
 const WINDOWS_WORTH: f64 = 0.03;
 /// The number of nodes at the end: three, plus one that joined, minus one that was removed.
 const NODES: usize = 3;
 /// The number of months with predictions.
 const MONTHS: usize = 13 - FIRST_MONTH as usize;
 
-/// An error that lists all broken promises, if there are any.
+/// Returns an error that lists all violations, if there are any.
 pub(super) fn of(report: &Report) -> Result<()> {
     let broken: Vec<String> = [counts(report), events(report), quality(report)]
         .into_iter()
@@ -33,10 +33,10 @@ fn counts(report: &Report) -> Vec<String> {
     let mut broken: Vec<String> = [
         ("lost writes", report.lost_writes),
         ("duplicated writes", report.duplicated_writes),
-        ("values that the input does not say", report.wrong_values),
+        ("values that differ from the input", report.wrong_values),
         ("prediction errors", report.prediction_errors),
         (
-            "values served otherwise than trained",
+            "values served differently than in training",
             report.served_values_different,
         ),
     ]
@@ -55,12 +55,12 @@ fn counts(report: &Report) -> Vec<String> {
         ("labels joined", report.labels_joined, 1),
     ] {
         if count < least {
-            broken.push(format!("{count} {what}, not {least}"));
+            broken.push(format!("{count} {what}, expected at least {least}"));
         }
     }
     if report.rows_accepted + report.rows_rejected != report.rows_offered {
         let answered = report.rows_accepted + report.rows_rejected;
-        broken.push(format!("{answered} of {} rows answered for", report.rows_offered));
+        broken.push(format!("{answered} of {} rows accounted for", report.rows_offered));
     }
     broken
 }
@@ -69,7 +69,7 @@ fn counts(report: &Report) -> Vec<String> {
 fn events(report: &Report) -> Vec<String> {
     let mut broken = Vec::new();
     if report.nodes_at_end != NODES {
-        broken.push(format!("{} nodes at the end, not {NODES}", report.nodes_at_end));
+        broken.push(format!("{} nodes at the end, expected {NODES}", report.nodes_at_end));
     }
     for (what, happened) in [
         ("write after the kill", report.failover_ms > 0.0),
@@ -91,29 +91,29 @@ fn quality(report: &Report) -> Vec<String> {
     for (model, by_month) in [
         ("retrained", &report.auc_by_month),
         ("never retrained", &report.auc_by_month_no_retrain),
-        ("of boosted trees", &report.auc_by_month_boosted),
-        ("of XGBoost", &report.auc_by_month_xgboost),
-        ("of LightGBM", &report.auc_by_month_lightgbm),
+        ("boosted trees", &report.auc_by_month_boosted),
+        ("XGBoost", &report.auc_by_month_xgboost),
+        ("LightGBM", &report.auc_by_month_lightgbm),
     ] {
         if by_month.len() != MONTHS {
             broken.push(format!(
-                "{} months of the model {model}, not {MONTHS}",
+                "{} months for the {model} model, expected {MONTHS}",
                 by_month.len()
             ));
         }
         for (month, auc) in by_month.iter().filter(|(_, auc)| auc.is_nan() || **auc < AUC_MIN) {
             broken.push(format!(
-                "an AUC of {auc:.4} in month {month} of the model {model}, not {AUC_MIN}"
+                "an AUC of {auc:.4} in month {month} for the {model} model, below {AUC_MIN}"
             ));
         }
     }
     let windows = mean(&report.auc_by_month_no_retrain) - mean(&report.auc_by_month_no_windows);
     if windows.is_nan() || windows < WINDOWS_WORTH {
-        broken.push(format!("windows worth {windows:.4} of AUC, not {WINDOWS_WORTH}"));
+        broken.push(format!("a window AUC gain of {windows:.4}, below {WINDOWS_WORTH}"));
     }
     let gained = mean(&report.auc_by_month_boosted) - mean(&report.auc_by_month_no_retrain);
     if gained.is_nan() || gained <= 0.0 {
-        broken.push(format!("boosted trees gaining {gained:.4} of AUC"));
+        broken.push(format!("a boosted trees AUC gain of {gained:.4}"));
     }
     let saved = mean(&report.logloss_by_month_no_retrain) - mean(&report.logloss_by_month);
     if saved.is_nan() || saved <= 0.0 {
@@ -145,10 +145,10 @@ mod tests {
             "the demo found 2 lost writes"
         );
         assert!(broken(|report| report.duplicated_writes = 1).contains("1 duplicated writes"));
-        assert!(broken(|report| report.wrong_values = 3).contains("3 values that the input"));
+        assert!(broken(|report| report.wrong_values = 3).contains("3 values that differ from the input"));
         assert!(broken(|report| report.prediction_errors = 4).contains("4 prediction errors"));
         assert!(broken(|report| report.served_values_different = 5).contains("5 values served"));
-        assert!(broken(|report| report.rows_accepted -= 1).contains("rows answered for"));
+        assert!(broken(|report| report.rows_accepted -= 1).contains("rows accounted for"));
     }
 
     #[test]
@@ -156,7 +156,7 @@ mod tests {
         assert!(broken(|report| report.served_vectors_compared = 0).contains("0 served vectors compared"));
         assert!(broken(|report| report.recounted_values = 0).contains("0 values recounted"));
         assert!(broken(|report| report.labels_joined = 0).contains("0 labels joined"));
-        assert!(broken(|report| report.auc_by_month.clear()).contains("0 months of the model retrained"));
+        assert!(broken(|report| report.auc_by_month.clear()).contains("0 months for the retrained model"));
     }
 
     #[test]
@@ -174,7 +174,7 @@ mod tests {
             report.auc_by_month.insert(10, 0.64);
         });
         assert!(
-            weak.contains("0.6400 in month 10 of the model retrained"),
+            weak.contains("0.6400 in month 10 for the retrained model"),
             "{weak}"
         );
         let nan = broken(|report| {
@@ -182,13 +182,13 @@ mod tests {
         });
         assert!(nan.contains("NaN in month 5"), "{nan}");
         let missing = broken(|report| report.auc_by_month_lightgbm.clear());
-        assert!(missing.contains("0 months of the model of LightGBM"), "{missing}");
+        assert!(missing.contains("0 months for the LightGBM model"), "{missing}");
         let windows = broken(|report| {
             report.auc_by_month_no_windows = report.auc_by_month_no_retrain.clone();
         });
-        assert!(windows.contains("windows worth 0.0000"), "{windows}");
+        assert!(windows.contains("window AUC gain of 0.0000"), "{windows}");
         let trees = broken(|report| report.auc_by_month_boosted = report.auc_by_month_no_retrain.clone());
-        assert!(trees.contains("boosted trees gaining 0.0000"), "{trees}");
+        assert!(trees.contains("boosted trees AUC gain of 0.0000"), "{trees}");
         let retraining = broken(|report| {
             report.logloss_by_month = report.logloss_by_month_no_retrain.clone();
         });

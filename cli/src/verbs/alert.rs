@@ -1,4 +1,4 @@
-//! `covey alert`: the alerts that are raised, and their rules. Rules are declared with `covey apply`.
+//! `covey alert`: firing alerts and their rules. Rules are declared with `covey apply`.
 
 use covey_client::Client;
 use covey_proto::v1;
@@ -11,7 +11,7 @@ use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{Listing, moment, remark};
 
-/// Verbs of `covey alert`.
+/// Subcommands of `covey alert`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Alert {
     /// List firing alerts
@@ -51,7 +51,7 @@ impl Alert {
                     until_micros: now().plus_micros(r#for.micros()).micros(),
                 };
                 client.alerting().silence_alert_rule(request).await?;
-                remark(&format!("nobody is told of `{rule}` for {for_}", for_ = r#for));
+                remark(&format!("alert rule `{rule}` is silenced for {for_}", for_ = r#for));
             }
             Self::Remove { rule } => {
                 let request = v1::RemoveAlertRuleRequest { name: rule.clone() };

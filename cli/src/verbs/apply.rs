@@ -1,4 +1,4 @@
-//! `covey apply`: declares what YAML files define. All files are read and checked before the first request.
+//! `covey apply`: applies YAML definitions. All files are read and checked before the first request.
 
 mod carry_out;
 mod compare;
@@ -42,7 +42,7 @@ pub struct Apply {
 }
 
 impl Apply {
-    /// The verb for this file or folder, with the default options.
+    /// The command for this file or directory, with default options.
     pub(crate) fn of(file: PathBuf) -> Self {
         Self {
             file: vec![file],
@@ -83,7 +83,7 @@ impl Apply {
         outcome
     }
 
-    /// Removes what the files do not define, and lists it.
+    /// Removes and lists the objects that the files do not define.
     async fn remove_surplus(
         &self,
         client: &Client,
@@ -107,7 +107,7 @@ impl Apply {
     }
 }
 
-/// The change of what the files do not define.
+/// The change label for pruned objects.
 const REMOVED: &str = "remove";
 
 /// Prints what would change; if the cluster cannot be reached, prints what the files define.
@@ -122,7 +122,7 @@ async fn dry_run(objects: &[Object], prune: &[Prunable], access: &Access) -> Res
             compare::changes(&client, objects).await?
         }
         Err(error) if error.is_unavailable() => {
-            remark("no cluster was reached, so the definitions were only checked by themselves");
+            remark("no cluster was reached, so the definitions were only validated locally");
             vec![compare::Change::Unknown; objects.len()]
         }
         Err(error) => return Err(error),

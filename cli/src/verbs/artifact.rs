@@ -16,11 +16,11 @@ use crate::error::CliError;
 use crate::progress;
 use covey_client::Client;
 
-/// Bytes of a file in one message.
+/// File bytes per message.
 const PART_BYTES: usize = 256 << 10;
 /// Messages that may be queued between reading the file and sending it.
 const PARTS_WAITING: usize = 4;
-/// The largest file that the cluster takes. A longer one can only be uploaded in several of this size, and the rest.
+/// The largest file that the cluster accepts. Larger files are uploaded in parts of this size.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Uploads a local file and returns its manifest.
@@ -85,7 +85,7 @@ fn parts(length: u64) -> Vec<Range<u64>> {
         .collect()
 }
 
-/// The name of a file as the cluster takes it: printable ASCII without spaces.
+/// Converts a file name to what the cluster accepts: printable ASCII without spaces.
 pub(crate) fn name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let printable = |letter: char| if letter.is_ascii_graphic() { letter } else { '_' };
@@ -126,11 +126,11 @@ async fn upload_range(client: &Client, path: &Path, part: Range<u64>) -> Result<
     let reply = client.registry().upload_artifact(request).await;
     reading
         .await
-        .map_err(|error| CliError::refused(format!("reading stopped: {error}"), "repeat the command"))??;
+        .map_err(|error| CliError::refused(format!("reading stopped: {error}"), "retry the command"))??;
     Ok(reply?.into_inner())
 }
 
-/// Says why the files of a training set or a version are not given out, if columns with personal data keep them from the caller.
+/// Fails with an explanation if PII columns prevent the caller from downloading a training set or model version.
 pub(crate) fn check_given_out(what: &str, personal: &[String]) -> Result<(), CliError> {
     if personal.is_empty() {
         return Ok(());
@@ -140,7 +140,7 @@ pub(crate) fn check_given_out(what: &str, personal: &[String]) -> Result<(), Cli
             "{what} has personal data that you may not see: {}",
             personal.join(", ")
         ),
-        "ask for a role that may `read` these columns, or build the training set yourself: it then has them empty",
+        "request a role that can `read` these columns, or build the training set yourself, which leaves them empty",
     ))
 }
 
@@ -149,7 +149,7 @@ pub(crate) async fn download(client: &Client, artifact: &v1::Artifact, to: &Path
     download_parts(client, std::slice::from_ref(artifact), to).await
 }
 
-/// The same for a file in parts.
+/// Like `download`, for a multipart file.
 pub(crate) async fn download_parts(
     client: &Client,
     parts: &[v1::Artifact],
@@ -181,12 +181,12 @@ pub(crate) async fn download_parts(
         let found = Digest::new(hasher.finalize().into()).to_string();
         if found != artifact.sha256 {
             let what = format!(
-                "`{}` came with SHA-256 {found} instead of {}",
+                "`{}` has SHA-256 {found}, expected {}",
                 artifact.name, artifact.sha256
             );
             return Err(CliError::refused(
                 what,
-                "repeat the command with another --endpoint; nothing was written",
+                "retry with another --endpoint; nothing was written",
             ));
         }
     }

@@ -1,4 +1,4 @@
-//! `covey audit`: shows, exports and checks the audit trail.
+//! `covey audit`: lists, exports and verifies the audit log.
 
 use std::fs::File;
 use std::io::{BufWriter, Write, stdout};
@@ -35,7 +35,7 @@ pub struct Which {
     object: Option<String>,
 }
 
-/// Verbs of `covey audit`.
+/// Subcommands of `covey audit`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Audit {
     /// List audit records, including denied requests
@@ -90,7 +90,7 @@ impl Audit {
                     Ok(())
                 })
                 .await?;
-                // The records come group by group.
+                // Records arrive ordered by group.
                 found.sort_by_key(|record| record.at_micros);
                 for record in found {
                     listing.row([
@@ -128,7 +128,7 @@ impl Audit {
 /// Writes the records to a file, which is complete when this returns, or to standard output.
 async fn export(client: (&Client, &Access), which: Which, file: Option<PathBuf>) -> Result<(), CliError> {
     let Some(path) = file else {
-        let broken = |error| CliError::refused(format!("standard output: {error}"), "repeat the command");
+        let broken = |error| CliError::refused(format!("standard output: {error}"), "retry the command");
         return each(client, which, |record| {
             write(&mut stdout().lock(), record).map_err(broken)
         })
@@ -166,7 +166,7 @@ fn write(to: &mut impl Write, record: v1::AuditRecord) -> std::io::Result<()> {
     to.write_all(b"\n")
 }
 
-/// A record as a line of JSON. Digests and numbers are left out as long as the request is still counted.
+/// Converts a record to JSON. Digests and numbers are omitted while the request is still being aggregated.
 fn line(record: v1::AuditRecord) -> Json {
     let text = |text: String| if text.is_empty() { Json::Null } else { text.into() };
     json!({
@@ -212,7 +212,7 @@ async fn verify(client: &Client, access: &Access) -> Result<(), CliError> {
         return Ok(());
     };
     Err(CliError::refused(
-        format!("the audit trail was changed: {broken}"),
-        "compare the replicas with `covey verify`, and the seals with those that you keep elsewhere",
+        format!("the audit log was modified: {broken}"),
+        "compare the replicas with `covey verify`, and the seals with your external copies",
     ))
 }

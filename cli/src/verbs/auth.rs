@@ -1,4 +1,4 @@
-//! `covey auth`: shows who may do what, and turns authentication on and off.
+//! `covey auth`: shows permissions, and turns authentication on and off.
 
 use covey_proto::v1;
 
@@ -9,7 +9,7 @@ use crate::output::{Card, Listing, Output, remark, say};
 use covey_client::Client;
 use covey_state::access::Limits;
 
-/// Verbs of `covey auth`.
+/// Subcommands of `covey auth`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Auth {
     /// Show your current identity
@@ -135,7 +135,7 @@ async fn can_i(client: &Client, output: Output, request: v1::CanIRequest) -> Res
         true => Ok(()),
         false => Err(CliError::refused(
             "that is not allowed",
-            "an admin can give a role with `kind: RoleBinding` or `covey token create`",
+            "an admin can grant a role with `kind: RoleBinding` or `covey token create`",
         )),
     }
 }
@@ -186,7 +186,7 @@ async fn switch(client: &Client, output: Output, authentication: bool) -> Result
         .print(output);
     if authentication {
         if client.access().who_am_i(v1::WhoAmIRequest {}).await.is_err() {
-            remark("you show no token yourself: `covey login` with that of an admin comes next");
+            remark("you are not authenticated: run `covey login` with an admin token");
         }
         remark("tools that read /metrics need a token with the role `viewer` from now on");
     }

@@ -1,4 +1,4 @@
-//! `covey backup`: copies everything that a cluster holds into a folder or a bucket, and looks after these copies.
+//! `covey backup`: creates and manages cluster backups in a directory or bucket.
 
 mod artifacts;
 mod group_file;
@@ -26,7 +26,7 @@ use artifacts::References;
 use group_file::Receiving;
 pub(super) use replacement::Replacement;
 
-/// Verbs of `covey backup`.
+/// Subcommands of `covey backup`.
 #[derive(Debug, clap::Subcommand)]
 pub enum BackupVerb {
     /// Back up a running cluster to a directory or S3 bucket
@@ -89,7 +89,7 @@ impl BackupVerb {
                 card(&backup).print(access.output);
                 report_missing(&backup, allow_missing)?;
                 remark(&format!(
-                    "next: covey restore {} --data-dir NEW makes a cluster of it",
+                    "next: covey restore {} --data-dir NEW creates a cluster from it",
                     folder.join(&backup.name).display()
                 ));
                 Ok(())
@@ -187,29 +187,29 @@ fn verify(backup: &Backup, output: Output) -> Result<(), CliError> {
     }
     faults.iter().for_each(|fault| remark(fault));
     Err(CliError::refused(
-        format!("backup `{}` is damaged in {} places", backup.name, faults.len()),
-        "use another backup, and make a new one",
+        format!("backup `{}` is corrupt in {} places", backup.name, faults.len()),
+        "use another backup, and create a new one",
     ))
 }
 
 fn remove(path: &Path) -> Result<(), CliError> {
     let backup = Backup::open(path)?;
     if path.file_name().is_none_or(|name| name != backup.name.as_str()) {
-        let next = format!("name one, for instance {}", path.join(&backup.name).display());
+        let next = format!("specify one, such as {}", path.join(&backup.name).display());
         return Err(CliError::usage(
-            format!("`{}` is no single backup", path.display()),
+            format!("`{}` is not a single backup", path.display()),
             next,
         ));
     }
     let freed = shelf::remove(&backup)?;
     remark(&format!(
-        "backup `{}` is deleted; {freed} bytes were only in it",
+        "backup `{}` is deleted; {freed} bytes freed",
         backup.name
     ));
     Ok(())
 }
 
-/// Whether a backup has the logs since the one before it.
+/// Whether a backup includes the logs since the previous one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Past {
     Kept,
@@ -219,7 +219,7 @@ enum Past {
 /// Writes a backup and returns its name.
 async fn create(client: &Client, (root, keys): (&Path, &Keys), past: Past) -> Result<String, CliError> {
     let begun_at = moment_text(token::now().micros());
-    // Colons are no part of names elsewhere.
+    // Some file systems do not allow colons in names.
     let name = begun_at
         .split('.')
         .next()
@@ -229,8 +229,8 @@ async fn create(client: &Client, (root, keys): (&Path, &Keys), past: Past) -> Re
         + "Z";
     let (store, path) = (Store::of(root)?, root.join(&name));
     if Backup::is_in(&store, &path)? {
-        let what = format!("backup `{name}` was begun in this second");
-        return Err(CliError::unavailable(what, "repeat the command"));
+        let what = format!("backup `{name}` already exists for this second");
+        return Err(CliError::unavailable(what, "retry the command"));
     }
     store.begin(&path)?;
     let shelf = Shelf::new(&store, root, keys);
@@ -239,7 +239,7 @@ async fn create(client: &Client, (root, keys): (&Path, &Keys), past: Past) -> Re
     let cut_micros = taken.cut(client).await?;
     let current = taken.artifacts.digests();
     if cut_micros.is_none() {
-        remark("a log could not be read to its end, so each group of this backup is of a moment of its own");
+        remark("a log could not be read to its end, so the groups in this backup are from different points in time");
     }
     let follows = |earlier: &Backup| {
         earlier.manifest.cluster.0 == catalog.cluster_id && earlier.manifest.cut_micros.is_some()
@@ -253,7 +253,7 @@ async fn create(client: &Client, (root, keys): (&Path, &Keys), past: Past) -> Re
         match taken.continue_from(client, &earlier).await? {
             true => continues = Some(earlier.name),
             false => remark(
-                "the logs do not reach back to the backup before, so no moment between the two can be restored",
+                "the logs do not reach back to the previous backup, so point-in-time restore between the two is not possible",
             ),
         }
     }
@@ -275,7 +275,7 @@ async fn create(client: &Client, (root, keys): (&Path, &Keys), past: Past) -> Re
     Ok(name)
 }
 
-/// What has been copied so far.
+/// A backup in progress.
 struct Taken<'a> {
     shelf: &'a Shelf<'a>,
     /// The bytes of each group that earlier backups did not have.
@@ -294,8 +294,8 @@ impl<'a> Taken<'a> {
         }
     }
 
-    /// Copies every group. The control group comes last, so that it knows everything that the others refer to. It says which groups there
-    /// are, and is copied again if there are more by then.
+    /// Copies every group. The control group goes last, so that it contains everything that the others refer to. It lists the
+    /// groups, and is copied again if new ones have appeared.
     async fn all(&mut self, client: &Client) -> Result<v1::BackupEnd, CliError> {
         const CONTROL: u64 = 0;
         let request = v1::ListGroupsRequest { all_nodes: true };
@@ -315,7 +315,7 @@ impl<'a> Taken<'a> {
         }
     }
 
-    /// Copies a group, in place of an earlier copy.
+    /// Copies a group, replacing any earlier copy.
     async fn group(&mut self, client: &Client, group: u64) -> Result<v1::BackupEnd, CliError> {
         let doing = format!("copying group g{group}");
         let bar = progress::counter(&doing);
@@ -359,5 +359,5 @@ impl<'a> Taken<'a> {
 }
 
 fn broken(doing: &str) -> CliError {
-    CliError::unavailable(format!("{doing}: the node ended early"), "repeat the command")
+    CliError::unavailable(format!("{doing}: the node closed the stream early"), "retry the command")
 }

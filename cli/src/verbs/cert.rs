@@ -1,4 +1,4 @@
-//! `covey cert`: makes the authority of a cluster, and certificates for its nodes and users. It works on files alone.
+//! `covey cert`: creates a cluster CA and certificates for nodes and users. It uses only local files.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,9 +11,9 @@ use covey_tls::{Authority, Error, Files, Holder, Identity, Invitation, Signed};
 use crate::error::{CliError, chain};
 use crate::output::{Card, Output, remark};
 
-/// The longest life of a certificate.
+/// The maximum certificate validity.
 const LIFE_MAX: i64 = 36_500 * 86_400 * 1_000_000;
-/// The life of the certificate that a new node gets from the cluster.
+/// The validity of the certificate issued to an invited node.
 const INVITED_LIFE: Duration = Duration::from_secs(365 * 86_400);
 
 /// Where certificates and keys are.
@@ -24,7 +24,7 @@ pub struct Folder {
     dir: PathBuf,
 }
 
-/// Verbs of `covey cert`.
+/// Subcommands of `covey cert`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Cert {
     /// Create a certificate authority (CA) for a cluster. Distribute ca.crt and keep ca.key secret
@@ -95,7 +95,7 @@ impl Cert {
             } => {
                 let signed = Authority::create(&cluster, checked(life)?)?;
                 folder.write("ca", &signed)?;
-                remark("keep ca.key safe: who has it can make nodes and users of this cluster");
+                remark("keep ca.key safe: anyone who has it can issue node and user certificates for this cluster");
                 folder.show("ca", output)
             }
             Self::Node {
@@ -124,8 +124,8 @@ fn checked(life: Length) -> Result<Duration, CliError> {
     match (1..=LIFE_MAX).contains(&life.micros()) {
         true => Ok(life.duration()),
         false => Err(CliError::usage(
-            "--life is not a time up to 36500d",
-            "give one such as 365d",
+            "--life must be positive and at most 36500d",
+            "use a duration such as 365d",
         )),
     }
 }
@@ -144,7 +144,7 @@ impl Folder {
     ) -> Result<(), CliError> {
         if name == "ca" {
             return Err(CliError::usage(
-                "`ca` is the name of the authority's files",
+                "`ca` is reserved for the CA's files",
                 "choose another name",
             ));
         }
@@ -152,7 +152,7 @@ impl Folder {
         self.show(name, output)
     }
 
-    /// An invitation for a new node, and the parcel with its certificate; `None` if the key of the authority is not here.
+    /// Creates an invitation for a new node and its certificate bundle. Returns `None` if the CA key is not present.
     pub(super) fn invite(&self, name: &str, host: &str) -> Result<Option<(Invitation, Vec<u8>)>, CliError> {
         if !self.path("ca", "key").exists() {
             return Ok(None);
@@ -169,26 +169,27 @@ impl Folder {
             let path = self.path("ca", kind);
             fs::read_to_string(&path).map_err(|error| {
                 CliError::file(&path, &error)
-                    .and_next("make the authority with `covey cert create-ca`, or name its folder with --dir")
+                    .and_next("create the CA with `covey cert create-ca`, or specify its directory with --dir")
             })
         };
         Ok(Authority::open(&read("crt")?, &read("key")?)?)
     }
 
-    /// Writes both files. Those of an authority are never replaced, because everything that it has signed would be lost.
+    /// Writes the certificate and key. CA files are never overwritten, because that would invalidate everything the CA has
+    /// signed.
     fn write(&self, name: &str, signed: &Signed) -> Result<(), CliError> {
         let files = [self.path(name, "crt"), self.path(name, "key")];
         if let Some(path) = files.iter().find(|path| name == "ca" && path.exists()) {
-            let what = format!("`{}` exists already", path.display());
+            let what = format!("`{}` already exists", path.display());
             return Err(CliError::refused(
                 what,
-                "use it, or choose another folder with --dir",
+                "use it, or choose another directory with --dir",
             ));
         }
         Ok(signed.write(&files[0], &files[1])?)
     }
 
-    /// Prints whom a new certificate is for, as a node will read it.
+    /// Prints a new certificate's subject as a node would parse it.
     fn show(&self, name: &str, output: Output) -> Result<(), CliError> {
         let files = Files {
             ca: self.path("ca", "crt"),
@@ -208,7 +209,7 @@ impl Folder {
 
 impl From<Error> for CliError {
     fn from(error: Error) -> Self {
-        let next = "see `covey cert --help`, and repeat the command";
+        let next = "see `covey cert --help`, then retry";
         Self::refused(chain(&error), next)
     }
 }

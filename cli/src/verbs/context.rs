@@ -1,4 +1,4 @@
-//! `covey login` and `covey context`: keep the endpoints and tokens of several clusters.
+//! `covey login` and `covey context`: store the endpoints and tokens of several clusters.
 
 use std::io::{IsTerminal as _, stdin};
 
@@ -32,22 +32,22 @@ impl Login {
         if access.token.is_none() && context.certificate.is_none() {
             context.token = read_token()?;
         }
-        // Tokens of an identity provider have three parts; the cluster checks them.
+        // Identity provider tokens (JWTs) have three parts and are validated by the cluster.
         if let Some(token) = context.token.as_ref().filter(|token| !token.contains('.')) {
             token
                 .parse::<Secret>()
-                .map_err(|reason| CliError::usage(reason, "copy it as `covey token create` has shown it"))?;
+                .map_err(|reason| CliError::usage(reason, "copy it exactly as `covey token create` printed it"))?;
         }
         let client = access.connect_to(&context).await?;
         let identity = client.access().who_am_i(v1::WhoAmIRequest {}).await?.into_inner();
         if context.token.is_some() && identity.method == "claimed" {
-            // The cluster lets everybody in, and would not do so any more after `covey auth enable`.
+            // Authentication is disabled, and this token would be rejected after `covey auth enable`.
             return Err(CliError::refused(
-                "no good token of this cluster was shown",
-                "make one with `covey token create`, or log in without one while the cluster asks for none",
+                "the token is not valid for this cluster",
+                "create one with `covey token create`, or log in without one while authentication is disabled",
             ));
         }
-        // A relative path would mean another file elsewhere.
+        // Relative paths would break in other working directories.
         context.make_absolute()?;
         known.contexts.insert(self.name.clone(), context);
         known.current = Some(self.name.clone());
@@ -59,20 +59,20 @@ impl Login {
     }
 }
 
-/// The first line of standard input; `None` if it is empty, for a cluster that asks for no token.
+/// The first line of standard input; `None` if it is empty, for a cluster that requires no token.
 fn read_token() -> Result<Option<String>, CliError> {
     if stdin().is_terminal() {
-        remark("paste the token and press Enter; only Enter if the cluster asks for none");
+        remark("paste the token and press Enter; leave it empty if the cluster requires none");
     }
     let mut line = String::new();
     stdin().read_line(&mut line).map_err(|error| {
-        CliError::refused(format!("the token cannot be read: {error}"), "repeat the command")
+        CliError::refused(format!("the token cannot be read: {error}"), "retry the command")
     })?;
     let token = line.trim();
     Ok((!token.is_empty()).then(|| token.to_owned()))
 }
 
-/// How the cluster sees somebody.
+/// Formats an identity as reported by the cluster.
 pub(crate) fn identity_card(identity: &v1::Identity) -> Card {
     let given = |given: &v1::GivenRole| match given.binding.as_str() {
         "" => given.role.clone(),
@@ -87,7 +87,7 @@ pub(crate) fn identity_card(identity: &v1::Identity) -> Card {
         .with("groups", identity.groups.clone())
 }
 
-/// Verbs of `covey context`.
+/// Subcommands of `covey context`.
 #[derive(Debug, clap::Subcommand)]
 pub enum ContextVerb {
     /// List contexts, omitting their tokens

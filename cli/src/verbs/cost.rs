@@ -1,4 +1,4 @@
-//! `covey cost`: what models, views, training sets and teams take of the cluster, and what is idle.
+//! `covey cost`: resource usage by model, view, training set and team, and idle resources.
 
 mod prices;
 
@@ -67,7 +67,7 @@ impl Cost {
     }
 }
 
-/// The costs under the first of the titles kind, name and team.
+/// Builds a cost table. `named` is a prefix of the columns kind, name and team.
 fn listing(costs: &[v1::Cost], named: &[&str], prices: Option<Prices>, output: Output) -> Listing {
     let mut titles = [
         named,
@@ -109,12 +109,12 @@ fn nodes(nodes: &[Node]) -> Listing {
     listing
 }
 
-/// What of a node is missing in the figures.
+/// Describes which of a node's usage data is missing, if any.
 fn gap(node: &Node) -> Option<String> {
     let name = &node.node;
     if !node.answered {
         return Some(format!(
-            "node {name} is away or runs an earlier release: its part is missing, and nothing is called idle"
+            "node {name} is unreachable or runs an earlier release: its usage is missing, and nothing is reported as idle"
         ));
     }
     (node.weighing() == v1::Weighing::Unspecified)

@@ -17,7 +17,7 @@ use crate::{cell, progress};
 use covey_client::Client;
 use examples::Examples;
 
-/// Verbs of `covey dataset`.
+/// Subcommands of `covey dataset`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Dataset {
     /// Build a new dataset version with a point-in-time join
@@ -79,7 +79,7 @@ impl std::str::FromStr for Named {
                 let number = digits.parse().ok().filter(|number| *number > 0);
                 (
                     name,
-                    number.ok_or_else(|| format!("`{digits}` of `{text}` is not a version"))?,
+                    number.ok_or_else(|| format!("`{digits}` in `{text}` is not a version"))?,
                 )
             }
         };
@@ -266,7 +266,7 @@ pub(crate) async fn find(client: &Client, wanted: &Named) -> Result<v1::DatasetM
 }
 
 async fn verify(client: &Client, dataset: Named, output: Output) -> Result<(), CliError> {
-    let waiting = progress::spinner("building it again");
+    let waiting = progress::spinner("rebuilding the dataset");
     let request = v1::VerifyDatasetRequest {
         name: dataset.name,
         version: dataset.version,
@@ -287,7 +287,7 @@ async fn verify(client: &Client, dataset: Named, output: Output) -> Result<(), C
     }
     Err(CliError::refused(
         "the bytes differ",
-        "history that it read may have expired; compare both files by `download`",
+        "the history that it read may have expired; inspect the recorded version with `covey dataset download`",
     ))
 }
 

@@ -1,4 +1,4 @@
-//! `covey debug`: collects what helps others to find a fault.
+//! `covey debug`: collects diagnostics for troubleshooting.
 
 mod archive;
 
@@ -16,7 +16,7 @@ use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{remark, say};
 
-/// Verbs of `covey debug`.
+/// Subcommands of `covey debug`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Debug {
     /// Write a diagnostic bundle as a tar archive
@@ -48,7 +48,7 @@ impl Debug {
     }
 }
 
-/// The files of a bundle with their names. A node that does not answer is left out, with a remark.
+/// Collects the bundle's files by name. Unresponsive nodes are skipped with a notice.
 async fn collect(client: &Client) -> Result<Vec<(String, String)>, CliError> {
     let mut cluster = client.cluster();
     let status = cluster.get_status(v1::GetStatusRequest {}).await?.into_inner();
@@ -86,7 +86,7 @@ async fn collect(client: &Client) -> Result<Vec<(String, String)>, CliError> {
         };
         match cluster.get_evidence(request).await {
             Ok(evidence) => files.extend(of_node(evidence.into_inner())),
-            Err(status) => remark(&format!("node {} is left out: {}", node.id, status.message())),
+            Err(status) => remark(&format!("skipping node {}: {}", node.id, status.message())),
         }
     }
     Ok(files)

@@ -161,7 +161,7 @@ impl Deploy {
     }
 }
 
-/// Waits until the wanted number of replicas serve the deployment's target version, and returns the deployment.
+/// Waits until the desired number of replicas serve the deployment's target version, and returns the deployment.
 async fn wait_ready(
     client: &Client,
     (spec, revision): (&v1::DeploymentSpec, u64),
@@ -180,7 +180,7 @@ async fn wait_ready(
             let now = find(client, &spec.name).await?;
             let serves = |replica: &&v1::Replica| {
                 let knows = replica.state == "ready" && replica.revision >= revision;
-                // In a rollout the version before goes on answering.
+                // During a rollout, the previous version keeps serving.
                 let is_target = spec.rollout.is_some() || replica.version == target;
                 knows && replica.model == spec.model && is_target
             };
@@ -238,7 +238,7 @@ pub(crate) async fn find(client: &Client, name: &str) -> Result<v1::Deployment, 
     })
 }
 
-/// How many replicas a deployment is to have now.
+/// A deployment's current desired replica count.
 fn replicas_wanted(deployment: &v1::Deployment) -> u32 {
     let fixed = deployment.spec.as_ref().map_or(0, |spec| spec.replicas);
     deployment.scaled.as_ref().map_or(fixed, |scaled| scaled.replicas)

@@ -1,4 +1,4 @@
-//! `covey doctor`: what is wrong in the cluster or soon will be, and what to do about it.
+//! `covey doctor`: reports current and imminent cluster problems, with suggested fixes.
 
 use covey_proto::v1;
 use covey_proto::v1::Severity;
@@ -46,7 +46,7 @@ pub(crate) fn listing(found: &[v1::Finding]) -> Listing {
     listing
 }
 
-/// A finding for people: two lines, as errors have.
+/// Formats a finding on two lines, like an error.
 fn told(finding: &v1::Finding) -> String {
     let (severity, subject) = (word(finding.severity()), &finding.subject);
     format!(
@@ -76,7 +76,7 @@ fn conclude(found: &[v1::Finding]) -> Result<(), CliError> {
         }
         (wrong, _) => Err(CliError::refused(
             format!("findings that need attention: {wrong}"),
-            "do what stands under each, then run `covey doctor` again",
+            "follow the advice for each finding, then run `covey doctor` again",
         )),
     }
 }

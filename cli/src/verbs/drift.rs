@@ -1,4 +1,4 @@
-//! `covey drift`: shows how far served data has moved from the training data, and how good the model still is.
+//! `covey drift`: shows drift between serving and training data, and live model performance.
 
 use covey_proto::v1;
 use covey_state::monitor::{FeatureScore, Monitor, STATISTICS, Statistic};
@@ -10,7 +10,7 @@ use crate::error::CliError;
 use crate::output::{Card, Listing, Output, measure, moment};
 use covey_client::Client;
 
-/// Verbs of `covey drift`.
+/// Subcommands of `covey drift`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Drift {
     /// List drift results by window

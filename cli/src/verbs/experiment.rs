@@ -6,7 +6,7 @@ use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{Listing, moment};
 
-/// Verbs of `covey experiment`.
+/// Subcommands of `covey experiment`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Experiment {
     /// List experiments

@@ -1,6 +1,6 @@
-//! `covey feast`: coming over from Feast.
+//! `covey feast`: migration from Feast.
 //!
-//! A repository of Feast is a Python program, so the Python package reads it.
+//! A Feast repository is Python code, so the Python package reads it.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,7 +10,7 @@ use crate::error::CliError;
 /// The module of the Python package.
 const MODULE: &str = "covey.feast";
 
-/// Verbs of `covey feast`.
+/// Subcommands of `covey feast`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Feast {
     /// Convert a Feast repository to definitions for `covey apply`
@@ -40,7 +40,7 @@ impl Feast {
         if let Some(to) = to {
             import.arg("--to").arg(to);
         }
-        let next = "install the packages `covey` and `feast` there, or name another Python with --python";
+        let next = "install the packages `covey` and `feast` there, or choose another interpreter with --python";
         match import.status() {
             Ok(status) if status.success() => Ok(()),
             Ok(status) => {
@@ -55,7 +55,7 @@ impl Feast {
     }
 }
 
-/// The Python of the environment that this program was installed into with `pip`.
+/// The interpreter of the environment in which `pip` installed this binary.
 fn beside() -> Option<PathBuf> {
     let python = std::env::current_exe().ok()?.with_file_name("python3");
     python.exists().then_some(python)

@@ -24,7 +24,7 @@ use crate::output::{Listing, moment};
 use covey_client::Client;
 use covey_files::Types;
 
-/// Verbs of `covey feature`.
+/// Subcommands of `covey feature`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Feature {
     /// List feature views
@@ -116,7 +116,7 @@ pub enum Feature {
     Service(Service),
 }
 
-/// Verbs of `covey feature service`.
+/// Subcommands of `covey feature service`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Service {
     /// List feature services
@@ -175,7 +175,7 @@ impl Feature {
     }
 }
 
-/// The catalog that the cluster holds.
+/// Fetches the cluster's catalog.
 pub(crate) async fn catalog(client: &Client) -> Result<v1::Catalog, CliError> {
     Ok(client
         .features()
@@ -203,7 +203,7 @@ fn dead_letters(letters: Vec<v1::DeadLetter>) -> Result<Listing, CliError> {
     Ok(listing)
 }
 
-/// A view of the catalog.
+/// Finds a view in the catalog.
 pub(crate) fn find_view<'a>(
     catalog: &'a v1::Catalog,
     name: &str,

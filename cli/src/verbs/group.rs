@@ -1,4 +1,4 @@
-//! `covey group`: shows the placement and the log positions of the groups, and moves replicas and leaders by hand.
+//! `covey group`: shows the placement and the log positions of the groups, and moves replicas and leaders manually.
 
 use covey_proto::v1;
 use covey_proto::v1::list_groups_reply::Replica;
@@ -10,7 +10,7 @@ use crate::waiting::{Look, wait_for};
 use covey_client::Client;
 use covey_state::Length;
 
-/// Verbs of `covey group`.
+/// Subcommands of `covey group`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Group {
     /// List Raft group replicas on the connected node, or on every node with --all-nodes
@@ -113,7 +113,7 @@ pub(crate) fn group_number(text: &str) -> Result<u64, String> {
     let number = text.strip_prefix('g').unwrap_or(text);
     number
         .parse()
-        .map_err(|_| format!("`{text}` is no group such as g3"))
+        .map_err(|_| format!("`{text}` is not a group ID such as g3"))
 }
 
 async fn show(client: &Client, group: u64) -> Result<v1::GroupDetail, CliError> {
@@ -125,7 +125,7 @@ async fn wait_settled(client: &Client, group: u64, wait: Length) -> Result<(), C
     if wait.micros() == 0 {
         return Ok(());
     }
-    wait_for(&format!("group g{group} moves"), wait.duration(), async || {
+    wait_for(&format!("moving group g{group}"), wait.duration(), async || {
         let detail = show(client, group).await?;
         let leader = detail.replicas.iter().find(|replica| replica.role == "leader");
         let wanted = detail
@@ -145,7 +145,7 @@ async fn wait_settled(client: &Client, group: u64, wait: Length) -> Result<(), C
         })
     })
     .await?;
-    remark(&format!("group g{group} is where it should be"));
+    remark(&format!("group g{group} has reached its desired placement"));
     Ok(())
 }
 
@@ -154,15 +154,15 @@ async fn wait_led(client: &Client, group: u64, (to, wait): (&str, Length)) -> Re
         return Ok(());
     }
     wait_for(
-        &format!("node {to} takes over group g{group}"),
+        &format!("transferring leadership of group g{group} to node {to}"),
         wait.duration(),
         async || {
             let detail = show(client, group).await?;
             let leader = detail.replicas.iter().find(|replica| replica.role == "leader");
             Ok(match leader {
                 Some(leader) if leader.node == to => Look::Reached(()),
-                Some(leader) => Look::NotYet(format!("{} leads", leader.node)),
-                None => Look::NotYet("nobody leads".to_owned()),
+                Some(leader) => Look::NotYet(format!("{} is the leader", leader.node)),
+                None => Look::NotYet("no leader".to_owned()),
             })
         },
     )

@@ -1,4 +1,4 @@
-//! `covey job`: trainings, batch predictions and programs.
+//! `covey job`: training, batch prediction and custom jobs.
 
 mod program;
 
@@ -21,7 +21,7 @@ const LOST_LIMIT: Duration = Duration::from_secs(60);
 /// The pause before following the job again.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Verbs of `covey job`.
+/// Subcommands of `covey job`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Job {
     /// List jobs
@@ -100,16 +100,16 @@ pub(crate) fn succeeded(job: &v1::Job) -> Result<(), CliError> {
     let (nothing, again) = match &job.spec {
         Some(spec) if spec.run.is_some() => ("see `covey job logs`", "run it"),
         Some(spec) if spec.batch.is_some() => ("nothing was written", "predict"),
-        Some(_) | None => ("no version was made", "train"),
+        Some(_) | None => ("no version was created", "train"),
     };
     match job.state() {
         v1::JobState::Failed => Err(CliError::refused(
             format!("job `{}` failed: {}", job.id, job.reason),
-            format!("correct what it names and {again} again; {nothing}"),
+            format!("fix the error and {again} again; {nothing}"),
         )),
         v1::JobState::Cancelled => Err(CliError::refused(
             format!("job `{}` was cancelled", job.id),
-            format!("{again} again if need be"),
+            format!("{again} again if needed"),
         )),
         _ if job.erased_at_micros.is_some() => Err(CliError::refused(
             format!(
@@ -122,7 +122,7 @@ pub(crate) fn succeeded(job: &v1::Job) -> Result<(), CliError> {
     }
 }
 
-/// Waits for the end of a job. If the node that is asked becomes unavailable, the job continues on another node, so this retries.
+/// Waits for a job to finish. Retries if the node becomes unavailable, because the job continues on another node.
 pub(crate) async fn wait_ended(client: &Client, id: &str) -> Result<v1::Job, CliError> {
     let spinner = progress::spinner(&format!("job {id}"));
     let mut heard = Instant::now();
@@ -185,7 +185,7 @@ fn progress_text(job: &v1::Job) -> String {
     }
 }
 
-/// The current work on a job, in words.
+/// Describes a job's current stage.
 fn doing_text(progress: &v1::JobProgress) -> String {
     let v1::JobProgress {
         stage,
@@ -244,7 +244,7 @@ fn listing(jobs: &[v1::Job]) -> Listing {
     listing
 }
 
-/// What a job does: the algorithm of a training, or the deployment whose model predicts.
+/// A job's training algorithm, or its deployment for batch prediction.
 fn what(spec: &v1::JobSpec) -> String {
     match &spec.batch {
         Some(batch) => format!("predict {}", batch.deployment),
@@ -305,7 +305,7 @@ pub(crate) fn card(job: &v1::Job, output: Output) -> Card {
             .map(|(name, value)| (name.clone(), measure(*value, output)))
             .collect()
     };
-    // Of some categorical features the model distinguishes only the frequent values, so many.
+    // For some categorical features, the model keeps only this many of the most frequent values.
     let (cut, metrics) = apart(&job.metrics, VALUES_KEPT);
     let cut: Map<String, Json> = cut.into_iter().map(|(name, kept)| (name, count(kept))).collect();
     let (chosen, metrics) = apart(&metrics, CHOSEN);
@@ -354,10 +354,10 @@ fn count(metric: f64) -> Json {
     (metric as u64).into()
 }
 
-/// Numbers by name.
+/// Metric values by name.
 type Numbers = BTreeMap<String, f64>;
 
-/// Separates the numbers whose names begin with a prefix, without it, from the others.
+/// Splits off the entries whose names start with `prefix`, and strips the prefix.
 fn apart(numbers: &Numbers, prefix: &str) -> (Numbers, Numbers) {
     let (marked, others): (Numbers, Numbers) = numbers
         .clone()

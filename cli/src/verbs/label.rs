@@ -1,4 +1,4 @@
-//! `covey label`: reports the true outcomes of predictions.
+//! `covey label`: submits ground-truth labels for predictions.
 
 use std::path::PathBuf;
 
@@ -17,10 +17,10 @@ use covey_files::{Batch, Others, Place, TableFile, Types, Wanted};
 
 /// Labels per request.
 const LABELS_PER_REQUEST: usize = 1_000;
-/// Limit of refused rows that are printed with their reason; further ones are only counted.
+/// The maximum number of rejected rows printed with a reason. The rest are only counted.
 const REASONS_TOLD: u64 = 20;
 
-/// Verbs of `covey label`.
+/// Subcommands of `covey label`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Label {
     /// Submit labels from a file
@@ -73,7 +73,7 @@ impl Label {
         } else {
             DataType::String
         };
-        // Ids are text, even if they look like numbers.
+        // IDs are strings, even if they look like numbers.
         let types = Types::from([
             (id_column.clone(), DataType::String),
             (label_column.clone(), label_type),
@@ -114,7 +114,7 @@ impl Label {
 }
 
 impl Tally {
-    /// Extracts the labels of a batch. Rows without a label are counted as open; invalid rows are printed with their reason.
+    /// Extracts the labels of a batch. Rows without a label are only counted; invalid rows are printed with their reason.
     fn labels(
         &mut self,
         batch: &mut Batch,
@@ -168,11 +168,11 @@ impl Tally {
         Ok(labels)
     }
 
-    /// Prints the result. Fails if labels were refused and none was accepted.
+    /// Prints the result. Fails if labels were rejected and none was accepted.
     fn print(&self, output: Output) -> Result<(), CliError> {
         if self.open > 0 {
             remark(&format!(
-                "rows whose label is not known yet passed over: {}",
+                "rows skipped because they have no label yet: {}",
                 self.open
             ));
         }
@@ -185,15 +185,15 @@ impl Tally {
             .print(output);
         if self.refused > 0 && self.joined + self.unmatched + self.waiting + self.repeated == 0 {
             return Err(CliError::refused(
-                "no label was taken",
-                "correct the file by the reasons above",
+                "no label was accepted",
+                "fix the errors listed above",
             ));
         }
         Ok(())
     }
 }
 
-/// The names of the classes that the model of a deployment tells apart, if its labels are such names.
+/// The class names of a deployment's model, or an empty list if its labels are numeric.
 async fn classes(client: &Client, deployment: &str) -> Result<Vec<String>, CliError> {
     let request = v1::ListDeploymentsRequest {
         name: deployment.to_owned(),
@@ -205,12 +205,12 @@ async fn classes(client: &Client, deployment: &str) -> Result<Vec<String>, CliEr
     };
     let version = version_of(client, &replica.model, Which::Number(replica.version)).await?;
     let classes = version.spec.unwrap_or_default().classes;
-    // True and false are numbers everywhere, and so are classes that are called by them.
+    // Boolean and numeric class names are treated as numbers.
     let are_numbers = classes == ["false", "true"] || classes.iter().all(|name| name.parse::<f64>().is_ok());
     Ok(if are_numbers { Vec::new() } else { classes })
 }
 
-/// The number of a label; `None` if it is missing.
+/// A label's numeric value, or `None` if it is missing.
 fn number(label: &Value, classes: &[String]) -> Result<Option<f64>, String> {
     let Value::String(name) = label else {
         return Ok(label.as_number());
@@ -221,7 +221,7 @@ fn number(label: &Value, classes: &[String]) -> Result<Option<f64>, String> {
             reason = "a model has at most a thousand classes"
         )]
         Some(place) => Ok(Some(place as f64)),
-        None => Err(format!("`{name}` is none of the classes {}", classes.join(", "))),
+        None => Err(format!("`{name}` is not one of the classes {}", classes.join(", "))),
     }
 }
 
@@ -238,7 +238,7 @@ mod tests {
         assert_eq!(number(&Value::Bool(true), &[]), Ok(Some(1.0)));
         assert_eq!(
             number(&text("none"), &classes),
-            Err("`none` is none of the classes chargeback, fraud".to_owned())
+            Err("`none` is not one of the classes chargeback, fraud".to_owned())
         );
     }
 }

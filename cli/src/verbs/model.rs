@@ -22,7 +22,7 @@ use crate::error::CliError;
 use crate::output::{Card, Listing, Output, measure, moment, remark, version};
 use covey_client::Client;
 
-/// Verbs of `covey model`.
+/// Subcommands of `covey model`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Model {
     /// List models
@@ -120,7 +120,7 @@ impl Model {
             Self::Import(import) => {
                 if let Some(option) = import.external.misplaced() {
                     remark(&format!(
-                        "`{option}` goes to the program, because --command takes the rest of the line"
+                        "`{option}` is passed to the command, because --command consumes all remaining arguments"
                     ));
                 }
                 let version = import.register(&client).await?;
@@ -159,7 +159,7 @@ impl VersionChoice {
                 return newest.ok_or_else(|| {
                     CliError::refused(
                         format!("model `{model}` has no version"),
-                        "make one with `covey train`",
+                        "create one with `covey train`",
                     )
                 });
             }

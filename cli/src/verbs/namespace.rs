@@ -11,7 +11,7 @@ use crate::waiting::{Look, wait_for};
 use covey_client::Client;
 use covey_state::Length;
 
-/// What a namespace is to survive, as it is typed.
+/// The failure that a namespace must tolerate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Survive {
     /// Tolerate a zone failure: at least three voters in the primary region, and a learner in every other region
@@ -31,7 +31,7 @@ pub struct Policy {
     survive: Option<Survive>,
 }
 
-/// Verbs of `covey namespace`.
+/// Subcommands of `covey namespace`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Namespace {
     /// List namespaces
@@ -98,7 +98,7 @@ impl Namespace {
                 wait,
             } => {
                 if list(&client).await?.iter().any(|known| known.name == name) {
-                    let what = format!("namespace `{name}` exists already");
+                    let what = format!("namespace `{name}` already exists");
                     return Err(CliError::refused(what, "change it with `covey namespace set`"));
                 }
                 put(&client, &name, policy, groups).await?;
@@ -110,7 +110,7 @@ impl Namespace {
             Self::Set { name, policy } => {
                 find(&client, &name).await?;
                 card(&put(&client, &name, policy, 0).await?).print(access.output);
-                remark("replicas move by themselves; see `covey status`");
+                remark("replicas move automatically; see `covey status`");
             }
         }
         Ok(())
@@ -131,14 +131,14 @@ pub(crate) async fn list(client: &Client) -> Result<Vec<v1::Namespace>, CliError
 /// Waits until all groups of a namespace exist.
 pub(crate) async fn wait_made(client: &Client, name: &str, wait: Duration) -> Result<(), CliError> {
     wait_for(
-        &format!("making the groups of namespace {name}"),
+        &format!("creating the groups of namespace {name}"),
         wait,
         async || {
             let made = find(client, name).await?.made;
             Ok(if made {
                 Look::Reached(())
             } else {
-                Look::NotYet("not all of them yet".to_owned())
+                Look::NotYet("some are still pending".to_owned())
             })
         },
     )
@@ -151,7 +151,7 @@ async fn find(client: &Client, name: &str) -> Result<v1::Namespace, CliError> {
         let what = format!("namespace `{name}` does not exist");
         CliError::refused(
             what,
-            "see `covey namespace list`, or make it with `covey namespace create`",
+            "see `covey namespace list`, or create it with `covey namespace create`",
         )
     })
 }

@@ -23,7 +23,7 @@ pub struct Patience {
     wait: Length,
 }
 
-/// Verbs of `covey node`.
+/// Subcommands of `covey node`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Node {
     /// List nodes
@@ -188,7 +188,7 @@ pub(crate) fn node_listing(nodes: &[v1::Node]) -> Listing {
     listing
 }
 
-/// The reachability of a node, in words.
+/// Formats a node's reachability.
 fn health(node: &v1::Node) -> String {
     let unheard = node.unheard_ms / 1_000;
     match (node.state(), node.dead, unheard) {
@@ -200,7 +200,7 @@ fn health(node: &v1::Node) -> String {
     }
 }
 
-/// The offset of a node's clock from those of the other nodes, in words.
+/// Formats a node's clock offset from the other nodes.
 fn clock(node: &v1::Node) -> String {
     if !node.reachable {
         return String::new();
@@ -210,7 +210,7 @@ fn clock(node: &v1::Node) -> String {
     format!("{seconds:+.3}s{doubted}")
 }
 
-/// How full the disk of a node is, in words.
+/// Formats a node's disk usage.
 fn disk(node: &v1::Node) -> String {
     if node.disk_bytes == 0 {
         return String::new();
@@ -272,7 +272,7 @@ fn start_command(
     let found = (first..u16::MAX - 10).step_by(10).find(free);
     let port = port
         .or(found)
-        .ok_or_else(|| CliError::usage(format!("no free port on `{host}`"), "give one with --port"))?;
+        .ok_or_else(|| CliError::usage(format!("no free port on `{host}`"), "specify one with --port"))?;
     let seeds: Vec<&str> = present
         .filter(|node| node.reachable)
         .map(|node| node.api_addr.as_str())
@@ -295,7 +295,7 @@ async fn wait_for_newcomer(
             .nodes
             .into_iter()
             .find(|node| before.nodes.iter().all(|known| known.id != node.id));
-        Ok(new.map_or_else(|| Look::NotYet("nobody yet".to_owned()), Look::Reached))
+        Ok(new.map_or_else(|| Look::NotYet("no new node yet".to_owned()), Look::Reached))
     })
     .await?;
     remark(&format!("node {} has joined", newcomer.id));
@@ -309,11 +309,11 @@ async fn wait_settled(client: &Client, node: &str, wait: Length) -> Result<(), C
         Ok(match (ready.reachable, now.groups_moving) {
             (true, 0) => Look::Reached(()),
             (true, _) => moving(&now),
-            (false, _) => Look::NotYet("it does not answer yet".to_owned()),
+            (false, _) => Look::NotYet("it is not reachable yet".to_owned()),
         })
     })
     .await?;
-    remark(&format!("node {node} takes part"));
+    remark(&format!("node {node} is ready"));
     Ok(())
 }
 
@@ -344,7 +344,7 @@ pub(crate) async fn wait_not_moving(client: &Client, what: &str, wait: Length) -
         })
     })
     .await?;
-    remark("every group is where it should be");
+    remark("every group has reached its desired placement");
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use crate::waiting::{Look, wait_for};
 use covey_client::Client;
 use covey_state::Length;
 
-/// Verbs of `covey pipeline`.
+/// Subcommands of `covey pipeline`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Pipeline {
     /// List pipelines
@@ -89,7 +89,7 @@ impl Pipeline {
                     let what = format!("run {} of `{}` failed: {}", run.number, run.pipeline, run.reason);
                     return Err(CliError::refused(
                         what,
-                        "the champion stays; correct what it names and start again",
+                        "the champion is unchanged; fix the error and start again",
                     ));
                 }
             }

@@ -1,5 +1,5 @@
-//! `covey predict`: sends entity keys and prints predictions. A row that cannot be predicted gets its reason; the others are
-//! answered. With `--to`, a job predicts for a file of any size.
+//! `covey predict`: sends entity keys and prints predictions. A row that fails gets a reason and does not affect the others. With
+//! `--to`, a batch job scores a file of any size.
 
 mod answers;
 mod batch;
@@ -30,11 +30,11 @@ use covey_files::{Batch, TableFile, Wanted};
 use importance::Importance;
 use inputs::Inputs;
 
-/// Rows of a file in one request.
+/// File rows per request.
 const ROWS_PER_REQUEST: usize = 1_000;
-/// The same if they are explained: a node limits the values of a request, of which a row has one for each input and class.
+/// Rows per request with explanations. A node limits the values per request, and each row has one per input and class.
 const ROWS_EXPLAINED: usize = 100;
-/// The column with the model that has answered a row.
+/// The column with the model that scored each row.
 const ANSWERED_BY: &str = "answered_by";
 
 /// Options of `covey predict`.
@@ -134,7 +134,7 @@ impl Predict {
             (None, None) => {
                 return Err(CliError::usage(
                     "no rows are given",
-                    "give --file FILE or --dataset NAME",
+                    "pass --file FILE or --dataset NAME",
                 ));
             }
         };
@@ -173,7 +173,7 @@ impl Predict {
             let point = reply.read_point.clone().unwrap_or_default();
             let staleness = consistency::staleness(&point);
             remark(&format!(
-                "{}, answered by {}, staleness {staleness}",
+                "{}, served by {}, staleness {staleness}",
                 who(&reply),
                 reply.node
             ));
@@ -209,7 +209,7 @@ impl Predict {
             (Some(AsOf::Column(name)), None) => {
                 return Err(CliError::refused(
                     format!("the rows have no column `{name}`"),
-                    "name the column with the time of a row with --as-of, or give a moment",
+                    "pass the rows' timestamp column or a timestamp to --as-of",
                 ));
             }
             (_, times) => moments(&times.unwrap_or_default()),
@@ -242,14 +242,14 @@ impl Predict {
         let values = found.ok_or_else(|| {
             CliError::refused(
                 format!("the rows have no column `{column}`"),
-                "name the column of ids with --id-column",
+                "specify the ID column with --id-column",
             )
         })?;
         Ok(values.iter().map(id_text).collect())
     }
 }
 
-/// The models that have answered.
+/// Describes the models that served the request.
 fn who(reply: &v1::PredictReply) -> String {
     let models: Vec<String> = reply.answered_by.iter().map(version_text).collect();
     let models = match models.as_slice() {
@@ -277,11 +277,11 @@ fn answered_by(reply: &v1::PredictReply) -> Option<(String, Vec<Value>)> {
     (!models.is_empty()).then(|| (ANSWERED_BY.to_owned(), models))
 }
 
-/// The column with the name of the most probable class; `OTHER_LABEL` is its name if a class is called so.
+/// The column with the most probable class. `OTHER_LABEL` is used if a class has this name.
 const LABEL: &str = "label";
 const OTHER_LABEL: &str = "predicted_label";
 
-/// One column for each answer of a row, if the model gives several. Before the probabilities of classes stands the name of the greatest.
+/// One column per output of a multi-output model. Class probabilities are preceded by the most probable class.
 fn outputs(reply: &v1::PredictReply) -> Vec<(String, Vec<Value>)> {
     let width = reply.outputs.len();
     let outputs = reply.outputs.iter().enumerate();
@@ -314,7 +314,7 @@ fn moments(column: &[Value]) -> Vec<i64> {
     column.iter().filter_map(micros).collect()
 }
 
-/// An id as text, whatever its type in the file.
+/// An ID as a string, whatever its type in the file.
 pub(crate) fn id_text(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),

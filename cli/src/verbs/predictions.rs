@@ -13,7 +13,7 @@ use crate::error::CliError;
 use crate::output::Card;
 use crate::{cell, progress};
 
-/// Verbs of `covey predictions`.
+/// Subcommands of `covey predictions`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Predictions {
     /// Export logged predictions and their labels to a Parquet file

@@ -44,8 +44,8 @@ impl Rebalance {
         }
         listing.print(access.output);
         match (self.dry_run, reply.moves.len()) {
-            (_, 0) => remark("nothing is to move"),
-            (true, _) => remark("this was a dry run; without --dry-run it is done"),
+            (_, 0) => remark("nothing to move"),
+            (true, _) => remark("this was a dry run; omit --dry-run to perform the moves"),
             (false, _) => wait_not_moving(&client, "moving", self.wait).await?,
         }
         Ok(())

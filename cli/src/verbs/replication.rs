@@ -44,22 +44,22 @@ impl Factor {
         if self.wait.micros() == 0 {
             return Ok(());
         }
-        wait_for("groups get their voters", self.wait.duration(), async || {
+        wait_for("waiting for the new replication factor", self.wait.duration(), async || {
             let status = client
                 .cluster()
                 .get_status(v1::GetStatusRequest {})
                 .await?
                 .into_inner();
-            // No group moves before the groups are placed anew, either.
+            // Also check the voter count, because no group is moving until the new placement is computed.
             let voters: u64 = status.nodes.iter().map(|node| node.replicas).sum();
             Ok(if voters == reply.voters && status.groups_moving == 0 {
                 Look::Reached(())
             } else {
-                Look::NotYet(format!("{voters} voters, to be {}", reply.voters))
+                Look::NotYet(format!("{voters} voters, target {}", reply.voters))
             })
         })
         .await?;
-        remark("every group is where it should be");
+        remark("every group has reached its desired placement");
         Ok(())
     }
 }

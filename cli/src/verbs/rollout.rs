@@ -1,4 +1,4 @@
-//! `covey rollout`: how a new version of a deployment takes over.
+//! `covey rollout`: monitors and controls the rollout of a new model version.
 
 use covey_proto::v1;
 use covey_proto::v1::rollout_status::Evidence;
@@ -9,7 +9,7 @@ use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{Card, Listing, Output, measure, moment, say, version};
 
-/// Verbs of `covey rollout`.
+/// Subcommands of `covey rollout`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Rollout {
     /// Show the serving versions, the new version's metrics, and each rollout decision with its evidence

@@ -1,4 +1,4 @@
-//! `covey run`: what was tried, with which parameters, and how good it was.
+//! `covey run`: experiment runs with their parameters and metrics.
 
 mod files;
 
@@ -12,7 +12,7 @@ use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{Card, Listing, Output, measure, moment, remark};
 
-/// Verbs of `covey run`.
+/// Subcommands of `covey run`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Run {
     /// List runs, newest first
@@ -102,7 +102,7 @@ impl Run {
                 let reply = client.tracking().search_runs(request).await?.into_inner();
                 listing(&reply.runs, access.output).print(access.output);
                 if !reply.next_page_token.is_empty() {
-                    remark("There are more: narrow them down with --where, or raise --limit.");
+                    remark("more runs match: filter with --where, or raise --limit");
                 }
             }
             Self::Show(One { run, experiment }) => {

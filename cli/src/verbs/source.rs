@@ -1,4 +1,4 @@
-//! `covey source`: the places from which the cluster fetches rows. They are declared with `covey apply`.
+//! `covey source`: ingestion sources. They are declared with `covey apply`.
 
 use covey_client::Client;
 use covey_proto::v1;
@@ -8,7 +8,7 @@ use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{Listing, moment, remark};
 
-/// Verbs of `covey source`.
+/// Subcommands of `covey source`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Source {
     /// List sources with their ingested row counts and any blocking errors
@@ -37,7 +37,7 @@ impl Source {
     }
 }
 
-/// The sources, and how far they are.
+/// The sources and their ingestion progress.
 pub(crate) async fn list(client: &Client) -> Result<Vec<Listed>, CliError> {
     let reply = client.sources().list_sources(v1::ListSourcesRequest {}).await?;
     Ok(reply.into_inner().sources)

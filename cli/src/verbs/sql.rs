@@ -1,5 +1,5 @@
-//! `covey sql`: a look at the data. The tables that a query names are fetched with the caller's rights, and SQLite answers it here, so a
-//! query costs the cluster no more than reading these rows.
+//! `covey sql`: ad hoc queries. Referenced tables are fetched with the caller's permissions and queried locally in SQLite, so the
+//! cluster only pays for reading the rows.
 
 mod database;
 mod tables;

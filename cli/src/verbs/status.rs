@@ -12,7 +12,7 @@ use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{Card, Output, remark, say};
 
-/// How long before its end a certificate is worth a remark, in microseconds.
+/// How long before a certificate expires to warn, in microseconds.
 const ENDS_SOON: i64 = 30 * DAY;
 
 /// Options of `covey status`.
@@ -66,7 +66,7 @@ impl Status {
     }
 }
 
-/// Tells the operator what to do about each problem in the status.
+/// Prints advice for each problem in the status.
 fn advise(status: &v1::ClusterStatus) {
     for node in status
         .nodes
@@ -74,7 +74,7 @@ fn advise(status: &v1::ClusterStatus) {
         .filter(|node| !node.reachable && node.state() != v1::NodeState::Removed)
     {
         remark(&format!(
-            "node {} does not answer: start it again, or `covey node decommission {}`",
+            "node {} is unreachable: restart it, or `covey node decommission {}`",
             node.id, node.id
         ));
     }
@@ -85,7 +85,7 @@ fn advise(status: &v1::ClusterStatus) {
         .filter(|node| (1..soon).contains(&node.certificate_ends_at_micros))
     {
         remark(&format!(
-            "the certificate of node {} ends at {}: make a new one with `covey cert create-node {}`, and replace its files there",
+            "the certificate of node {} expires at {}: renew it with `covey cert create-node {} --host HOST`, and replace its files on the node",
             node.id,
             moment_text(node.certificate_ends_at_micros),
             node.certificate
@@ -93,13 +93,13 @@ fn advise(status: &v1::ClusterStatus) {
     }
     for node in status.nodes.iter().filter(|node| node.clock_doubted) {
         remark(&format!(
-            "node {} takes no writes: its clock differs from the others'; check its time synchronisation (NTP)",
+            "node {} rejects writes: its clock differs from the others'; check its time synchronisation (NTP)",
             node.id
         ));
     }
     for node in status.nodes.iter().filter(|node| node.disk_full) {
         remark(&format!(
-            "the disk of node {} is full: make room on the volume of its data directory, or add a node with `covey node add`",
+            "the disk of node {} is full: free up space on the volume of its data directory, or add a node with `covey node add`",
             node.id
         ));
     }
@@ -110,7 +110,7 @@ fn advise(status: &v1::ClusterStatus) {
     let understood = present.map(|node| ClusterVersion::of_binary(&node.binary)).min();
     if understood.is_some_and(|understood| understood.get() > status.version) {
         remark(
-            "every node runs a newer release than the cluster began with: `covey upgrade finalize` ends the upgrade",
+            "every node runs a newer release than the cluster began with: `covey upgrade finalize` completes the upgrade",
         );
     }
     let active = status
@@ -130,7 +130,7 @@ fn advise(status: &v1::ClusterStatus) {
     }
 }
 
-/// The state of a node, in words.
+/// Formats a node's state.
 pub(crate) fn state_text(state: i32) -> Json {
     let text = match v1::NodeState::try_from(state) {
         Ok(v1::NodeState::Active) => "active",

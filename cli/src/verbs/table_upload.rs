@@ -21,20 +21,20 @@ use crate::output::remark;
 /// Rows read and written in one batch.
 const ROWS_AT_ONCE: usize = 8_192;
 
-/// A table as a Parquet file. If it was made from another file, it is deleted when the value is dropped.
+/// A table as a Parquet file. A converted file is deleted on drop.
 pub(crate) struct ParquetFile {
     path: PathBuf,
     _folder: Option<TempDir>,
 }
 
-/// Uploads the wanted columns of a file. A column without a wanted type gets the narrowest one that holds all of its values.
+/// Uploads the selected columns of a file. A column without a declared type gets the narrowest one that holds all of its values.
 pub(crate) async fn upload(client: &Client, path: &Path, wanted: Wanted) -> Result<v1::Artifact, CliError> {
     let table = ParquetFile::of(path, wanted)?;
     artifact::upload(client, table.path()).await
 }
 
 impl ParquetFile {
-    /// The file itself, or the wanted columns of a file of another kind.
+    /// Uses a Parquet file directly, or converts the selected columns of any other format.
     pub(crate) fn of(path: &Path, mut wanted: Wanted) -> Result<Self, CliError> {
         let file = TableFile::open(path, wanted.clone(), ROWS_AT_ONCE)?;
         if file.is_parquet() {
@@ -50,7 +50,7 @@ impl ParquetFile {
         })
     }
 
-    /// The same file with row groups that a node can read in small pieces, if they are large.
+    /// Rewrites large row groups, so that a node can read the file in small chunks.
     pub(crate) fn in_small_groups(self) -> Result<Self, CliError> {
         let unreadable = |error: std::io::Error| CliError::file(&self.path, &error);
         let mut is_copied = false;
@@ -63,12 +63,12 @@ impl ParquetFile {
         Ok(if is_copied { copied } else { self })
     }
 
-    /// Where it is.
+    /// The file's path.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A file with the name of `path` in a temporary folder.
+    /// Writes a file named after `path` in a temporary directory.
     fn written(path: &Path, write: impl FnOnce(&Path) -> Result<(), CliError>) -> Result<Self, CliError> {
         let folder = tempfile::tempdir().map_err(|error| CliError::file(path, &error))?;
         let name = path.file_name().unwrap_or_default();
@@ -111,14 +111,14 @@ fn wider(one: Option<DataType>, other: DataType) -> Option<DataType> {
     })
 }
 
-/// Refuses the whole file if it has a bad value: leaving out some examples would build a different training set.
+/// Rejects the whole file if it has a bad value: leaving out some examples would build a different training set.
 fn refuse_bad(batch: &Batch) -> Result<(), CliError> {
     let of_cell = (0..batch.rows()).find_map(|row| Some((batch.places[row], batch.trouble(row)?)));
     let of_row = batch.bad_rows.first().map(|row| (row.place, row.reason.clone()));
     match of_cell.or(of_row) {
         Some((place, reason)) => Err(CliError::refused(
             format!("{place}{reason}"),
-            "correct the value, or leave the row out, and repeat the command",
+            "correct the value or remove the row, then retry",
         )),
         None => Ok(()),
     }

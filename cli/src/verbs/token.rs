@@ -1,4 +1,4 @@
-//! `covey token`: makes, lists and revokes API tokens.
+//! `covey token`: creates, lists and revokes API tokens.
 
 use covey_proto::v1;
 use covey_state::access::Secret;
@@ -8,7 +8,7 @@ use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{Card, Listing, moment, remark};
 
-/// Verbs of `covey token`.
+/// Subcommands of `covey token`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Token {
     /// Create an API token. The secret is shown only once
@@ -63,7 +63,7 @@ impl Token {
                 };
                 let token = client.access().create_token(request).await?.into_inner();
                 card(&token).with("token", secret.reveal()).print(access.output);
-                remark("keep it now: it is not shown again");
+                remark("save the token now: it is not shown again");
             }
             Self::List => {
                 let reply = client.access().list_tokens(v1::ListTokensRequest {}).await?;

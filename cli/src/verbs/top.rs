@@ -1,4 +1,4 @@
-//! `covey top`: what the cluster does now, each second.
+//! `covey top`: live cluster activity, refreshed every second.
 
 mod figures;
 mod screen;
@@ -18,7 +18,7 @@ use crate::access::Access;
 use crate::error::CliError;
 use crate::output::Output;
 
-/// How often the nodes are asked.
+/// How often the nodes are polled.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// Options of `covey top`.
@@ -26,7 +26,7 @@ const EVERY: Duration = Duration::from_secs(1);
 #[command(after_help = "Examples:\n  covey top\n  covey top --output json")]
 pub struct Top {}
 
-/// What the nodes have said at one moment.
+/// A snapshot of the nodes' status and counters.
 #[derive(Debug, Clone)]
 struct Sample {
     at: Instant,
@@ -62,7 +62,7 @@ impl Top {
         let mut last = Sample::take(&client).await?;
         let mut ticks = interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first one is over at once.
+        // The first tick completes immediately.
         ticks.tick().await;
         if access.output == Output::Json || !stdout().is_terminal() {
             ticks.tick().await;
@@ -82,7 +82,7 @@ impl Top {
                         screen.show(&Figures::between(&last, &now).text());
                         last = now;
                     }
-                    Err(status) => screen.show(&format!("no answer: {}", status.message())),
+                    Err(status) => screen.show(&format!("no response: {}", status.message())),
                 },
             }
         }

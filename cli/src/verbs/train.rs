@@ -73,7 +73,7 @@ struct SearchOptions {
 }
 
 impl SearchOptions {
-    /// The search, if one is asked for.
+    /// The search, if requested.
     fn wire(self) -> Option<v1::Search> {
         let method = self.search?;
         Some(v1::Search {
@@ -103,7 +103,7 @@ fn help() -> String {
             text += &format!(" {}={}", word.name, word.default);
         }
         for (name, value) in known.parameters {
-            // `Debug` is the short notation for small numbers, `Display` the short one for whole numbers.
+            // `Debug` is the short notation for small numbers, `Display` the short one for integers.
             let value = if value.fract() == 0.0 {
                 value.to_string()
             } else {

@@ -7,7 +7,7 @@ use crate::access::Access;
 use crate::error::CliError;
 use crate::output::{Card, Listing, Output, remark, say, warn};
 
-/// What can be asked of an upgrade.
+/// Subcommands of `covey upgrade`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Upgrade {
     /// Show the cluster version, the release of each node, and the definitions whose values `finalize` will change
@@ -109,7 +109,7 @@ fn print(output: Output, upgrade: &v1::Upgrade) {
             behind.node, behind.binary
         )),
         None => {
-            remark("every node runs the new release: `covey upgrade finalize` ends the upgrade, for good")
+            remark("every node runs the new release: `covey upgrade finalize` completes the upgrade permanently")
         }
     }
 }

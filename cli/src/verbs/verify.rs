@@ -71,7 +71,7 @@ impl Verify {
     }
 }
 
-/// All groups of the cluster, including those whose nodes do not answer.
+/// All groups of the cluster, including those whose nodes are unreachable.
 async fn all_groups(client: &Client) -> Result<Vec<u64>, CliError> {
     let request = v1::GetStatusRequest {};
     let status = client.cluster().get_status(request).await?.into_inner();
@@ -106,12 +106,12 @@ async fn compare(client: &Client, group: u64, repair: bool) -> Result<v1::GroupV
     }
     spinner.finish_and_clear();
     Err(CliError::unavailable(
-        format!("{doing}: it broke off"),
-        "repeat the command",
+        format!("{doing}: the stream ended early"),
+        "retry the command",
     ))
 }
 
-/// Waits until no replica of the group is reported as damaged and all members have caught up.
+/// Waits until no replica of the group is reported as corrupt and all members have caught up.
 async fn wait_rebuilt(client: &Client, group: u64, wait: Length) -> Result<(), CliError> {
     let what = format!("rebuilding a replica of group g{group}");
     wait_for(&what, wait.duration(), async || {
@@ -119,7 +119,7 @@ async fn wait_rebuilt(client: &Client, group: u64, wait: Length) -> Result<(), C
         let detail = client.cluster().get_group(request).await?.into_inner();
         if let Some(damaged) = detail.replicas.iter().find(|replica| !replica.damaged.is_empty()) {
             return Ok(Look::NotYet(format!(
-                "{} still has the damaged one",
+                "{} still has the corrupt replica",
                 damaged.node
             )));
         }
@@ -232,8 +232,8 @@ fn conclude(verdicts: &[v1::GroupVerdict]) -> Result<(), CliError> {
     if !wrong.is_empty() {
         return Err(CliError::refused(
             wrong,
-            "a damaged replica is rebuilt by itself, so repeat the command in a while; have one that differs rebuilt \
-             with --repair; one that is disputed needs you to say which is right, by `covey group move`",
+            "a corrupt replica is rebuilt automatically, so retry later; rebuild one that differs \
+             with --repair; if replicas are disputed, choose the correct one with `covey group move`",
         ));
     }
     let problems = verdicts.iter().flat_map(|verdict| &verdict.artifact_problems);
@@ -248,7 +248,7 @@ fn conclude(verdicts: &[v1::GroupVerdict]) -> Result<(), CliError> {
     if !missed.is_empty() {
         return Err(CliError::unavailable(
             missed,
-            "bring the nodes back and repeat the command",
+            "bring the nodes back and retry",
         ));
     }
     remark(&format!("the replicas of {} groups are the same", verdicts.len()));

@@ -9,7 +9,7 @@ use crate::output::{Card, Output, say};
 pub struct Version {}
 
 impl Version {
-    #[allow(clippy::unnecessary_wraps)] // Every verb answers alike.
+    #[allow(clippy::unnecessary_wraps)] // All subcommands return the same type.
     pub(crate) fn run(self, output: Output) -> Result<(), CliError> {
         let version = env!("CARGO_PKG_VERSION");
         match output {

@@ -1,6 +1,6 @@
-//! A cluster of a single node with one data group, whose clock is ahead by whole days.
+//! A single-node cluster with one data group, whose clock is ahead by whole days.
 //!
-//! Invariant: dropping the value ends the process.
+//! Invariant: the process is killed on drop.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 use crate::bench::failover::load::declare;
 use crate::demo::{Fleet, settled};
 
-/// The path at which Debian installs the library that moves a process's clock, below `/usr/lib/<architecture>`.
+/// Debian's path for libfaketime, relative to `/usr/lib/<architecture>`.
 const FAKETIME: &str = "faketime/libfaketimeMT.so.1";
 /// Time limit for the process to stop after SIGTERM.
 const STOP_WITHIN: Duration = Duration::from_secs(60);
@@ -22,13 +22,13 @@ const STOP_WITHIN: Duration = Duration::from_secs(60);
 /// Whether the node's clock can be moved while the process runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Clock {
-    /// It can: the process reads the offset again at each clock access, which costs a little time.
+    /// The process rereads the offset on every clock access, which adds a little overhead.
     Moves,
-    /// It cannot: the offset is fixed when the process starts.
+    /// The offset is fixed at startup.
     Stays,
 }
 
-/// A node with a data folder and a movable clock; its process runs between `start` and `stop`.
+/// A node with a data directory and an adjustable clock; its process runs between `start` and `stop`.
 pub(super) struct AgingNode {
     binary: PathBuf,
     directory: PathBuf,
@@ -39,14 +39,14 @@ pub(super) struct AgingNode {
 }
 
 impl AgingNode {
-    /// Initialises a cluster of one node in a new folder, without starting it.
+    /// Initializes a single-node cluster in a new directory without starting it.
     pub(super) async fn make(binary: &Path, directory: &Path) -> Result<Self> {
         let library = faketime();
         let node = Self {
             binary: binary.to_owned(),
             directory: directory.to_owned(),
             library: library
-                .context("libfaketime is not installed; `apt-get install libfaketime` brings it")?,
+                .context("libfaketime is not installed; run `apt-get install libfaketime`")?,
             api: free_address()?,
             peer: free_address()?,
             child: None,
@@ -68,7 +68,7 @@ impl AgingNode {
         format!("http://{}", self.api)
     }
 
-    /// Starts the node on the given day of its life, and waits until the view that the writers use is declared.
+    /// Starts the node at the given age in days and declares the view that the writers use.
     pub(super) async fn start(&mut self, day: u32, clock: Clock) -> Result<()> {
         self.set_day(day)?;
         let log = File::options()
@@ -90,25 +90,25 @@ impl AgingNode {
         command.stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
         self.child = Some(command.spawn().context("cannot start the node")?);
         let fleet = self.fleet()?;
-        settled(&fleet, 1).await.context("the node does not serve")?;
+        settled(&fleet, 1).await.context("the node is not serving")?;
         declare(&fleet).await
     }
 
-    /// Moves the node's clock to the given day of its life.
+    /// Sets the node's clock offset in days.
     pub(super) fn set_day(&self, day: u32) -> Result<()> {
-        // Replaces the file in one step, so that the process never reads an incomplete one.
+        // Replace the file atomically, so that the process never reads a partial write.
         let new = self.directory.with_extension("new");
         std::fs::write(&new, format!("+{}", u64::from(day) * 86_400))?;
         std::fs::rename(&new, self.clock_file()).context("cannot move the clock")
     }
 
-    /// Sends SIGTERM and waits for the process to end.
+    /// Sends SIGTERM and waits for the process to exit.
     pub(super) async fn stop(&mut self) -> Result<()> {
-        let mut child = self.child.take().context("the node does not run")?;
-        let id = child.id().context("the node has ended by itself")?;
+        let mut child = self.child.take().context("the node is not running")?;
+        let id = child.id().context("the node exited unexpectedly")?;
         let mut kill = Command::new("kill");
         let told = kill.args(["-TERM", &id.to_string()]).status().await?;
-        ensure!(told.success(), "the node cannot be told to stop");
+        ensure!(told.success(), "cannot send SIGTERM to the node");
         if tokio::time::timeout(STOP_WITHIN, child.wait()).await.is_err() {
             child.kill().await?;
             bail!("the node did not stop within {STOP_WITHIN:?}");
@@ -138,7 +138,7 @@ impl AgingNode {
     }
 }
 
-/// The path of the library that moves a process's clock, if it is installed.
+/// The path of libfaketime, if installed.
 fn faketime() -> Option<PathBuf> {
     let machines = std::fs::read_dir("/usr/lib").ok()?.filter_map(Result::ok);
     machines

@@ -1,4 +1,4 @@
-//! Clients that write single rows to one node: each sends a request, waits for the answer, and sends the next.
+//! Closed-loop clients that write single rows to one node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,10 +15,10 @@ use crate::bench::process::connect;
 /// Clients, and the connections that they share.
 const CLIENTS: usize = 64;
 const CONNECTIONS: usize = 8;
-/// Entities that are written in turn.
+/// Entities, written round-robin.
 const ENTITIES: usize = 5_000;
 
-/// When the clients stop, and from when on their latencies count.
+/// The clients' stop condition and measurement window.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limit {
     requests: usize,
@@ -26,11 +26,11 @@ pub(super) struct Limit {
     until: Instant,
 }
 
-/// What the clients have measured.
+/// Client-side measurements.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     requests: usize,
-    /// Sorted latencies in milliseconds, of requests sent and answered within the measured time.
+    /// Sorted latencies in milliseconds, of requests sent and completed within the measured time.
     latencies: Vec<f64>,
 }
 
@@ -45,7 +45,7 @@ impl Limit {
         }
     }
 
-    /// Ends after the warm-up and the measured time, however many requests are answered.
+    /// Ends after the warm-up and the measurement window, regardless of the request count.
     pub(super) fn span(warm_up: Duration, measured: Duration) -> Self {
         let from = Instant::now() + warm_up;
         Self {
@@ -57,14 +57,14 @@ impl Limit {
 }
 
 impl Seen {
-    /// The number of answered requests, including those of the warm-up.
+    /// The number of completed requests, including those of the warm-up.
     pub(super) fn requests(&self) -> usize {
         self.requests
     }
 
-    /// Answers per second of the measured time, which is `watched` long.
+    /// Responses per second over a measurement window of length `watched`.
     pub(super) fn per_second(&self, watched: Duration) -> f64 {
-        #[allow(clippy::cast_precision_loss)] // Far fewer than a float counts.
+        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
         let answers = self.latencies.len() as f64;
         answers / watched.as_secs_f64()
     }
@@ -75,7 +75,7 @@ impl Seen {
     }
 }
 
-/// Lets the clients write until the limit is reached.
+/// Runs the clients until the limit is reached.
 pub(super) async fn run(endpoint: &str, limit: Limit) -> Result<Seen> {
     let mut connections = Vec::with_capacity(CONNECTIONS);
     for _ in 0..CONNECTIONS {
@@ -109,7 +109,7 @@ async fn write(client: Client, turn: Arc<AtomicUsize>, limit: Limit) -> Result<S
         }
         let request = rows(&[format!("item-{}", number % ENTITIES)], "a day in the life");
         let reply = features.push(request).await.context("a push failed")?;
-        ensure!(reply.get_ref().accepted == 1, "a row was refused");
+        ensure!(reply.get_ref().accepted == 1, "a row was rejected");
         seen.requests += 1;
         let answered = Instant::now();
         if sent >= limit.from && answered < limit.until {

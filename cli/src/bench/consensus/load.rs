@@ -1,4 +1,4 @@
-//! Closed-loop clients: each sends a request, waits for the answer, and sends the next, until the time is up.
+//! Closed-loop clients: each sends a request, waits for the response, and sends the next, until the time is up.
 
 use std::time::{Duration, Instant};
 
@@ -14,16 +14,16 @@ use crate::bench::percentile;
 
 /// Keys that are written and read.
 const KEYS: u64 = 10_000;
-/// Bytes of a value.
+/// Value size in bytes.
 const VALUE_BYTES: usize = 256;
 /// Clients that share a connection.
 const CLIENTS_PER_CONNECTION: usize = 8;
-/// Time limit for the first answer of a cluster.
+/// Timeout for the cluster's first response.
 const COMES_UP_WITHIN: Duration = Duration::from_secs(60);
 /// The pause between two attempts to reach a starting cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What the clients do.
+/// The operation under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
     /// Sets a random key to a new value.
@@ -44,7 +44,7 @@ pub(super) struct Span {
 /// The result of a run.
 #[derive(Debug, Clone)]
 pub(super) struct Rate {
-    /// Answers per second.
+    /// Responses per second.
     pub(super) per_second: f64,
     /// Sorted latencies in milliseconds.
     latencies: Vec<f64>,
@@ -122,9 +122,9 @@ impl Clients {
         for finished in try_join_all(clients.collect::<Vec<_>>()).await? {
             latencies.extend(finished?);
         }
-        ensure!(!latencies.is_empty(), "no answer while the clock ran");
+        ensure!(!latencies.is_empty(), "no responses in the measurement window");
         latencies.sort_by(f64::total_cmp);
-        #[allow(clippy::cast_precision_loss)] // Far fewer answers than a float counts.
+        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
         let per_second = latencies.len() as f64 / span.measured.as_secs_f64();
         Ok(Rate {
             per_second,

@@ -1,6 +1,6 @@
-//! The clusters that are measured: three processes each, on loopback, with their data in a separate folder.
+//! The clusters under test: three processes each, on loopback, with a separate data directory.
 //!
-//! Invariant: dropping a cluster ends its processes.
+//! Invariant: dropping a cluster kills its processes.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -56,7 +56,7 @@ impl Servers {
         Self::start_with(system, root, &[])
     }
 
-    /// The same with additional command-line arguments.
+    /// Like `start`, with extra command-line arguments.
     pub(super) fn start_with(system: System, root: &Path, more: &[String]) -> Result<Self> {
         let clients = addresses()?;
         let peers = addresses()?;
@@ -82,7 +82,7 @@ impl Servers {
             command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
             let child = command.kill_on_drop(true).spawn().with_context(|| {
                 format!(
-                    "cannot start {}; `apt-get install etcd-server` brings etcd",
+                    "cannot start {}; install etcd with `apt-get install etcd-server`",
                     system.name()
                 )
             })?;
@@ -95,23 +95,23 @@ impl Servers {
     pub(super) fn cpu_seconds(&self) -> Result<f64> {
         let mut seconds = 0.0;
         for child in &self.children {
-            let id = child.id().context("a server has ended by itself")?;
+            let id = child.id().context("a server exited unexpectedly")?;
             seconds += use_of(id)?.cpu_seconds;
         }
         Ok(seconds)
     }
 
-    /// The largest peak of resident memory among the processes, in MiB.
+    /// The highest peak RSS of any process, in MiB.
     pub(super) fn peak_mib(&self) -> Result<f64> {
         let mut most = 0.0;
         for child in &self.children {
-            let id = child.id().context("a server has ended by itself")?;
+            let id = child.id().context("a server exited unexpectedly")?;
             most = f64::max(most, use_of(id)?.peak_mib);
         }
         Ok(most)
     }
 
-    /// Sends SIGTERM to all processes and waits for them to end.
+    /// Sends SIGTERM to all processes and waits for them to exit.
     pub(super) async fn stop(&mut self) -> Result<()> {
         for child in &self.children {
             if let Some(id) = child.id() {
@@ -130,7 +130,7 @@ impl Servers {
         Ok(())
     }
 
-    /// The sum over all nodes of a metric; only Covey's nodes have metrics here.
+    /// Sums a metric over all nodes. Only supported for Covey nodes.
     pub(super) async fn counter(&self, name: &str) -> Result<f64> {
         let mut sum = 0.0;
         for address in &self.clients {

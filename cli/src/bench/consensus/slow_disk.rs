@@ -16,14 +16,14 @@ use crate::bench::outcomes::Outcomes;
 
 /// The duration of each sync. A vote needs the syncs of two nodes, so a much larger value would leave no time for elections.
 const SYNC: Duration = Duration::from_millis(100);
-/// The clients, and the size of the value that each writes again and again: together eight times what a node queues.
+/// The client count and value size. Together they amount to eight times a node's queue capacity.
 const CLIENTS: usize = 4_096;
 const VALUE_BYTES: usize = 256 << 10;
 /// The connections that the clients share.
 const CONNECTIONS: usize = 96;
 /// The duration of the load.
 const SPAN: Duration = Duration::from_secs(30);
-/// The pauses after a refusal: they begin with the minimum and double up to the maximum, like the backoff of gRPC clients.
+/// Bounds of the backoff after a rejection. It doubles each time, as in gRPC clients.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The timeout of one write.
@@ -70,7 +70,7 @@ async fn write(servers: &Servers) -> Result<Outcomes> {
             while Instant::now() < until {
                 let answer = tokio::time::timeout(PATIENCE, client.put(request.clone())).await;
                 if outcomes.add(answer) {
-                    // sleep: a refusal as busy asks the client to back off.
+                    // sleep: back off while the node is busy.
                     tokio::time::sleep(pause).await;
                     pause = PAUSE_MAX.min(pause * 2);
                 } else {

@@ -1,4 +1,4 @@
-//! The traffic between distant nodes: large log entries, a file, and replicas for a new node; with small writes next to each.
+//! Bulk traffic between distant nodes (large log entries, a file, replicas for a new node), each with concurrent small writes.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use crate::demo::{DemoCluster, Fleet};
 
 /// Clients that push large rows concurrently.
 const WRITERS: usize = 16;
-/// Pushes of each client.
+/// Pushes per client.
 const PUSHES: usize = 8;
 /// Rows of one push and the size of each value; a push makes two log entries of nearly 1 MiB each.
 const ROWS: usize = 32;
@@ -49,7 +49,7 @@ pub(super) async fn beside<T>(
     groups: u64,
     work: impl Future<Output = Result<T>>,
 ) -> Result<(T, Meanwhile)> {
-    let key = entity_of_group(QUIET_GROUP, groups).context("no key falls into the quiet group")?;
+    let key = entity_of_group(QUIET_GROUP, groups).context("no key maps to the quiet group")?;
     let mut work = std::pin::pin!(work);
     let mut waits = Vec::new();
     loop {
@@ -91,7 +91,7 @@ pub(super) async fn entries(fleet: &Fleet, groups: u64) -> Result<f64> {
     });
     try_join_all(writers).await?;
     let bytes = WRITERS * PUSHES * ROWS * VALUE_BYTES;
-    #[allow(clippy::cast_precision_loss)] // Some hundred megabytes.
+    #[allow(clippy::cast_precision_loss)] // A few hundred megabytes.
     Ok(bytes as f64 / MIB / begun.elapsed().as_secs_f64())
 }
 
@@ -101,7 +101,7 @@ async fn push(fleet: &Fleet, keys: &[String], value: &str) -> Result<()> {
         let request = request.clone();
         async move { connection.features().push(request).await }
     });
-    pushed.await.context("a push").map(drop)
+    pushed.await.context("push failed").map(drop)
 }
 
 /// Uploads a file through the node at `endpoint` and returns MiB per second.
@@ -120,18 +120,18 @@ pub(super) async fn artifact(endpoint: &str) -> Result<f64> {
     let mut request = tonic::Request::new(futures::stream::iter((0..FILE_MIB).map(part)));
     // Nodes of the first release abort an upload after 30 s unless the request has a longer timeout.
     request.set_timeout(Duration::from_secs(600));
-    registry.upload_artifact(request).await.context("an upload")?;
-    #[allow(clippy::cast_precision_loss)] // A hundred.
+    registry.upload_artifact(request).await.context("upload failed")?;
+    #[allow(clippy::cast_precision_loss)] // A small constant.
     Ok(FILE_MIB as f64 / begun.elapsed().as_secs_f64())
 }
 
-/// Takes snapshots of all groups on every node, so that the beginnings of their logs are truncated.
+/// Takes snapshots of all groups on every node, so that their logs are truncated.
 pub(super) async fn take_snapshots(cluster: &DemoCluster, groups: u64) -> Result<()> {
     for endpoint in cluster.endpoints() {
         let mut admin = connect(&endpoint).await?.admin();
         for group in 1..=groups {
             let taken = admin.take_snapshot(v1::TakeSnapshotRequest { group }).await;
-            taken.with_context(|| format!("a snapshot of group {group}"))?;
+            taken.with_context(|| format!("cannot snapshot group {group}"))?;
         }
     }
     Ok(())
@@ -151,7 +151,7 @@ pub(super) async fn snapshots(address: &str, done: impl Future<Output = Result<(
             // sleep: the node counts the bytes but sends no event.
             () = tokio::time::sleep(LOOK_EVERY) => {}
         }
-        // The node may not listen yet.
+        // The node may not be listening yet.
         let bytes = received(address).await.unwrap_or(0.0);
         if bytes > last.1 {
             first.get_or_insert(last.0);
@@ -170,8 +170,8 @@ async fn received(address: &str) -> Result<f64> {
     let mut text = String::new();
     stream.read_to_string(&mut text).await?;
     let line = text.lines().find_map(|line| line.strip_prefix(RECEIVED));
-    line.context("the counter is not there")?
+    line.context("the counter is missing")?
         .trim()
         .parse()
-        .context("the counter is no number")
+        .context("the counter is not a number")
 }

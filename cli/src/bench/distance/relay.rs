@@ -11,9 +11,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-/// Bytes that are read at once.
+/// Read buffer size.
 const PIECE_BYTES: usize = 64 << 10;
-/// Limit of delayed pieces per direction of a connection; far more than any flow-control window allows.
+/// Maximum delayed chunks per direction of a connection; far more than any flow-control window allows.
 const PIECES_MAX: usize = 1_024;
 
 /// Relays connections until it is dropped.
@@ -84,7 +84,7 @@ async fn take(mut from: OwnedReadHalf, pieces: mpsc::Sender<(Instant, Vec<u8>)>,
 
 async fn give(mut arriving: mpsc::Receiver<(Instant, Vec<u8>)>, mut to: OwnedWriteHalf) {
     while let Some((arrives, piece)) = arriving.recv().await {
-        // Waits until the piece is due: the inner future never completes.
+        // Wait until the chunk is due: the inner future never completes.
         let _ = timeout_at(arrives, pending::<()>()).await;
         if to.write_all(&piece).await.is_err() {
             return;

@@ -20,10 +20,10 @@ use covey_client::{Client, TableBuilder};
 pub(in crate::bench) const VIEW: &str = "items";
 /// Clients that write concurrently.
 const WRITERS: usize = 8;
-/// Limit of keys that are tried to find one that belongs to a given group.
+/// Maximum number of keys to try when searching for one in a given group.
 const KEYS_TRIED: u32 = 100_000;
 
-/// Declares the entity, the view, and a service of the view's name.
+/// Declares the entity, the view, and a service named after the view.
 pub(in crate::bench) async fn declare(fleet: &Fleet) -> Result<()> {
     let request = v1::ApplyCatalogRequest {
         entities: vec![v1::Entity {
@@ -109,11 +109,11 @@ pub(in crate::bench) async fn push_one(fleet: &Fleet, key: &str, value: &str) ->
         async move { connection.features().push(request).await }
     });
     let reply = reply.await?.into_inner();
-    ensure!(reply.accepted == 1, "the row was refused: {:?}", reply.refused);
+    ensure!(reply.accepted == 1, "the row was rejected: {:?}", reply.refused);
     Ok(())
 }
 
-/// What the clients have measured.
+/// Client-side measurements.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     /// Latencies in milliseconds, one for each acknowledged write.
@@ -179,7 +179,7 @@ async fn write(
         let sent = Instant::now();
         match features.push(request).await {
             Ok(reply) => {
-                ensure!(reply.into_inner().accepted == 1, "a row was refused");
+                ensure!(reply.into_inner().accepted == 1, "a row was rejected");
                 seen.latencies_ms.push(sent.elapsed().as_secs_f64() * 1e3);
                 seen.acknowledged.push(started.elapsed());
             }

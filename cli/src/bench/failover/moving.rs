@@ -10,7 +10,7 @@ use super::{NODES, groups_of};
 use crate::bench::process::{forget_peak, use_of};
 use crate::demo::{DemoCluster, settled};
 
-/// How long the writers run before the change; the throughput of this time is the baseline.
+/// How long the writers run before the change, to measure baseline throughput.
 const BEFORE: Duration = Duration::from_secs(5);
 /// The interval over which throughput is averaged.
 const BUCKET: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ const BUCKET: Duration = Duration::from_secs(1);
 const MOVED_BYTES: usize = 1 << 30;
 /// The size of one value. A node stores each row twice: as the current row and in the history.
 const VALUE_BYTES: usize = 60 << 10;
-/// Rows of one request.
+/// Rows per request.
 const ROWS_PER_PUSH: usize = 16;
 
 /// Adds a fourth node and removes the first one while clients write.
@@ -30,7 +30,7 @@ pub(super) async fn replace(cluster: &mut DemoCluster, root: &Path) -> Result<Ve
     cluster.join(root).await?;
     settled(&cluster.fleet, NODES + 1).await?;
     let joined = joining.elapsed();
-    // The clients are connected to the nodes that stay and to the first one, which answers until it is stopped.
+    // The clients are connected to the remaining nodes and to the first one, which serves until it is stopped.
     let leaving = Instant::now();
     cluster.give_up_first().await?;
     let left = leaving.elapsed();
@@ -64,7 +64,7 @@ fn dip(acknowledged: &[Duration]) -> (f64, f64) {
     counts.pop();
     let calm = (BEFORE.as_secs_f64() / BUCKET.as_secs_f64()) as usize;
     let (before, after) = counts.split_at(calm.min(counts.len()));
-    // The first bucket is left out, because the clients were still connecting.
+    // Skip the first bucket, when the clients were still connecting.
     let usual = before.iter().skip(1).sum::<u32>() as f64 / before.len().saturating_sub(1).max(1) as f64;
     (usual, after.iter().min().copied().unwrap_or(0).into())
 }

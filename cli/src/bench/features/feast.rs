@@ -25,7 +25,7 @@ fn csv() -> String {
     text
 }
 
-/// The request for the numbers of these entities.
+/// The request body for these entities' features.
 fn question(entities: &[u64]) -> String {
     format!(r#"{{"feature_service":"numbers","entities":{{"id":{entities:?}}}}}"#)
 }
@@ -33,7 +33,7 @@ fn question(entities: &[u64]) -> String {
 /// A connection.
 pub(super) struct FeastClient(Http);
 
-/// The answer, as far as it is read.
+/// The response fields that the benchmark reads.
 #[derive(Deserialize)]
 struct Online {
     metadata: Metadata,
@@ -56,7 +56,7 @@ impl FeastClient {
         Ok(Self(Http::connect(server.address()).await?))
     }
 
-    /// The numbers of some entities, one entity after the other.
+    /// Reads the entities' features in row-major order.
     pub(super) async fn ask(&mut self, entities: &[u64]) -> Result<Vec<f64>> {
         let online = self.0.post(ONLINE_FEATURES, &question(entities)).await?;
         let online: Online = serde_json::from_slice(&online)?;

@@ -1,7 +1,7 @@
-//! What a value of a window costs when there are ten times the rows of an entity, the entities, the windows of a view, or the views.
+//! The cost per window value with ten times the rows per entity, entities, windows per view, or views.
 //!
-//! Each shape has views of its own in the same cluster, and a request asks for all their windows of a hundred entities. It is measured with the sums of
-//! the windows in memory, and again without them (ADR 0045).
+//! Each shape has its own views in one cluster, and a request reads all of their windows for 100 entities. It is measured with
+//! and without the window sums cached in memory (ADR 0045).
 
 use std::path::Path;
 
@@ -18,23 +18,23 @@ use super::{MANY, TURNS};
 use crate::bench::process;
 use crate::demo::command;
 
-/// The moment of reads, in microseconds: 10:07 on the first of February 2024, when no tile begins.
+/// The read timestamp in microseconds: 2024-02-01 10:07, which is not a tile boundary.
 const READ_AT: i64 = 1_706_782_020_000_000;
 /// The longest window.
 const LONGEST: i64 = 7 * DAY;
-/// The rows of an entity are spread evenly over so much time before the reads; an hour later the longest window still has all of them.
+/// An entity's rows are spread evenly over this period before the reads. An hour later, the longest window still covers them.
 const SPREAD: i64 = LONGEST - HOUR;
-/// Rows of a push.
+/// Rows per push.
 const PUSHED_AT_ONCE: usize = 10_000;
 
-/// How much of everything there is.
+/// The dimensions of a data set.
 #[derive(Debug, Clone, Copy)]
 struct Shape {
     name: &'static str,
-    /// Of an entity in a view.
+    /// Per entity and view.
     rows: u32,
     entities: u32,
-    /// Of a view.
+    /// Per view.
     windows: u32,
     views: u32,
 }
@@ -56,17 +56,17 @@ const SHAPES: [Shape; 5] = [
     Shape { name: "views", views: 10 * SMALL.views, ..SMALL },
 ];
 
-/// Whether a read finds the sums that the one before has left.
+/// Whether a read can reuse the sums cached by the previous one.
 #[derive(Debug, Clone, Copy)]
 enum Sums {
-    /// All reads are of the same moment.
+    /// All reads use the same timestamp.
     Hot,
-    /// Each read of an entity is an hour away from the one before, so it merges all tiles.
+    /// Consecutive reads of an entity are an hour apart, so each merges all tiles.
     Cold,
 }
 
-/// Fills and measures each shape: the median time of a value in microseconds, that divided by the small shape's, and by how many MiB the
-/// memory of a node rises at most while it answers.
+/// Fills and measures each shape. Returns the median microseconds per value, its ratio to the small shape, and the largest memory
+/// increase of any node while serving, in MiB.
 pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f64)>> {
     let definitions = root.join("growth.yaml");
     let entity = "kind: Entity\nname: grown\njoin_keys: [{name: id, type: int64}]\n".to_owned();
@@ -124,7 +124,7 @@ impl Shape {
         (0..self.views).map(move |view| format!("growth_{}_{view}", self.name))
     }
 
-    /// Its views and its service. The first window is the longest, and counts all rows.
+    /// The view and service definitions. The first window is the longest, and counts all rows.
     fn definitions(self) -> String {
         let hours = (0..self.windows)
             .map(|window| LONGEST / HOUR * i64::from(self.windows - window) / i64::from(self.windows));
@@ -170,7 +170,7 @@ impl Shape {
     }
 }
 
-/// A list in YAML.
+/// Formats a YAML list.
 fn listed(items: impl Iterator<Item = String>) -> String {
     format!("[{}]", items.collect::<Vec<_>>().join(", "))
 }
@@ -179,11 +179,11 @@ fn listed(items: impl Iterator<Item = String>) -> String {
 pub(super) struct WindowReader(FeaturesClient<Transport>, Shape, Sums);
 
 impl WindowReader {
-    /// Asks for so many entities, and checks that their longest window counts all their rows.
+    /// Reads `count` entities and checks that the longest window counts all of their rows.
     pub(super) async fn ask(&mut self, request: u64, count: usize) -> Result<()> {
         let Self(client, shape, sums) = self;
         let first = request * count as u64;
-        // A round asks for every entity once.
+        // Each round reads every entity once.
         let round = i64::try_from(first / u64::from(shape.entities))?;
         let at = match sums {
             Sums::Hot => READ_AT,
@@ -204,11 +204,11 @@ impl WindowReader {
             .into_iter()
             .next()
             .and_then(|feature| feature.list?.kind);
-        let counts = longest.context("there is no window")?;
+        let counts = longest.context("the response has no window")?;
         let expected = vec![i64::from(shape.rows); count];
         ensure!(
             matches!(&counts, Kind::Int64List(list) if list.values == expected),
-            "the windows count {counts:?} of {} rows",
+            "window counts are {counts:?}, expected {}",
             shape.rows
         );
         Ok(())

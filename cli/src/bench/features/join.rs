@@ -1,6 +1,6 @@
-//! A training set of a year of flights, with three windows as of each scheduled departure, beside the same join with polars and DuckDB. All
-//! of them read what is on disk and write a Parquet file, and their values are compared. The peers read raw Parquet files. Covey has to
-//! ingest these first, which is timed separately.
+//! Compares a point-in-time join with polars and DuckDB: a year of flights, with three windows as of each scheduled departure.
+//! Each system reads from disk and writes a Parquet file, and the values are compared. polars and DuckDB read raw Parquet files.
+//! Covey has to ingest these first, which is timed separately.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -11,17 +11,17 @@ use tokio::process::Command;
 use crate::bench::serving::peers::programs;
 use crate::demo::{DemoCluster, command, example};
 
-/// Joins, and compares.
+/// Runs the other systems' joins and compares the output.
 const PROGRAM: &str = include_str!("join.py");
 /// The features that are joined.
 const DEFINITIONS: &str = include_str!("join.yaml");
-/// The keys, each with a view of its own.
+/// The join keys, one view each.
 const KEYS: [&str; 3] = ["origin", "carrier", "tailnum"];
-/// Joins with each system, the fastest of which counts.
+/// Runs per system. The fastest counts.
 const TURNS: usize = 3;
 
-/// Measures the joins in seconds, and first how many times as long as Covey the faster of the others takes. Nothing, after saying so, if
-/// they are not installed.
+/// Returns the ratio of the faster baseline's time to Covey's, then the join times in seconds. Prints a notice and returns
+/// nothing if polars and DuckDB are not installed.
 pub(super) async fn measure(root: &Path) -> Result<Vec<(String, f64)>> {
     let Some(programs) = programs("join") else {
         return Ok(Vec::new());
@@ -45,7 +45,7 @@ async fn all(cluster: &DemoCluster, peers: &Peers<'_>) -> Result<Vec<(String, f6
         .endpoints()
         .into_iter()
         .next()
-        .context("there is no node")?;
+        .context("no nodes")?;
     let definitions = peers.folder.join("join.yaml");
     std::fs::write(&definitions, DEFINITIONS)?;
     command::apply(&endpoint, &definitions).await?;
@@ -86,16 +86,16 @@ async fn all(cluster: &DemoCluster, peers: &Peers<'_>) -> Result<Vec<(String, f6
     ])
 }
 
-/// The other systems, in an environment that `deploy/prerequisites.sh --bench` makes.
+/// The other systems, in an environment created by `deploy/prerequisites.sh --bench`.
 struct Peers<'a> {
     python: PathBuf,
     folder: &'a Path,
 }
 
 impl Peers<'_> {
-    /// Carries out a task and returns what it prints.
+    /// Runs a task and returns its stdout.
     async fn run(&self, words: &[&str]) -> Result<String> {
-        let (task, rest) = words.split_first().context("there is no task")?;
+        let (task, rest) = words.split_first().context("missing task name")?;
         let mut program = Command::new(&self.python);
         program.args(["-c", PROGRAM, task]).args(rest).arg(self.folder);
         let output = program.output().await?;

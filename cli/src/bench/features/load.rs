@@ -1,4 +1,4 @@
-//! Clients that ask one question after the other, and the processor time that the servers take meanwhile.
+//! Closed-loop clients, and the server CPU time spent on their requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use super::store::{Predictor, Reader};
 use super::{check, numbers};
 use crate::bench::{percentile, process};
 
-/// How long the clients ask before the measurement.
+/// The warm-up period, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(300);
 /// The measured time.
 const MEASURED: Duration = Duration::from_millis(1_500);
@@ -30,7 +30,7 @@ pub(super) enum Session {
 }
 
 impl Session {
-    /// Asks for some entities, and checks the last one of them.
+    /// Queries `count` entities and verifies the last one.
     async fn ask(&mut self, request: u64, count: usize) -> Result<()> {
         let entities: Vec<u64> = numbers::entities(request, count).collect();
         let (system, rows) = match self {
@@ -46,12 +46,12 @@ impl Session {
                 let last: &[f64; numbers::COLUMNS] = last;
                 check(system, *entity, last)
             }
-            _ => bail!("{system} answers {} numbers for {count} entities", rows.len()),
+            _ => bail!("{system} returned {} values for {count} entities", rows.len()),
         }
     }
 }
 
-/// What was measured of one line, in all turns.
+/// One scenario's measurements over all rounds.
 #[derive(Debug, Default)]
 pub(super) struct Cell {
     /// In milliseconds; sorted.
@@ -61,7 +61,7 @@ pub(super) struct Cell {
 }
 
 impl Cell {
-    /// Measures one more turn.
+    /// Measures one more round.
     pub(super) async fn measure(
         &mut self,
         sessions: Vec<Session>,
@@ -84,31 +84,31 @@ impl Cell {
         Ok(())
     }
 
-    /// The time, in milliseconds, in which this share of the requests (0 to 1) was answered.
+    /// The latency in milliseconds at this quantile (0 to 1).
     pub(super) fn latency(&self, share: f64) -> f64 {
         percentile(&self.latencies, share)
     }
 
-    /// Requests in a second.
+    /// Requests per second.
     pub(super) fn per_second(&self) -> f64 {
         self.requests() / self.seconds
     }
 
-    /// Processor time of the servers for a request, in milliseconds.
+    /// Server CPU time per request, in milliseconds.
     pub(super) fn cpu_ms(&self) -> f64 {
         self.cpu_seconds * 1e3 / self.requests()
     }
 
     #[allow(
         clippy::cast_precision_loss,
-        reason = "far fewer requests than a float counts"
+        reason = "the count is exact in an f64"
     )]
     fn requests(&self) -> f64 {
         self.latencies.len() as f64
     }
 }
 
-/// Lets each client ask until the time is up. Returns the clients, and the latencies of all their requests.
+/// Runs the clients for `time`. Returns the clients and all request latencies.
 async fn run(
     sessions: Vec<Session>,
     entities: usize,

@@ -1,14 +1,14 @@
-//! The numbers that every system stores.
+//! The feature values stored in every system.
 
-/// The numbers of an entity.
+/// Features per entity.
 pub(super) const COLUMNS: usize = 50;
-/// Entities that have some.
+/// The number of entities.
 pub(super) const ENTITIES: u64 = 10_000;
 
-/// The numbers of an entity, which no other one has. A decimal text holds them exactly: not every system reads all digits of others.
+/// An entity's unique feature values. They are exact in decimal, because not every system parses other floats losslessly.
 #[allow(
     clippy::cast_precision_loss,
-    reason = "both parts are far below what a float counts"
+    reason = "both terms are exact in an f64"
 )]
 pub(super) fn of(entity: u64) -> [f64; COLUMNS] {
     std::array::from_fn(|column| {
@@ -17,12 +17,12 @@ pub(super) fn of(entity: u64) -> [f64; COLUMNS] {
     })
 }
 
-/// The name of a number.
+/// The name of a feature column.
 pub(super) fn name(column: usize) -> String {
     format!("f{column}")
 }
 
-/// The entities of a request; no two requests near each other have the same ones.
+/// The entities of a request. Nearby requests use different entities.
 pub(super) fn entities(request: u64, count: usize) -> impl Iterator<Item = u64> {
     let first = request.wrapping_mul(count as u64);
     (first..first + count as u64).map(|number| number.wrapping_mul(7_919) % ENTITIES)

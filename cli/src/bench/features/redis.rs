@@ -1,4 +1,4 @@
-//! Redis, and a client that sends all its questions before it reads the answers.
+//! A Redis server and a pipelining client.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use tokio::time::timeout;
 use super::numbers::{COLUMNS, ENTITIES, name, of};
 use crate::bench::serving::peers::Peer;
 
-/// Time limit for an answer.
+/// Timeout for a response.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
-/// Bytes of answers that are read at once.
+/// Read buffer size.
 const READ_BYTES: usize = 64 << 10;
-/// Entities that are written without waiting for an answer.
+/// Entities per write pipeline.
 const WRITTEN_AT_ONCE: u64 = 1_000;
 
 /// When Redis makes a write durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sync {
-    /// Never: it keeps everything in memory only.
+    /// Data is in memory only.
     Never,
-    /// Before it answers.
+    /// Before responding.
     Always,
 }
 
@@ -40,7 +40,7 @@ pub(super) enum Layout {
 pub(super) struct Redis(Peer);
 
 impl Redis {
-    /// Starts a server with the numbers of all entities. `None`, after saying so, if Redis is not installed.
+    /// Starts a server with all entities' features. Prints a notice and returns `None` if Redis is not installed.
     pub(super) async fn start(root: &Path, sync: Sync) -> Result<Option<Self>> {
         let options: &[&str] = match sync {
             Sync::Never => &[],
@@ -56,7 +56,7 @@ impl Redis {
         Ok(Some(redis))
     }
 
-    /// Stores each entity twice: as a hash with a field for each number, and as one value.
+    /// Stores each entity twice: as a hash with a field per feature, and as one packed value.
     async fn fill(&self) -> Result<()> {
         let mut client = self.connect().await?;
         for first in (0..ENTITIES).step_by(usize::try_from(WRITTEN_AT_ONCE)?) {
@@ -82,7 +82,7 @@ impl Redis {
         self.0.id()
     }
 
-    /// Ends the process.
+    /// Stops the server.
     pub(super) async fn stop(self) -> Result<()> {
         self.0.stop().await
     }
@@ -91,12 +91,12 @@ impl Redis {
 /// A connection.
 pub(super) struct RedisClient {
     stream: TcpStream,
-    /// Commands that are not sent yet.
+    /// Unsent commands.
     commands: Vec<u8>,
-    /// What has come, and how much of it is read.
+    /// Received bytes and the read position.
     answers: Vec<u8>,
     read: usize,
-    /// The end of the command that asks for all fields.
+    /// The encoded field names for `HMGET`.
     fields: Vec<u8>,
 }
 
@@ -115,7 +115,7 @@ impl RedisClient {
         })
     }
 
-    /// The numbers of some entities, from a command for each that names every field.
+    /// Reads features with one `HMGET` per entity.
     pub(super) async fn fields(&mut self, entities: &[u64]) -> Result<Vec<f64>> {
         for entity in entities {
             self.commands
@@ -128,7 +128,7 @@ impl RedisClient {
         let mut numbers = Vec::with_capacity(entities.len() * COLUMNS);
         for _ in entities {
             let fields = self.header(b'*').await?;
-            ensure!(fields == COLUMNS, "Redis answers with {fields} fields");
+            ensure!(fields == COLUMNS, "Redis returned {fields} fields");
             for _ in 0..fields {
                 numbers.push(std::str::from_utf8(self.value().await?)?.parse()?);
             }
@@ -136,7 +136,7 @@ impl RedisClient {
         Ok(numbers)
     }
 
-    /// The same from one value for each entity.
+    /// Reads features from one packed value per entity.
     pub(super) async fn packed(&mut self, entities: &[u64]) -> Result<Vec<f64>> {
         let keys: Vec<String> = entities.iter().map(|entity| format!("packed:{entity}")).collect();
         let mut command = vec![b"MGET".as_slice()];
@@ -146,13 +146,13 @@ impl RedisClient {
         let mut numbers = Vec::with_capacity(entities.len() * COLUMNS);
         for _ in 0..self.header(b'*').await? {
             let (each, rest) = self.value().await?.as_chunks();
-            ensure!(rest.is_empty(), "Redis answers with half a number");
+            ensure!(rest.is_empty(), "Redis returned a truncated value");
             numbers.extend(each.iter().map(|bytes| f64::from_le_bytes(*bytes)));
         }
         Ok(numbers)
     }
 
-    /// Stores entities, and waits until Redis has answered for all of them.
+    /// Stores entities and waits for all acknowledgements.
     pub(super) async fn store(&mut self, writes: &Writes) -> Result<()> {
         self.commands.extend_from_slice(&writes.commands);
         self.send().await?;
@@ -180,12 +180,12 @@ impl RedisClient {
         Ok(())
     }
 
-    /// The next answer, which has to be a word.
+    /// Reads the next response, which must be a simple string.
     async fn simple(&mut self) -> Result<()> {
         let line = self.line().await?;
         ensure!(
             line.first() == Some(&b'+'),
-            "Redis answers {}",
+            "unexpected Redis response: {}",
             line.escape_ascii()
         );
         Ok(())
@@ -201,12 +201,12 @@ impl RedisClient {
         Ok(&self.answers[begin..begin + length])
     }
 
-    /// The number in a line of this kind.
+    /// Parses the integer in a RESP line of this type.
     async fn header(&mut self, kind: u8) -> Result<usize> {
         let line = self.line().await?;
         match line.split_first() {
             Some((found, number)) if *found == kind => Ok(std::str::from_utf8(number)?.parse()?),
-            _ => bail!("Redis answers {}", line.escape_ascii()),
+            _ => bail!("unexpected Redis response: {}", line.escape_ascii()),
         }
     }
 
@@ -226,8 +226,8 @@ impl RedisClient {
     async fn receive(&mut self) -> Result<()> {
         self.answers.reserve(READ_BYTES);
         let received = timeout(ANSWERS_WITHIN, self.stream.read_buf(&mut self.answers)).await;
-        let received = received.context("Redis does not answer")??;
-        ensure!(received > 0, "Redis has closed the connection");
+        let received = received.context("timed out waiting for Redis")??;
+        ensure!(received > 0, "Redis closed the connection");
         Ok(())
     }
 }
@@ -237,7 +237,7 @@ pub(super) struct Writes {
     layout: Layout,
     commands: Vec<u8>,
     count: usize,
-    /// The names of the fields, as words of a command.
+    /// The field names, encoded as bulk strings.
     names: [Vec<u8>; COLUMNS],
 }
 
@@ -289,10 +289,10 @@ impl Writes {
 }
 
 fn append(to: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
-    std::io::Write::write_fmt(to, text).expect("a vector takes all bytes");
+    std::io::Write::write_fmt(to, text).expect("writing to a Vec cannot fail");
 }
 
-/// Adds a word of a command.
+/// Appends a RESP bulk string.
 fn bulk(to: &mut Vec<u8>, word: &[u8]) {
     append(to, format_args!("${}\r\n", word.len()));
     to.extend_from_slice(word);

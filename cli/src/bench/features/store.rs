@@ -1,4 +1,4 @@
-//! Covey's side: three nodes with the flights example, whose model is asked for predictions, and a view with the numbers.
+//! The Covey cluster under test: three nodes with the flights example's model and a view of the benchmark features.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,24 +15,24 @@ use crate::demo::{Prepared, Vectors, command};
 
 /// The name of the view and of its service.
 const NUMBERS: &str = "numbers";
-/// The name of a view of the same columns with a window over one of them.
+/// The name of a view with the same columns and a window over one of them.
 pub(super) const WRITTEN: &str = "written";
-/// Rows of a push.
+/// Rows per push.
 const PUSHED_AT_ONCE: u64 = 2_000;
 /// The event time of all rows: the beginning of 2024, in microseconds.
 const MEASURED_AT: i64 = 1_704_067_200_000_000;
-/// Flights that are predicted before one comes again: more than a node remembers predictions.
+/// The number of distinct flights, which exceeds a node's prediction cache.
 const FLIGHTS: usize = 100_000;
 
 /// The cluster.
 pub(super) struct Store {
     nodes: Prepared,
-    /// What predictions are asked for, with the times as of which.
+    /// Prediction inputs and their as-of timestamps.
     flights: Arc<(v1::Table, Vec<i64>)>,
 }
 
 impl Store {
-    /// Starts the nodes and stores the numbers of all entities.
+    /// Starts the nodes and stores all entities' features.
     pub(super) async fn start(root: &Path) -> Result<Self> {
         let nodes = Prepared::three_nodes(root).await?;
         let flights = Arc::new(nodes.questions(0, FLIGHTS, Vectors::Distinct));
@@ -50,10 +50,10 @@ impl Store {
     /// The address of a node.
     pub(super) fn endpoint(&self) -> Result<String> {
         let endpoints = self.nodes.cluster().endpoints();
-        endpoints.into_iter().next().context("there is no node")
+        endpoints.into_iter().next().context("no nodes")
     }
 
-    /// Pushes rows of this number to a view.
+    /// Pushes batch `number` to a view.
     pub(super) async fn push(&self, view: &str, rows: v1::Table, number: u64) -> Result<()> {
         let push = v1::PushRequest {
             view: view.to_owned(),
@@ -65,23 +65,23 @@ impl Store {
         let pushed = self.features()?.push(push).await?.into_inner();
         ensure!(
             pushed.refused.is_empty(),
-            "rows were refused: {:?}",
+            "rows were rejected: {:?}",
             pushed.refused.first()
         );
         Ok(())
     }
 
-    /// A client of the feature store.
+    /// A feature store client.
     pub(super) fn features(&self) -> Result<FeaturesClient<Transport>> {
         Ok(self.nodes.connection()?.features())
     }
 
-    /// A client that reads the numbers.
+    /// A client that reads the benchmark features.
     pub(super) fn reader(&self) -> Result<Reader> {
         self.features().map(Reader)
     }
 
-    /// A client that asks for predictions of flights.
+    /// A client that requests flight predictions.
     pub(super) fn predictor(&self) -> Result<Predictor> {
         Ok(Predictor {
             serving: self.nodes.connection()?.serving(),
@@ -90,7 +90,7 @@ impl Store {
         })
     }
 
-    /// The processes of the nodes.
+    /// The nodes' process IDs.
     pub(super) fn process_ids(&self) -> Vec<u32> {
         self.nodes.cluster().process_ids()
     }
@@ -101,7 +101,7 @@ impl Store {
     }
 }
 
-/// The numbers of some entities as rows.
+/// Builds the rows for these entities.
 fn table(entities: std::ops::Range<u64>) -> v1::Table {
     let rows: Vec<[f64; COLUMNS]> = entities.clone().map(of).collect();
     let ids = entities.map(|entity| i64::try_from(entity).ok());
@@ -127,11 +127,11 @@ fn definition() -> String {
     )
 }
 
-/// A client that reads the numbers.
+/// A client that reads the benchmark features.
 pub(super) struct Reader(FeaturesClient<Transport>);
 
 impl Reader {
-    /// The numbers of some entities, one entity after the other.
+    /// Reads the entities' features in row-major order.
     pub(super) async fn ask(&mut self, entities: &[u64]) -> Result<Vec<f64>> {
         let ids = entities.iter().map(|entity| i64::try_from(*entity).ok());
         let request = v1::GetOnlineFeaturesRequest {
@@ -144,9 +144,9 @@ impl Reader {
         let mut numbers = vec![f64::NAN; entities.len() * COLUMNS];
         for (column, feature) in reply.packed.into_iter().enumerate() {
             let Some(Kind::Float64List(list)) = feature.list.and_then(|list| list.kind) else {
-                anyhow::bail!("{} has no numbers", feature.name);
+                anyhow::bail!("{} is not a float64 list", feature.name);
             };
-            ensure!(feature.statuses.is_empty(), "{} lacks values", feature.name);
+            ensure!(feature.statuses.is_empty(), "{} has missing values", feature.name);
             let places = numbers.iter_mut().skip(column).step_by(COLUMNS);
             places
                 .zip(list.values)
@@ -156,7 +156,7 @@ impl Reader {
     }
 }
 
-/// A client that asks for predictions of flights.
+/// A client that requests flight predictions.
 pub(super) struct Predictor {
     serving: ServingClient<Transport>,
     deployment: &'static str,
@@ -164,7 +164,7 @@ pub(super) struct Predictor {
 }
 
 impl Predictor {
-    /// Asks for the predictions of so many flights.
+    /// Requests predictions for `count` flights.
     pub(super) async fn ask(&mut self, request: u64, count: usize) -> Result<()> {
         let (flights, times) = &*self.flights;
         let first = usize::try_from(request)? * count % (times.len() - count + 1);
@@ -184,7 +184,7 @@ impl Predictor {
         let reply = self.serving.predict(request).await?.into_inner();
         ensure!(
             reply.predictions.len() == count,
-            "{} of {count} flights were answered",
+            "got {} predictions for {count} flights",
             reply.predictions.len()
         );
         Ok(())

@@ -1,4 +1,4 @@
-//! What ten transformations cost for one row, with the code that nodes run.
+//! The per-row cost of ten transformations, using the same code as the nodes.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -22,7 +22,7 @@ const EXPRESSIONS: [&str; 10] = [
     "sqrt(power(amount - mean, 2) + power(spread, 2))",
 ];
 
-/// Microseconds for all ten, one row at a time, each row another one.
+/// Returns microseconds per row for all ten, evaluating distinct rows one at a time.
 pub(super) fn measure() -> Result<(String, f64)> {
     let column = |value: fn(u32) -> Value| (0..).take(ROWS).map(value).collect::<Vec<_>>();
     let features = [

@@ -1,5 +1,5 @@
-//! A Parquet file whose rows are durable when they are answered for: on two of three Covey nodes, which also keep a window over them, and in
-//! a Redis that syncs before it answers. Both clients read the file while they are timed, with the same reader.
+//! Durable ingestion of a Parquet file. Covey acknowledges rows once two of three nodes have them, and also maintains a window.
+//! Redis syncs before responding. Both clients use the same file reader, which is included in the timing.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,15 +16,15 @@ use super::redis::{Layout, Redis, RedisClient, Sync, Writes};
 use super::store::{Store, WRITTEN};
 use crate::demo::command;
 
-/// Rows of the file, each of another entity.
+/// Rows in the file, one per entity.
 const ROWS: u32 = 100_000;
-/// Rows that Redis gets at once, and how many such batches are on their way: as `covey feature push` does it for these rows.
+/// Rows per Redis batch and batches in flight, matching `covey feature push` for these rows.
 const BATCH_ROWS: usize = 3_000;
 const CONNECTIONS: usize = 4;
 /// The event time of all rows: the beginning of 2024, in microseconds.
 const WRITTEN_AT: i64 = 1_704_067_200_000_000;
 
-/// Measures both and returns rows in a second, and first how many times as many Covey takes.
+/// Returns the ratios of Covey's throughput to Redis's, then the rows per second of each.
 pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f64)>> {
     let file = root.join("written.parquet");
     std::fs::write(&file, covey_files::encode::parquet(&[rows()?])?)?;
@@ -45,7 +45,7 @@ pub(super) async fn measure(store: &Store, root: &Path) -> Result<Vec<(String, f
     Ok(figures)
 }
 
-/// The id, the numbers, and the time.
+/// Builds the ID, feature and event time columns.
 fn rows() -> Result<RecordBatch> {
     let numbers: Vec<[f64; COLUMNS]> = (0..u64::from(ROWS)).map(of).collect();
     let ids: ArrayRef = Arc::new(Int64Array::from_iter_values(0..i64::from(ROWS)));
@@ -80,7 +80,7 @@ async fn synced(redis: &Redis, file: &Path, layout: Layout) -> Result<f64> {
     Ok(per_second(begun))
 }
 
-/// Makes commands of the rows of the file.
+/// Converts the file's rows to Redis commands.
 fn read(file: &Path, layout: Layout, batches: &mpsc::Sender<Writes>) -> Result<()> {
     let everything = Wanted {
         types: Types::default(),
@@ -101,7 +101,7 @@ fn read(file: &Path, layout: Layout, batches: &mpsc::Sender<Writes>) -> Result<(
         batches
             .blocking_send(writes)
             .ok()
-            .context("nobody writes any more")?;
+            .context("all writers have stopped")?;
     }
     Ok(())
 }

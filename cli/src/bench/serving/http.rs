@@ -1,4 +1,4 @@
-//! An HTTP client for one connection that stays open, as much of one as Feast's server needs.
+//! A minimal keep-alive HTTP client, sufficient for the Feast server.
 
 use anyhow::{Context, Result, ensure};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
@@ -24,10 +24,10 @@ impl Http {
         })
     }
 
-    /// Sends a JSON object and returns the body of the answer, which must be a success.
+    /// Posts a JSON object and returns the response body. Fails unless the status is 200.
     pub(in crate::bench) async fn post(&mut self, path: &str, body: &str) -> Result<Vec<u8>> {
         let answered = timeout(ANSWERS_WITHIN, self.exchange(path, body)).await;
-        answered.with_context(|| format!("{path} was not answered in time"))?
+        answered.with_context(|| format!("{path} timed out"))?
     }
 
     async fn exchange(&mut self, path: &str, body: &str) -> Result<Vec<u8>> {
@@ -51,12 +51,12 @@ impl Http {
             }
         }
         let mut body =
-            vec![0; length.with_context(|| format!("{path} answered {status:?} without a length"))?];
+            vec![0; length.with_context(|| format!("{path} returned {status:?} without Content-Length"))?];
         self.stream.read_exact(&mut body).await?;
         let is_good = status.split(' ').nth(1) == Some("200");
         ensure!(
             is_good,
-            "{path} answered {}: {}",
+            "{path} returned {}: {}",
             status.trim(),
             String::from_utf8_lossy(&body)
         );

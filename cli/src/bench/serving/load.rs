@@ -1,4 +1,4 @@
-//! Closed-loop clients of a target, and the processor time that its processes take meanwhile.
+//! Closed-loop clients, and the CPU time that the target spends on their requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,15 +10,15 @@ use futures::future::try_join_all;
 use super::target::{Session, Target};
 use crate::bench::{percentile, process};
 
-/// How long the clients ask before the measurement.
+/// The warm-up period, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(300);
 /// The measured time.
 const MEASURED: Duration = Duration::from_millis(1_500);
 
-/// Numbers the rows of all requests.
+/// Assigns a row number to each request.
 pub(super) type Numbers = Arc<AtomicU64>;
 
-/// What was measured of a target with some number of clients, in all turns.
+/// Measurements of one target and client count over all rounds.
 #[derive(Debug, Default)]
 pub(super) struct Cell {
     /// In milliseconds; sorted.
@@ -28,7 +28,7 @@ pub(super) struct Cell {
 }
 
 impl Cell {
-    /// Measures one more turn.
+    /// Measures one more round.
     pub(super) async fn measure(&mut self, target: &Target, clients: usize, numbers: &Numbers) -> Result<()> {
         let mut sessions = Vec::new();
         for _ in 0..clients {
@@ -45,28 +45,28 @@ impl Cell {
         Ok(())
     }
 
-    /// The median time of a request in milliseconds.
+    /// The median latency in milliseconds.
     pub(super) fn p50(&self) -> f64 {
         self.latency(0.5)
     }
 
-    /// The time, in milliseconds, in which this share of the requests (0 to 1) was answered.
+    /// The latency in milliseconds at this quantile (0 to 1).
     pub(super) fn latency(&self, share: f64) -> f64 {
         percentile(&self.latencies, share)
     }
 
-    /// Requests in a second.
+    /// Requests per second.
     pub(super) fn per_second(&self) -> f64 {
         self.requests() / self.seconds
     }
 
-    /// Requests in a second of processor time of the servers.
+    /// Requests per second of server CPU time.
     pub(super) fn per_core(&self) -> f64 {
         self.requests() / self.cpu_seconds
     }
 
     fn requests(&self) -> f64 {
-        #[allow(clippy::cast_precision_loss)] // Far fewer requests than a float counts.
+        #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
         let requests = self.latencies.len() as f64;
         requests
     }
@@ -80,7 +80,7 @@ fn cpu_seconds(target: &Target) -> Result<f64> {
         .sum()
 }
 
-/// Lets each client ask until the time is up. Returns the clients, and the latencies of all their requests.
+/// Runs the clients for `time`. Returns the clients and all request latencies.
 async fn run(sessions: Vec<Session>, numbers: &Numbers, time: Duration) -> Result<(Vec<Session>, Vec<f64>)> {
     let until = Instant::now() + time;
     let clients = sessions.into_iter().map(|mut session| {
@@ -92,7 +92,7 @@ async fn run(sessions: Vec<Session>, numbers: &Numbers, time: Duration) -> Resul
                 let sent = Instant::now();
                 let answer = session.ask(number).await?;
                 latencies.push(sent.elapsed().as_secs_f64() * 1e3);
-                ensure!(answer.is_finite(), "row {number} was answered with {answer}");
+                ensure!(answer.is_finite(), "non-finite prediction {answer} for row {number}");
             }
             Ok::<_, anyhow::Error>((session, latencies))
         })

@@ -1,5 +1,5 @@
-//! Whether a model notices what else its node does: its slowest answers before, while and after others are imported, loaded and unloaded,
-//! and while jobs train and predict in batches.
+//! Interference from background work: a model's tail latency before, during and after other models are imported, loaded and
+//! unloaded, and during training and batch prediction jobs.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,9 +10,9 @@ use super::load::{Cell, Numbers};
 use super::node::Node;
 use super::target::{Call, Target};
 
-/// The share of the requests that are faster than the figure.
+/// The reported latency quantile.
 const SHARE: f64 = 0.99;
-/// Measurements of each phase in a turn.
+/// Measurements per phase and round.
 const CELLS: usize = 4;
 
 /// The latencies of a model in each phase.
@@ -23,12 +23,12 @@ pub(super) struct Neighbour {
     after: Cell,
     training: Cell,
     batch: Cell,
-    /// The models that came and went.
+    /// The number of models loaded and unloaded.
     replaced: usize,
 }
 
 impl Neighbour {
-    /// Measures one more turn.
+    /// Measures one more round.
     pub(super) async fn measure(&mut self, node: &Node, model: &Path, numbers: &Numbers) -> Result<()> {
         let asked = (&node.target(Call::Inputs), numbers);
         alone(&mut self.before, asked).await?;
@@ -42,7 +42,7 @@ impl Neighbour {
         beside(&mut self.batch, asked, async || node.predict_batch().await).await
     }
 
-    /// The figures by name.
+    /// The results by name.
     pub(super) fn figures(&self) -> Vec<(String, f64)> {
         #[allow(clippy::cast_precision_loss)] // Few models.
         let replaced = self.replaced as f64;
@@ -65,7 +65,7 @@ async fn alone(cell: &mut Cell, (target, numbers): (&Target, &Numbers)) -> Resul
     Ok(())
 }
 
-/// Measures while `work` is done again and again.
+/// Measures while `work` runs in a loop.
 async fn beside(
     cell: &mut Cell,
     asked: (&Target, &Numbers),

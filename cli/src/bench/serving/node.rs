@@ -1,4 +1,4 @@
-//! Covey's side: one node with the model, once for inputs that come with the request and once for stored features.
+//! The Covey node under test. It serves the model twice: with request inputs and with stored features.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use crate::demo::{DemoCluster, command};
 pub(super) struct Node {
     cluster: DemoCluster,
     endpoint: String,
-    /// Where batch predictions go.
+    /// The output path for batch predictions.
     scores: PathBuf,
 }
 
@@ -25,7 +25,7 @@ impl Node {
             .endpoints()
             .into_iter()
             .next()
-            .context("there is no node")?;
+            .context("no nodes")?;
         let definitions = root.join("definitions.yaml");
         std::fs::write(&definitions, definition())?;
         command::apply(&endpoint, &definitions).await?;
@@ -45,7 +45,7 @@ impl Node {
             .into_inner();
         ensure!(
             pushed.refused.is_empty(),
-            "features were refused: {:?}",
+            "features were rejected: {:?}",
             pushed.refused.first()
         );
         let examples = root.join("examples.csv");
@@ -90,7 +90,7 @@ impl Node {
         command::run(&self.endpoint, &words(train)).await
     }
 
-    /// Predicts for all rows of the training set.
+    /// Scores the whole training set.
     pub(super) async fn predict_batch(&self) -> Result<()> {
         let predict = ["predict", BY_KEY, "--dataset", "examples", "--to"];
         command::run_with(&self.endpoint, &predict, &self.scores).await

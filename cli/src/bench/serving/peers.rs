@@ -1,7 +1,7 @@
 //! The server processes with which Covey is compared. `deploy/prerequisites.sh --bench` installs them. MLServer runs inference in
 //! process, which is its fastest setting.
 //!
-//! Invariant: dropping a server ends its process.
+//! Invariant: dropping a server kills its process.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -16,14 +16,14 @@ use tokio::process::{Child, Command};
 use super::target::{BY_INPUTS, Call, Target};
 use crate::demo::free_port;
 
-/// Time limit for a server's first answer; Python reads many files at its first start.
+/// Timeout for a server's first response. Python reads many files on first start.
 const COMES_UP_WITHIN: Duration = Duration::from_secs(120);
 /// Time limit for a server to stop after SIGTERM; then it is killed.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
 /// The pause between two attempts to reach a starting server.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// The programs of a peer, or `None`, after saying so, if it is not installed.
+/// Finds a baseline system's `bin` directory. Prints a notice and returns `None` if it is not installed.
 pub(in crate::bench) fn programs(name: &str) -> Option<PathBuf> {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let cache = cache.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")))?;
@@ -39,7 +39,7 @@ pub(in crate::bench) fn programs(name: &str) -> Option<PathBuf> {
 
 /// A running server.
 pub(in crate::bench) struct Peer {
-    /// Where it listens.
+    /// The listen address.
     pub(in crate::bench) address: String,
     child: Child,
 }
@@ -67,7 +67,7 @@ impl Peer {
         std::fs::write(folder.join("settings.json"), settings.to_string())?;
         std::fs::write(folder.join("model-settings.json"), model.to_string())?;
         let mut command = Command::new(programs.join("mlserver"));
-        // Threads for a single row would only cost time.
+        // Extra threads only add overhead for a single row.
         command.arg("start").arg(&folder).env("OMP_NUM_THREADS", "1");
         let mut peer = Self::spawn(command, &folder, port)?;
         let target = peer.target(Call::Inputs)?;
@@ -103,19 +103,19 @@ impl Peer {
         let child = command.kill_on_drop(true).spawn();
         Ok(Self {
             address: format!("127.0.0.1:{port}"),
-            child: child.with_context(|| format!("cannot start the server of {}", folder.display()))?,
+            child: child.with_context(|| format!("cannot start the server in {}", folder.display()))?,
         })
     }
 
-    /// Waits until this succeeds.
+    /// Waits until the readiness probe succeeds.
     pub(in crate::bench) async fn comes_up(&mut self, answers: impl AsyncFn() -> Result<()>) -> Result<()> {
         let started = Instant::now();
         while let Err(error) = answers().await {
             if let Some(status) = self.child.try_wait()? {
-                bail!("a server ended with {status} before it answered");
+                bail!("a server exited with {status} before it was ready");
             }
             if started.elapsed() > COMES_UP_WITHIN {
-                return Err(error.context(format!("a server does not answer after {COMES_UP_WITHIN:?}")));
+                return Err(error.context(format!("a server was not ready within {COMES_UP_WITHIN:?}")));
             }
             // sleep: the process is starting; polling more often would not speed it up.
             tokio::time::sleep(LOOK_EVERY).await;
@@ -123,7 +123,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Ends the process, which has nothing to keep.
+    /// Stops the process. Its data is disposable.
     pub(in crate::bench) async fn stop(mut self) -> Result<()> {
         let id = self.id()?.to_string();
         Command::new("kill").args(["-TERM", &id]).status().await?;
@@ -138,7 +138,7 @@ impl Peer {
 
     /// The process id.
     pub(in crate::bench) fn id(&self) -> Result<u32> {
-        self.child.id().context("a server has ended by itself")
+        self.child.id().context("a server exited unexpectedly")
     }
 
     /// The server as a target of this call.

@@ -1,4 +1,4 @@
-//! The rows that are scored: a number stands for a row, so that every call brings another one and all servers get the same.
+//! Rows to score. Each is derived from its number, so that every call is distinct and all servers get the same rows.
 
 use std::fmt::Write as _;
 
@@ -23,10 +23,9 @@ pub(super) fn inputs(number: u64) -> [f64; INPUTS] {
     std::array::from_fn(|_| random.gen_range(0.0..100.0))
 }
 
-/// The place that a request asks about, and the input that comes with it. No two requests have the same one, so that no answer
-/// can come from a cache.
+/// A request's entity key and request-time input. The input is unique, so that no prediction comes from a cache.
 pub(super) fn question(number: u64) -> (String, f64) {
-    #[allow(clippy::cast_precision_loss)] // Far fewer requests than a float counts.
+    #[allow(clippy::cast_precision_loss)] // The count is exact in an f64.
     let distance = 100.0 + number as f64 * 1e-3;
     (name(number % PLACES), distance)
 }
@@ -64,7 +63,7 @@ pub(super) fn csv() -> String {
     text
 }
 
-/// Questions with labels, as CSV.
+/// Labeled request rows as CSV.
 pub(super) fn examples() -> String {
     let mut text = "place,distance,at,late\n".to_owned();
     for number in 0..EXAMPLES {

@@ -1,5 +1,4 @@
-//! What is measured: a call to one server, or a chain of two. All models are asked with the Open Inference Protocol by the same
-//! client.
+//! Benchmark targets: one server, or a chain of two. The same Open Inference Protocol client queries all models.
 
 use std::time::Duration;
 
@@ -18,26 +17,26 @@ pub(super) const BY_INPUTS: &str = "by_inputs";
 /// The model that reads the features of a place; only Covey has it.
 pub(super) const BY_KEY: &str = "by_key";
 
-/// Where Feast's server answers with features.
+/// Feast's online features route.
 pub(in crate::bench) const ONLINE_FEATURES: &str = "/get-online-features";
 
-/// Time limit for an answer of any server.
+/// The response timeout for all servers.
 pub(super) const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
-/// A server, or two, and what they are asked.
+/// One or two servers, and the call to send.
 #[derive(Debug, Clone)]
 pub(super) struct Target {
     pub(super) call: Call,
-    /// The address that speaks the Open Inference Protocol.
+    /// The Open Inference Protocol address.
     pub(super) inference: String,
     /// The processes whose time is counted, with their children.
     pub(super) processes: Vec<u32>,
 }
 
-/// What a request asks.
+/// The kind of request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Call {
-    /// Nothing: whether the server is alive.
+    /// A liveness check.
     Empty,
     /// A prediction for inputs that come with the request.
     Inputs,
@@ -47,7 +46,7 @@ pub(super) enum Call {
     Chain(String),
 }
 
-/// A client that asks one question after the other.
+/// A closed-loop client.
 pub(super) struct Session {
     call: Call,
     inference: GrpcInferenceServiceClient<Channel>,
@@ -73,7 +72,7 @@ impl Target {
 }
 
 impl Session {
-    /// Asks for the row with this number. Returns the prediction; 1 for an empty call.
+    /// Returns the prediction for row `number`, or 1 for an empty call.
     pub(super) async fn ask(&mut self, number: u64) -> Result<f64> {
         let request = match &self.call {
             Call::Empty => {
@@ -84,7 +83,7 @@ impl Session {
             Call::Key => by_key(number),
             Call::Chain(_) => {
                 let (place, distance) = rows::question(number);
-                let feast = self.feast.as_mut().context("there is no connection to Feast")?;
+                let feast = self.feast.as_mut().context("not connected to Feast")?;
                 let mut inputs = features(feast, &place).await?;
                 inputs.push(distance);
                 by_inputs(inputs)
@@ -127,7 +126,7 @@ fn numbers(name: &str, row: Vec<f64>) -> InferInputTensor {
     tensor((name, "FP64"), columns, contents)
 }
 
-/// One row.
+/// Builds a single-row tensor.
 fn tensor((name, datatype): (&str, &str), columns: usize, contents: InferTensorContents) -> InferInputTensor {
     InferInputTensor {
         name: name.to_owned(),
@@ -138,17 +137,17 @@ fn tensor((name, datatype): (&str, &str), columns: usize, contents: InferTensorC
     }
 }
 
-/// The only number of an answer.
+/// Extracts the single value from a response.
 fn prediction(reply: &ModelInferResponse) -> Result<f64> {
     let contents = reply.outputs.first().and_then(|output| output.contents.as_ref());
     let numbers = contents.map_or(&[][..], |contents| &contents.fp64_contents);
     match numbers {
         [prediction] => Ok(*prediction),
-        _ => bail!("an answer has {} numbers, not one", numbers.len()),
+        _ => bail!("expected one value in the response, got {}", numbers.len()),
     }
 }
 
-/// The answer of Feast's server, as far as it is read.
+/// The Feast response fields that the benchmark reads.
 #[derive(Deserialize)]
 struct Online {
     metadata: Metadata,
@@ -181,7 +180,7 @@ async fn features(feast: &mut Http, place: &str) -> Result<Vec<f64>> {
             .and_then(|position| position.parse::<usize>().ok());
         if let Some(input) = position.and_then(|position| inputs.get_mut(position)) {
             let value = column.values.first().and_then(serde_json::Value::as_f64);
-            *input = value.with_context(|| format!("Feast has no {name} of {place}"))?;
+            *input = value.with_context(|| format!("Feast has no {name} for {place}"))?;
         }
     }
     Ok(inputs)

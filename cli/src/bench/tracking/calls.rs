@@ -1,4 +1,4 @@
-//! What is measured: calls of MLflow's REST API, which every system answers.
+//! The MLflow REST calls measured on every system.
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
@@ -6,33 +6,33 @@ use serde_json::{Value, json};
 
 use crate::bench::serving::http::Http;
 
-/// The metrics of a run, and the points of a batch.
+/// Metrics per run, and points per batch.
 pub(super) const METRICS: u64 = 10;
-/// The runs of a page.
+/// Runs per page.
 const PAGE_RUNS: usize = 100;
-/// The time at which the first run of a sweep began, in milliseconds, as in `fill_mlflow.py`.
+/// The start time of a sweep's first run in milliseconds, matching `fill_mlflow.py`.
 const BEGUN: u64 = 1_700_000_000_000;
-/// How often a call is repeated that a server refuses, as clients of MLflow do when a database is locked.
+/// Attempts per call. MLflow clients also retry when the database is locked.
 const ATTEMPTS: usize = 5;
 
 /// A call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Call {
-    /// Makes a run.
+    /// Creates a run.
     Create,
-    /// Logs ten metrics with a run.
+    /// Logs ten metrics to a run.
     Log,
     /// Finds the newest runs with a metric above a threshold that one in ten reaches.
     Search,
 }
 
-/// A client that makes one call after the other.
+/// A closed-loop client.
 pub(super) struct Session {
     address: String,
     http: Http,
     call: Call,
     experiment: String,
-    /// The run with which it logs, once it has made one.
+    /// The run to log to, created on first use.
     run: Option<String>,
 }
 
@@ -65,7 +65,7 @@ impl Session {
         }
     }
 
-    /// Makes a run with its metrics, as all systems get it.
+    /// Creates a run and its metrics, identically on every system.
     pub(super) async fn add(&mut self, number: u64) -> Result<()> {
         let run = self.create(number).await?;
         self.log(&run, number).await
@@ -89,7 +89,7 @@ impl Session {
         self.post::<Value>("runs/log-batch", &request).await.map(drop)
     }
 
-    /// The names of the runs that are found. Each number asks for another threshold, so that no answer can come from a cache.
+    /// Returns the names of matching runs. The threshold varies with `number`, so that no result comes from a cache.
     pub(super) async fn search(&mut self, number: u64) -> Result<Vec<String>> {
         #[allow(clippy::cast_precision_loss, reason = "it is smaller than 1,000")]
         let threshold = 0.9 + (number % 1_000) as f64 * 1e-6;
@@ -109,25 +109,25 @@ impl Session {
             if answer.is_ok() {
                 break;
             }
-            // What is left of an answer that was not waited for must not be taken for the next one.
+            // Reconnect, so that the rest of an abandoned response is not mistaken for the next one.
             self.http = Http::connect(&self.address).await?;
             answer = self.http.post(&path, &body).await;
         }
-        serde_json::from_slice(&answer?).with_context(|| format!("{call} was not answered as MLflow does"))
+        serde_json::from_slice(&answer?).with_context(|| format!("invalid MLflow response to {call}"))
     }
 }
 
-/// Makes an experiment and returns its number.
+/// Creates an experiment and returns its ID.
 pub(super) async fn experiment(address: &str, name: &str) -> Result<String> {
     let mut http = Http::connect(address).await?;
     let request = json!({ "name": name }).to_string();
     let made = http.post("/api/2.0/mlflow/experiments/create", &request).await?;
     let made: Value = serde_json::from_slice(&made)?;
     let id = made["experiment_id"].as_str();
-    Ok(id.context("an experiment has no number")?.to_owned())
+    Ok(id.context("the response has no experiment_id")?.to_owned())
 }
 
-/// The value of a metric of a run, from 0 to 1: the same in all systems.
+/// A run's metric value, from 0 to 1. It is the same on every system.
 #[allow(clippy::cast_precision_loss, reason = "both are smaller than 2^53")]
 fn value(run: u64, metric: u64) -> f64 {
     ((run * 7_919 + metric * 104_729) % 100_003) as f64 / 100_003.0

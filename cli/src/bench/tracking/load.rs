@@ -1,4 +1,4 @@
-//! Clients that call a system one time after the other, some at a time.
+//! Concurrent closed-loop clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,12 +11,12 @@ use super::calls::{Call, Session};
 use super::system::System;
 use crate::bench::percentile;
 
-/// How long the clients call before the measurement.
+/// The warm-up period, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(500);
 /// The measured time.
 const MEASURED: Duration = Duration::from_secs(3);
 
-/// What was measured of a call to a system with some number of clients, in all turns.
+/// Measurements of one call, system and client count over all rounds.
 #[derive(Debug, Default)]
 pub(super) struct Cell {
     /// In milliseconds; sorted.
@@ -25,7 +25,7 @@ pub(super) struct Cell {
 }
 
 impl Cell {
-    /// Measures one more turn. What was asked before the measurement began does not count, and what goes on at its end is waited for.
+    /// Measures one more round. Ignores requests sent during warm-up, and waits for those in flight at the end.
     pub(super) async fn measure(&mut self, system: &System, call: Call, clients: usize) -> Result<()> {
         let experiment = match call {
             Call::Create | Call::Log => &system.writes,
@@ -56,7 +56,7 @@ impl Cell {
         }
         ensure!(
             !self.latencies.is_empty(),
-            "{} answered nothing in time",
+            "no responses from {} in the measurement window",
             system.name
         );
         self.seconds += from.elapsed().as_secs_f64();
@@ -64,14 +64,14 @@ impl Cell {
         Ok(())
     }
 
-    /// The median time of a call in milliseconds.
+    /// The median latency in milliseconds.
     pub(super) fn p50(&self) -> f64 {
         percentile(&self.latencies, 0.5)
     }
 
-    /// Calls in a second.
+    /// Calls per second.
     pub(super) fn per_second(&self) -> f64 {
-        #[allow(clippy::cast_precision_loss, reason = "far fewer calls than a float counts")]
+        #[allow(clippy::cast_precision_loss, reason = "the count is exact in an f64")]
         let calls = self.latencies.len() as f64;
         calls / self.seconds
     }

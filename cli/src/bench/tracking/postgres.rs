@@ -1,6 +1,6 @@
-//! A PostgreSQL server as Debian packages it, with a database of its own in a folder of its own.
+//! A PostgreSQL server from the Debian package, with a database in a temporary directory.
 //!
-//! Invariant: dropping it ends its process.
+//! Invariant: the process is killed on drop.
 
 use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
@@ -13,9 +13,9 @@ use tokio::process::Command;
 use crate::bench::serving::peers::Peer;
 use crate::demo::free_port;
 
-/// Where Debian puts the programs of each release.
+/// Where Debian installs the binaries of each release.
 const RELEASES: &str = "/usr/lib/postgresql";
-/// The user as whom it runs if this program is root's, because it refuses to be.
+/// The user to switch to when running as root, which PostgreSQL does not allow.
 const USER: &str = "postgres";
 
 /// The server.
@@ -25,13 +25,13 @@ pub(super) struct Postgres {
 }
 
 impl Postgres {
-    /// Starts a server with an empty database; `None`, after saying so, if none is installed.
+    /// Starts a server with an empty database. Prints a notice and returns `None` if PostgreSQL is not installed.
     pub(super) async fn start() -> Result<Option<Self>> {
         let Some(programs) = programs() else {
             println!("PostgreSQL is not installed, so MLflow's server is measured with SQLite only");
             return Ok(None);
         };
-        // Not below the folder of the benchmark, which only its owner may enter.
+        // Not under the benchmark directory, which only its owner can access.
         let folder = tempfile::tempdir()?;
         let owner = owner().await?;
         if let Some((user, group)) = owner {
@@ -62,7 +62,7 @@ impl Postgres {
         let said = String::from_utf8_lossy(&made.stderr);
         ensure!(
             made.status.success(),
-            "no database of PostgreSQL was made: {said}"
+            "initdb failed: {said}"
         );
         let port = free_port()?;
         let mut command = program("postgres");
@@ -82,7 +82,7 @@ impl Postgres {
         }))
     }
 
-    /// Its database, as MLflow names one, with the driver that is installed beside it.
+    /// The database URI for MLflow, using the driver installed with it.
     pub(super) fn database(&self) -> String {
         format!("postgresql+psycopg2://mlflow@{}/postgres", self.server.address)
     }
@@ -93,7 +93,7 @@ impl Postgres {
     }
 }
 
-/// The programs of the newest release.
+/// The `bin` directory of the newest release.
 fn programs() -> Option<PathBuf> {
     let releases = std::fs::read_dir(RELEASES).ok()?.filter_map(Result::ok);
     let number = |path: &Path| path.file_name()?.to_str()?.parse::<u32>().ok();
@@ -104,12 +104,12 @@ fn programs() -> Option<PathBuf> {
     programs.join("postgres").exists().then_some(programs)
 }
 
-/// User and group of the server, if they are not those of this program.
+/// The server's UID and GID, if they differ from this process's.
 async fn owner() -> Result<Option<(u32, u32)>> {
     let id = async |arguments: &[&str]| {
         let output = Command::new("id").args(arguments).output().await?;
         let number = String::from_utf8_lossy(&output.stdout).trim().parse::<u32>();
-        number.with_context(|| format!("`id {}` names nobody", arguments.join(" ")))
+        number.with_context(|| format!("`id {}` returned no ID", arguments.join(" ")))
     };
     if id(&["-u"]).await? != 0 {
         return Ok(None);

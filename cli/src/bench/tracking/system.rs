@@ -15,19 +15,19 @@ use crate::bench::serving::http::Http;
 use crate::bench::serving::peers::Peer;
 use crate::demo::{DemoCluster, free_port};
 
-/// Makes runs in the database of an MLflow server.
+/// Inserts runs into an MLflow database.
 const FILL: &str = include_str!("fill_mlflow.py");
-/// Clients that fill Covey at one time.
+/// Concurrent clients that populate Covey.
 const FILLING: u64 = 64;
-/// Data groups of the node, as `covey start --init` makes them.
+/// Data groups, matching the default of `covey start --init`.
 const GROUPS: u64 = 8;
 
 /// A running system.
 pub(super) struct System {
     pub(super) name: &'static str,
-    /// Where it answers the REST API of MLflow.
+    /// The address of the MLflow REST API.
     pub(super) address: String,
-    /// The experiment in which runs are made while that is measured.
+    /// The experiment used for write measurements.
     pub(super) writes: String,
     /// The experiment whose runs are searched.
     pub(super) sweep: String,
@@ -49,12 +49,12 @@ impl System {
     pub(super) async fn covey(root: &Path) -> Result<Self> {
         let cluster = DemoCluster::alone(root, GROUPS).await?;
         let endpoint = cluster.endpoints().into_iter().next();
-        let endpoint = endpoint.context("there is no node")?;
+        let endpoint = endpoint.context("no nodes")?;
         let address = endpoint.trim_start_matches("http://").to_owned();
         Self::new("covey", address, Server::Covey(cluster)).await
     }
 
-    /// MLflow's server from the environment with these programs, with its runs in this PostgreSQL server, or else in a file.
+    /// Starts an MLflow server from `programs`, backed by PostgreSQL if given and SQLite otherwise.
     pub(super) async fn mlflow(programs: &Path, root: &Path, postgres: Option<Postgres>) -> Result<Self> {
         let name = match &postgres {
             Some(_) => "mlflow_postgresql",
@@ -75,7 +75,7 @@ impl System {
             .current_dir(&folder)
             .env("HOME", &folder)
             .env("MLFLOW_DISABLE_TELEMETRY", "true")
-            // Workers for jobs of which there are none would only take time from the server.
+            // Idle job workers would only take CPU time from the server.
             .env("MLFLOW_SERVER_ENABLE_JOB_EXECUTION", "false");
         let mut server = Peer::spawn(command, &folder, port)?;
         let address = server.address.clone();
@@ -106,9 +106,9 @@ impl System {
         })
     }
 
-    /// Makes the runs of the sweep from the number `first` to before `end`.
+    /// Creates the sweep's runs `first..end`.
     ///
-    /// MLflow's are written into its database, because its server would take an hour for as many as Covey takes in a minute.
+    /// MLflow runs go directly into its database, because its server needs an hour for what Covey ingests in a minute.
     pub(super) async fn fill(&self, first: u64, end: u64) -> Result<()> {
         match &self.server {
             Server::Covey(_) => self.add(first, end).await,
@@ -120,7 +120,7 @@ impl System {
                     .output()
                     .await?;
                 let said = String::from_utf8_lossy(&made.stderr);
-                ensure!(made.status.success(), "{} was not filled: {said}", self.name);
+                ensure!(made.status.success(), "cannot populate {}: {said}", self.name);
                 Ok(())
             }
         }

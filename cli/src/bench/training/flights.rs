@@ -1,4 +1,4 @@
-//! The year of flights of the demo as rows: what is known before a departure, and whether the flight arrived late.
+//! The demo's year of flights as a data set: features known before departure, labeled by late arrival.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::rows::{INPUTS, Rows};
 use crate::demo::example;
 use crate::demo::flights::{DAY, Sheet};
 
-/// Columns of the flights that are numbers.
+/// Numeric flight columns.
 const NUMBERS: [&str; 7] = [
     "hour",
     "minute",
@@ -19,7 +19,7 @@ const NUMBERS: [&str; 7] = [
     "flight",
     "month",
 ];
-/// Columns whose texts are numbered in their order.
+/// String columns, ordinal-encoded in sort order.
 const TEXTS: [&str; 3] = ["carrier", "origin", "dest"];
 /// Columns of the weather at the origin.
 const WEATHER: [&str; 9] = [
@@ -37,10 +37,10 @@ const WEATHER: [&str; 9] = [
 const PLANES: [&str; 2] = ["year", "seats"];
 /// Minutes of delay beyond which a flight counts as late.
 const LATE: f64 = 15.0;
-/// One of so many days is measured on.
+/// One in this many days is held out for testing.
 const MEASURED: i64 = 5;
 
-/// The flights that arrived, by day.
+/// The flights that arrived, split by day.
 pub(super) fn rows(folder: &Path) -> Result<[Rows; 2]> {
     let data = example::folder(folder)?.join("data");
     let flights = Sheet::read(&data.join("flights.parquet"))?;
@@ -116,7 +116,7 @@ mod tests {
         for column in learnt.0 {
             assert!(
                 column.iter().any(|value| *value != column[0]),
-                "a column says something"
+                "a column is constant"
             );
         }
     }

@@ -100,7 +100,7 @@ fn write_spine(rows: &Rows, path: &Path) -> Result<()> {
 
 async fn run_job(cluster: &DemoCluster, root: &Path) -> Result<Job> {
     let node = cluster.endpoints().pop().zip(cluster.process_ids().pop());
-    let (endpoint, process) = node.context("there is no node")?;
+    let (endpoint, process) = node.context("no nodes")?;
     let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
     let features: String = (0..INPUTS)
         .map(|column| format!("  - {{name: {}, type: float64}}\n", name(column)))

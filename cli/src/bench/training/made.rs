@@ -1,4 +1,4 @@
-//! Made rows, each kind hard in one way. Most inputs say nothing, and labels are drawn by chance from a function of the others.
+//! Synthetic data sets, each with one difficulty. Most inputs are noise, and labels are sampled from a function of the rest.
 
 use std::f64::consts::{PI, TAU};
 
@@ -6,22 +6,22 @@ use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
 use super::rows::{INPUTS, Rows};
 
-/// Rows to learn from.
+/// Training rows.
 pub(super) const ROWS: usize = 327_000;
-/// One of so many rows is measured on.
+/// One in this many rows is held out for testing.
 const MEASURED: usize = 5;
-/// The categories of a column, a few of them frequent and most of them rare.
+/// Categories per column. A few are frequent and most are rare.
 const CATEGORIES_MAX: f64 = 2_000.0;
-/// How fast their shares fall: the sum of those from the n-th on is n to the power of its negative inverse.
+/// The power-law exponent: categories from the n-th on have a total probability of `n^(-1 / STEEPNESS)`.
 const STEEPNESS: f64 = 1.0 / 0.3;
 
-/// How rows are made.
+/// A data set generator.
 pub(super) struct Recipe {
-    /// So many first columns are categories.
+    /// The number of leading columns that are categorical.
     pub(super) categories: usize,
-    /// The share of rows with the label 1.
+    /// The fraction of positive labels.
     positives: f64,
-    /// Changes inputs, which are normally distributed, and returns the log odds of the label 1, up to a constant.
+    /// Transforms normally distributed inputs and returns the log odds of a positive label, up to a constant.
     make: fn(&mut SmallRng, &mut [f64; INPUTS]) -> f64,
 }
 
@@ -45,7 +45,7 @@ pub(super) const CATEGORIES: Recipe = Recipe {
         for (column, value) in x.iter_mut().take(8).enumerate() {
             let draw: f64 = random.gen_range(1e-4..1.0);
             *value = draw.powf(-STEEPNESS).floor() % CATEGORIES_MAX;
-            // Each category adds what it always adds.
+            // Each category has a fixed effect.
             let mut own = SmallRng::seed_from_u64(value.to_bits() ^ column as u64);
             score += 0.5 * normal(&mut own);
         }
@@ -75,19 +75,19 @@ pub(super) const MISSING: Recipe = Recipe {
                 *value = f64::NAN;
             }
         }
-        // That a value is missing says something, too.
+        // Missingness is informative too.
         x[5] = if logistic(random) < score { f64::NAN } else { 1.0 };
         score
     },
 };
 
 impl Recipe {
-    /// So many rows to learn from, and a quarter as many to measure on.
+    /// Generates `learnt` training rows and a quarter as many test rows.
     pub(super) fn rows(&self, learnt: usize) -> [Rows; 2] {
         self.draw(learnt, 0)
     }
 
-    /// The same, with other rows for each number.
+    /// Like `rows`, with a different sample for each `number`.
     pub(super) fn draw(&self, learnt: usize, number: u64) -> [Rows; 2] {
         let count = learnt * MEASURED / (MEASURED - 1);
         let mut random = SmallRng::seed_from_u64(7 + number);
@@ -112,12 +112,12 @@ impl Recipe {
     }
 }
 
-/// Products, bends and waves.
+/// A nonlinear function with product, absolute value and sine terms.
 fn curved(x: &[f64; INPUTS]) -> f64 {
     x[0] * x[1] + x[2] - x[3].abs() + 0.5 * (3.0 * x[4]).sin()
 }
 
-/// A draw from the normal distribution, by Box and Muller's method.
+/// Samples the normal distribution with the Box-Muller transform.
 fn normal(random: &mut SmallRng) -> f64 {
     let (length, angle): (f64, f64) = (
         random.gen_range(f64::MIN_POSITIVE..1.0),
@@ -126,7 +126,7 @@ fn normal(random: &mut SmallRng) -> f64 {
     (-2.0 * length.ln()).sqrt() * angle.cos()
 }
 
-/// A draw from the logistic distribution: it is below a score as often as the score's log odds say.
+/// Samples the logistic distribution, so that a score is the log odds of a sample falling below it.
 fn logistic(random: &mut SmallRng) -> f64 {
     let share: f64 = random.gen_range(f64::EPSILON..1.0);
     (share / (1.0 - share)).ln()

@@ -1,5 +1,4 @@
-//! Our own training, as nodes do it for a job: the tasks of a `Trainer`, answered for each partition, and trees that grow on the rows that
-//! each thread holds.
+//! Covey's learner, driven as in a training job: `Trainer` tasks run per partition, and trees grow on each thread's rows.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,14 +18,14 @@ use super::trainer::{ANSWERS, Cost, LEARNT, MEASURED, Request};
 use super::{BOOSTING, CLUSTERING, FOREST};
 use crate::bench::process::{forget_peak, use_of};
 
-/// The rows of a partition, as nodes divide a training set.
+/// Rows per partition, matching how nodes split a training set.
 const PARTITION_ROWS: usize = 8_192;
 const PARTITIONS_MAX: usize = 64;
-/// Leaves that are divided at a time, as on a node that is alone.
+/// Leaves split at a time, as on a single node.
 const AHEAD: usize = 2;
 const LABEL: &str = "label";
 
-/// A partition, with what its worker keeps from round to round.
+/// A partition and the state that its worker retains between rounds.
 type Held<'a> = (&'a Frame, Place, Kept);
 
 /// Trains on the rows in the working directory.
@@ -51,7 +50,7 @@ pub(super) fn measure(request: &Request) -> Result<Cost> {
     })
 }
 
-/// The rows of a file, a frame for each partition.
+/// Reads a file into one frame per partition.
 fn partitions(path: &Path, categories: usize) -> Result<Vec<Frame>> {
     let (rows, mut next) = rows::read(path)?;
     let count = (rows / PARTITION_ROWS).clamp(1, PARTITIONS_MAX);
@@ -83,7 +82,7 @@ pub(super) fn name(place: usize) -> String {
 }
 
 fn train(partitions: &[Frame], request: &Request) -> Result<Trained> {
-    // The same as in `peers.py`, with the defaults.
+    // Together with the defaults, these match `peers.py`.
     let parameters: &[(&str, f64)] = match request.algorithm.as_str() {
         BOOSTING => &[("num_leaves", 63.0)],
         FOREST => &[("trees", 30.0), ("column_share", 1.0), ("max_features", 0.25)],
@@ -124,7 +123,7 @@ fn train(partitions: &[Frame], request: &Request) -> Result<Trained> {
     trainer.into_trained().context("nothing was trained")
 }
 
-/// The answers of all partitions to a task, in their order.
+/// Runs a task on all partitions and returns the results in order.
 fn answer(task: &Ready, partitions: &mut [Held<'_>], threads: usize) -> Result<Vec<Partial>> {
     let parts = partitions.chunks_mut(partitions.len().div_ceil(threads));
     let answers = std::thread::scope(|scope| {
@@ -143,7 +142,7 @@ fn answer(task: &Ready, partitions: &mut [Held<'_>], threads: usize) -> Result<V
     Ok(answers?)
 }
 
-/// Grows the trees on partitions that are dealt out to threads.
+/// Grows the trees on partitions distributed over threads.
 fn grow(
     spec: &TrainingSpec,
     growing: &Growing,
@@ -162,7 +161,7 @@ fn grow(
                         Ok(shard) => shard.answer(&order),
                         Err(error) => Err(error.clone()),
                     };
-                    // An error means that nobody waits any more.
+                    // Fails only if the receiver was dropped.
                     let _ = answers.send(answer);
                 }
             });

@@ -1,5 +1,4 @@
-//! Rows as columns of numbers, and the files in which every trainer finds them: the columns one after another and the labels last, each
-//! number as a little-endian `f64`.
+//! Numeric data sets and the file format shared by all trainers: column-major little-endian `f64`, with the labels last.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read as _, Write as _};
@@ -7,14 +6,14 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-/// The inputs of a row.
+/// Inputs per row.
 pub(super) const INPUTS: usize = 22;
 
-/// Some rows: one list for each input, and the labels last.
+/// One column per input, followed by the labels.
 pub(super) struct Rows(pub(super) Vec<Vec<f64>>);
 
 impl Rows {
-    /// Divides these rows into those to learn from and those to measure on.
+    /// Splits the rows into training and test sets.
     pub(super) fn divided(self, is_learnt: impl Fn(usize) -> bool) -> [Rows; 2] {
         [true, false].map(|wanted| {
             let kept = |column: &Vec<f64>| {
@@ -26,7 +25,7 @@ impl Rows {
         })
     }
 
-    /// No more than the first so many rows.
+    /// Keeps at most the first `rows` rows.
     pub(super) fn first(mut self, rows: usize) -> Rows {
         self.0.iter_mut().for_each(|column| column.truncate(rows));
         self
@@ -46,7 +45,7 @@ impl Rows {
     }
 }
 
-/// The number of rows in a file, and its numbers one by one, so that nothing is in memory twice.
+/// Returns a file's row count and a streaming reader, which avoids a second copy in memory.
 pub(super) fn read(path: &Path) -> Result<(usize, impl FnMut() -> Result<f64>)> {
     let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
     let rows = usize::try_from(file.metadata()?.len())? / (INPUTS + 1) / size_of::<f64>();
@@ -59,7 +58,7 @@ pub(super) fn read(path: &Path) -> Result<(usize, impl FnMut() -> Result<f64>)> 
     }))
 }
 
-/// All numbers of a file.
+/// Reads all values in a file.
 pub(super) fn numbers(path: &Path) -> Result<Vec<f64>> {
     let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let numbers = bytes.as_chunks().0.iter();

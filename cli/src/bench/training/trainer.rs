@@ -1,8 +1,8 @@
-//! The processes that train: this program for us, and Python for the other libraries, from the environment that
-//! `deploy/prerequisites.sh --bench` makes.
+//! Trainer subprocesses: this binary for Covey, and Python for the other libraries, from the environment created by
+//! `deploy/prerequisites.sh --bench`.
 //!
-//! A process gets a request as JSON on its standard input, finds the rows in its working directory, leaves there what its model answers for
-//! the rows to measure on, and prints what the training cost.
+//! A process reads a JSON request from stdin and the rows from its working directory. It writes its test set predictions there
+//! and prints the training cost.
 
 use std::io::{Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -16,33 +16,33 @@ use super::{OURS, PROCESS};
 
 /// Trains with the other libraries.
 const PROGRAM: &str = include_str!("peers.py");
-/// The files of a training.
+/// File names in the working directory.
 pub(super) const LEARNT: &str = "learnt";
 pub(super) const MEASURED: &str = "measured";
 pub(super) const ANSWERS: &str = "answers";
 
-/// What a process is asked for.
+/// A request to a trainer subprocess.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Request {
-    /// The library, or our own name.
+    /// The library name, or `covey`.
     pub(super) trainer: String,
-    /// By our name for it.
+    /// Covey's name for the algorithm.
     pub(super) algorithm: String,
     pub(super) threads: usize,
-    /// So many first columns are categories, given as numbers.
+    /// The number of leading columns that are categorical, encoded as numbers.
     pub(super) categories: usize,
 }
 
-/// What a training cost.
+/// The cost of a training run.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Cost {
     pub(super) cpu_seconds: f64,
     pub(super) wall_seconds: f64,
-    /// The most memory that the process held, without what it held before it had the rows.
+    /// Peak memory above the level before the rows were loaded.
     pub(super) memory_mib: f64,
 }
 
-/// The programs that train, and the folder where they do.
+/// The available trainers and their working directory.
 pub(super) struct Trainers<'a> {
     folder: &'a Path,
     /// Missing if the other libraries are not installed.
@@ -50,7 +50,7 @@ pub(super) struct Trainers<'a> {
 }
 
 impl<'a> Trainers<'a> {
-    /// Looks for the other libraries, and says if they are not there.
+    /// Looks for the other libraries and prints a notice if they are missing.
     pub(super) fn find(folder: &'a Path) -> Self {
         let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
         let cache = cache.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")));
@@ -58,7 +58,7 @@ impl<'a> Trainers<'a> {
         let python = python.exists().then_some(python);
         if python.is_none() {
             println!(
-                "no other library is installed to compare with; `deploy/prerequisites.sh --bench` does it"
+                "no libraries to compare with; install them with `deploy/prerequisites.sh --bench`"
             );
         }
         Self { folder, python }
@@ -68,14 +68,14 @@ impl<'a> Trainers<'a> {
         trainer == OURS || self.python.is_some()
     }
 
-    /// Puts down the rows to learn from and those to measure on, for the trainings that follow. Returns the labels of the latter.
+    /// Writes the training and test sets for subsequent runs. Returns the test labels.
     pub(super) fn give(&self, [learnt, measured]: [Rows; 2]) -> Result<Vec<f64>> {
         learnt.write(&self.folder.join(LEARNT))?;
         measured.write(&self.folder.join(MEASURED))?;
         measured.into_labels()
     }
 
-    /// Trains on the rows. Returns the cost, and what the model answers for the rows to measure on.
+    /// Runs a trainer. Returns the cost and the test set predictions.
     pub(super) fn train(&self, request: &Request) -> Result<(Cost, Vec<f64>)> {
         let mut command = match &self.python {
             Some(python) if request.trainer != OURS => {
@@ -91,19 +91,19 @@ impl<'a> Trainers<'a> {
         };
         command.current_dir(self.folder);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut process = command.spawn().context("cannot start a training")?;
+        let mut process = command.spawn().context("cannot start the trainer")?;
         if let Some(mut input) = process.stdin.take() {
             input.write_all(&serde_json::to_vec(request)?)?;
         }
         let output = process.wait_with_output()?;
         ensure!(output.status.success(), "{request:?} failed: {}", output.status);
         let cost = serde_json::from_slice(&output.stdout)
-            .with_context(|| format!("{request:?} was not answered with its cost"))?;
+            .with_context(|| format!("invalid cost output for {request:?}"))?;
         Ok((cost, numbers(&self.folder.join(ANSWERS))?))
     }
 }
 
-/// Answers the request on the standard input.
+/// Handles the request on stdin.
 pub(super) fn serve(measure: impl FnOnce(&Request) -> Result<Cost>) -> Result<()> {
     let mut request = String::new();
     std::io::stdin().read_to_string(&mut request)?;

@@ -9,13 +9,13 @@ use covey_ml::{Column, Frame};
 
 use super::Cell;
 
-/// The least time of a round, of which the best counts: what else the machine does only ever takes time.
+/// The minimum length of a round. The fastest round counts, because background load only adds time.
 const ROUND: Duration = Duration::from_millis(2);
-/// After this time no round begins.
+/// No new round starts after this time.
 const WATCH: Duration = Duration::from_millis(500);
-/// The most batches that are made in advance.
+/// The maximum number of prebuilt batches.
 const BATCHES: usize = 2_000;
-/// A thread is not worth its start for fewer rows.
+/// Below this many rows, spawning a thread costs more than it saves.
 const THREAD_ROWS_MIN: usize = 10_000;
 
 /// An ensemble and the rows to score.
@@ -26,7 +26,7 @@ pub(super) struct Ours {
 }
 
 impl Ours {
-    /// Reads the ensemble of this shape and compares its answers with those of LightGBM.
+    /// Reads the ensemble of this shape and verifies its predictions against LightGBM.
     pub(super) fn read(folder: &Path, shape: &str) -> Result<Self> {
         let model = std::fs::read(folder.join(format!("{shape}.txt")))?;
         let model = ImportedModel::read(&model)?;
@@ -48,7 +48,7 @@ impl Ours {
                 .position(|(one, other)| one.to_bits() != other.to_bits());
             ensure!(
                 wrong.is_none(),
-                "{shape}: of {rows} rows, LightGBM answers row {wrong:?} otherwise"
+                "{shape}: row {wrong:?} of {rows} differs from LightGBM's prediction"
             );
         }
         Ok(ours)
@@ -82,7 +82,7 @@ impl Ours {
         while best.is_infinite() || begun.elapsed() < WATCH {
             let (started, mut calls) = (Instant::now(), 0);
             while started.elapsed() < ROUND {
-                // Short calls are timed together, so that the clock is no part of them.
+                // Time short calls in groups to amortize reading the clock.
                 for _ in 0..(64 / cell.rows).max(1) {
                     call()?;
                     calls += 1;
@@ -103,7 +103,7 @@ impl Ours {
         };
         let (first, others) = match parts {
             [] => return Ok(()),
-            // A scope for threads takes time even without any.
+            // Even an empty thread scope has overhead.
             [only] => return Ok(score(only)?),
             [first, others @ ..] => (first, others),
         };

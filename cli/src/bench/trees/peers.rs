@@ -1,7 +1,6 @@
-//! The other libraries, in a Python process that scores with them. They come from an environment that `deploy/prerequisites.sh --bench`
-//! makes.
+//! A Python subprocess that scores with the other libraries, from the environment created by `deploy/prerequisites.sh --bench`.
 //!
-//! Invariant: dropping it ends the process.
+//! Invariant: the process is killed on drop.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -12,7 +11,7 @@ use serde::Deserialize;
 
 use super::Cell;
 
-/// Answers requests, one a line.
+/// Handles one request per line.
 const PROGRAM: &str = include_str!("peers.py");
 
 /// The process.
@@ -33,7 +32,7 @@ enum Answer {
 }
 
 impl Peers {
-    /// `None`, after saying so, if the libraries are not installed.
+    /// Prints a notice and returns `None` if the libraries are not installed.
     pub(super) fn start() -> Result<Option<Self>> {
         let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
         let cache = cache.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cache")));
@@ -41,7 +40,7 @@ impl Peers {
         let python = environment.join("bin/python");
         if !python.exists() {
             println!(
-                "no other library is installed to compare with; `deploy/prerequisites.sh --bench` does it"
+                "no libraries to compare with; install them with `deploy/prerequisites.sh --bench`"
             );
             return Ok(None);
         }
@@ -64,12 +63,12 @@ impl Peers {
         }))
     }
 
-    /// Where the ensembles are.
+    /// The directory with the ensembles.
     pub(super) fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Makes the ensemble of this shape and the rows to score, if they are not there.
+    /// Creates the ensemble of this shape and the rows to score, unless they exist.
     pub(super) fn prepare(&mut self, shape: &str) -> Result<()> {
         match self.ask(&format!("prepare {shape}"))? {
             Answer::Done(()) => Ok(()),
@@ -87,16 +86,16 @@ impl Peers {
     }
 
     fn ask(&mut self, request: &str) -> Result<Answer> {
-        writeln!(self.requests, "{request}").context("the process with the other libraries has ended")?;
+        writeln!(self.requests, "{request}").context("the Python subprocess has exited")?;
         let mut line = String::new();
         self.answers.read_line(&mut line)?;
-        serde_json::from_str(&line).with_context(|| format!("`{request}` was answered with {line:?}"))
+        serde_json::from_str(&line).with_context(|| format!("invalid response to `{request}`: {line:?}"))
     }
 }
 
 impl Drop for Peers {
     fn drop(&mut self) {
-        // It may have ended by itself, which is as good.
+        // The process may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

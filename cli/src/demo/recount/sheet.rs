@@ -14,7 +14,7 @@ pub(super) enum Cell {
     Null,
     /// A number, a flag or a timestamp, as its bits.
     Bits(u64),
-    /// A text.
+    /// A string.
     Text(String),
 }
 
@@ -65,7 +65,7 @@ impl Cell {
         number.map_or(Self::Null, Self::integer)
     }
 
-    /// A text.
+    /// A string.
     pub(super) fn text(text: &str) -> Self {
         Self::Text(text.to_owned())
     }
@@ -85,7 +85,7 @@ impl From<&v1::Value> for Cell {
             Content::Nothing => Self::Null,
             Content::Bits(bits) => Self::Bits(bits),
             Content::Text(text) => Self::text(text),
-            // The demonstration has no such columns.
+            // The demo has no such columns.
             Content::Bytes(_) => Self::Null,
         }
     }
@@ -100,7 +100,7 @@ impl Sheet {
         (keys, rows.iter().filter_map(|row| row.at).collect())
     }
 
-    /// The cells of an answer, row by row.
+    /// The cells of a response, row by row.
     pub(super) fn cells(&self, table: &v1::Table, rows: usize) -> Result<Vec<Vec<Cell>>> {
         let mut cells = vec![Vec::with_capacity(self.columns.len()); rows];
         for name in &self.columns {

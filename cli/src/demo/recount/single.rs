@@ -1,4 +1,4 @@
-//! Views of which every row is read back: outcomes, weather and planes.
+//! Views that are read back row by row: outcomes, weather and planes.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use crate::demo::flights::{Flight, Plane, WEATHER_COLUMNS, Year};
 use crate::demo::rows::day_name;
 
 /// The index of the wind speed among the weather's columns, and the view's upper limit for it. The data has one hour with a wind
-/// speed of 1,048 miles per hour, which the cluster must refuse.
+/// speed of 1,048 miles per hour, which the cluster must reject.
 const WIND_SPEED: usize = 3;
 const WIND_SPEED_MAX: f64 = 200.0;
 
-/// One sheet per view.
+/// The expected content of each view.
 pub(super) fn sheets(year: &Year) -> [Sheet; 3] {
     [outcomes(year), weather(year), planes(year)]
 }

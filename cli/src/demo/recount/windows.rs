@@ -7,7 +7,7 @@ use crate::demo::flights::{DAY, Flight, HOUR, MINUTE, Year};
 use crate::demo::timeline::{month_start, told};
 use crate::demo::told::Told;
 
-/// The distance of the requested times from the beginning of a tile.
+/// The offset of the read timestamps from a tile boundary.
 const INSIDE_A_TILE: i64 = 2 * MINUTE + 31_000_000;
 /// The width of the tiles of windows shorter than 12 hours. Longer windows have tiles of one hour.
 const FIVE_MINUTES: i64 = 5 * MINUTE;
@@ -51,7 +51,7 @@ impl Fact {
     }
 }
 
-/// The expected content, with one sheet for each view.
+/// The expected content of each view.
 pub(super) fn sheets(year: &Year) -> Vec<Sheet> {
     let [day, week] = [DAY, 7 * DAY];
     let views = [

@@ -1,4 +1,4 @@
-//! Applies definitions in an order in which each follows the ones it may refer to.
+//! Applies definitions in dependency order.
 
 use std::collections::BTreeSet;
 
@@ -115,7 +115,7 @@ async fn declare(client: &Client, part: &[(usize, &Object)]) -> Result<Vec<(usiz
 /// Waits until every data group has installed the views.
 async fn wait_active(client: &Client, views: &[&str]) -> Result<(), CliError> {
     wait_for(
-        "waiting for every group to know the views",
+        "waiting for every group to install the views",
         client.timeout(),
         async || {
             let catalog = feature::catalog(client).await?;
@@ -205,7 +205,7 @@ async fn apply_dataset(client: &Client, spec: &v1::DatasetSpec) -> Result<u64, C
     Ok(dataset::build(client, spec.clone()).await?.version)
 }
 
-/// Submits a job and waits for its end. Submitting a known id again changes nothing.
+/// Submits a job and waits for it to finish. Resubmitting an existing ID is a no-op.
 async fn apply_training(client: &Client, id: &str, spec: &v1::JobSpec) -> Result<u64, CliError> {
     let request = v1::SubmitJobRequest {
         id: id.to_owned(),

@@ -16,11 +16,11 @@ use covey_client::Client;
 pub(super) enum Change {
     /// The object does not exist yet.
     Create,
-    /// The object exists, with another definition.
+    /// The object exists with a different definition.
     Update,
     /// The object exists as defined.
     Keep,
-    /// The cluster was not asked.
+    /// The cluster was not queried.
     Unknown,
 }
 
@@ -119,7 +119,7 @@ pub(super) async fn changes(client: &Client, objects: &[Object]) -> Result<Vec<C
     Ok(changes)
 }
 
-/// The change for a batch prediction. A finished one whose result is no longer at its place is only downloaded again.
+/// The change for a batch prediction. A finished one whose result file is missing is only downloaded again.
 async fn of_batch(client: &Client, batch: &BatchPrediction) -> Result<Change, CliError> {
     let id = batch.id.clone().unwrap_or_default();
     let job = match client.training().get_job(v1::GetJobRequest { id }).await {

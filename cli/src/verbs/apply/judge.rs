@@ -1,4 +1,4 @@
-//! Has the cluster judge the definitions of a dry run.
+//! Server-side validation of the definitions in a dry run.
 
 use covey_client::Client;
 use covey_proto::v1;
@@ -8,7 +8,7 @@ use crate::definition::Object;
 use crate::error::CliError;
 use crate::output::remark;
 
-/// Fails if the cluster would refuse some of the objects, which must be sorted by kind, and names each with its reason.
+/// Fails with a reason for each object that the cluster would reject. The objects must be sorted by kind.
 pub(super) async fn judge(client: &Client, objects: &[Object]) -> Result<(), CliError> {
     let mut request = v1::CheckDefinitionsRequest::default();
     let judged: Vec<&Object> = objects
@@ -18,7 +18,7 @@ pub(super) async fn judge(client: &Client, objects: &[Object]) -> Result<(), Cli
     let refusals = match client.definitions().check_definitions(request).await {
         Err(status) if [Code::Unimplemented, Code::PermissionDenied].contains(&status.code()) => {
             remark(&format!(
-                "the cluster has not judged the definitions: {}",
+                "the cluster did not validate the definitions: {}",
                 status.message()
             ));
             return Ok(());
@@ -34,13 +34,13 @@ pub(super) async fn judge(client: &Client, objects: &[Object]) -> Result<(), Cli
     match refused.collect::<String>() {
         none if none.is_empty() => Ok(()),
         some => Err(CliError::refused(
-            format!("the cluster would refuse:{some}"),
+            format!("the cluster would reject:{some}"),
             "nothing has changed; correct the definitions, beginning with the first",
         )),
     }
 }
 
-/// Adds an object to the request, and returns whether it is of a kind that can be judged without data.
+/// Adds an object to the request, and returns whether it is of a kind that can be validated without data.
 fn add(request: &mut v1::CheckDefinitionsRequest, object: &Object) -> bool {
     match object {
         Object::Namespace(namespace) => request.namespaces.push(namespace.clone()),

@@ -1,4 +1,4 @@
-//! Removes what the cluster has and the files do not define any more.
+//! Removes objects that the files no longer define.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::compare::everything;
 use crate::definition::{Kind, Object};
 use crate::error::CliError;
 
-/// A kind whose objects can be removed. In the order in which that is done: each may refer to those after it.
+/// A kind that can be pruned. Variants are in removal order: each may refer to later ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 #[value(rename_all = "PascalCase")]
 pub(super) enum Prunable {
@@ -34,7 +34,7 @@ impl Prunable {
     }
 }
 
-/// The objects of these kinds that nothing defines, in the order in which they can be removed.
+/// The objects of these kinds that no file defines, in removal order.
 pub(super) async fn surplus(
     client: &Client,
     kinds: &[Prunable],

@@ -101,8 +101,8 @@ async fn fetch(client: &Client, shelf: &Shelf<'_>, artifact: &v1::Artifact) -> R
     bar.finish_and_clear();
     let found = Digest::new(hasher.finalize().into()).to_string();
     if (bytes, &found) != (artifact.bytes, sha256) {
-        let what = format!("`{name}` came with {bytes} bytes that hash to {found} instead of {sha256}");
-        return Err(CliError::unavailable(what, "repeat the command"));
+        let what = format!("`{name}` has {bytes} bytes that hash to {found}, expected {sha256}");
+        return Err(CliError::unavailable(what, "retry the command"));
     }
     target.finish().map_err(unwritten)?;
     Ok(Some(bytes))

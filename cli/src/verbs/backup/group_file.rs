@@ -1,4 +1,4 @@
-//! A file of a group that is being received: it is cut into pieces, and those are stored that the folder does not have yet.
+//! Receives a group's file, splits it into chunks and stores those that the backup directory lacks.
 
 use covey_proto::v1;
 use covey_state::Digest;
@@ -9,7 +9,7 @@ use crate::backup::shelf::Shelf;
 use crate::backup::{GroupFile, Piece};
 use crate::error::CliError;
 
-/// The file as far as it has come.
+/// A partially received file.
 pub(super) struct Receiving<'a> {
     expected: v1::BackupFile,
     shelf: &'a Shelf<'a>,
@@ -41,7 +41,7 @@ impl<'a> Receiving<'a> {
             .push(data, |piece| keep(shelf, piece, (&mut *pieces, &mut *added)))
     }
 
-    /// Stores the last piece, if the file is what the node has promised. Returns how many bytes were new as well.
+    /// Verifies the size and digest, then stores the last chunk. Also returns the number of new bytes.
     pub(super) fn finish(mut self) -> Result<(GroupFile, u64), CliError> {
         let found = Digest::new(self.hasher.finalize().into()).to_string();
         let v1::BackupFile {
@@ -53,8 +53,8 @@ impl<'a> Receiving<'a> {
         } = self.expected;
         if (self.bytes, &found) != (bytes, &sha256) {
             let came = self.bytes;
-            let what = format!("`{name}` came with {came} bytes that hash to {found} instead of {sha256}");
-            return Err(CliError::unavailable(what, "repeat the command"));
+            let what = format!("`{name}` has {came} bytes that hash to {found}, expected {sha256}");
+            return Err(CliError::unavailable(what, "retry the command"));
         }
         if let Some(last) = self.cutter.finish() {
             keep(self.shelf, &last, (&mut self.pieces, &mut self.added))?;

@@ -1,6 +1,7 @@
-//! Adds the logs to the copies of a backup: those after them, which bring all groups to one moment, and those since the backup before.
+//! Adds Raft logs to a backup: entries after the group copies, which bring all groups to one point in time, and entries since the
+//! previous backup.
 //!
-//! Invariant: a backup claims a cut, or to continue another one, only if it has that part of the log of every group.
+//! Invariant: a backup records a cut or a predecessor only if it has that log range for every group.
 
 use covey_client::Client;
 use covey_proto::v1;
@@ -14,16 +15,16 @@ use crate::error::CliError;
 /// How far a log is read.
 #[derive(Clone, Copy)]
 enum End {
-    /// Until it has the entry with this index.
+    /// Up to and including this index.
     Index(u64),
-    /// Until it has everything that was acknowledged before this time, in microseconds.
+    /// Through all entries acknowledged before this time, in microseconds.
     Time(i64),
 }
 
 impl Taken<'_> {
-    /// Stores the logs after the copies, and returns the moment to which they lead; `None` if one of them cannot be had.
+    /// Stores the logs after the group copies and returns the timestamp of the cut, or `None` if a log is unavailable.
     pub(super) async fn cut(&mut self, client: &Client) -> Result<Option<i64>, CliError> {
-        // No entry is asked for: only the time of the cluster, and its groups.
+        // Fetch only the cluster's time and groups, without entries.
         let now = match client
             .cluster()
             .read_log(v1::ReadLogRequest {
@@ -50,7 +51,7 @@ impl Taken<'_> {
         Ok(Some(now.complete_until_micros))
     }
 
-    /// Stores the logs between the copies of an earlier backup and these. Returns false if one of them does not reach back so far.
+    /// Stores the logs between an earlier backup's group copies and these. Returns false if a log was truncated.
     pub(super) async fn continue_from(
         &mut self,
         client: &Client,
@@ -72,7 +73,7 @@ impl Taken<'_> {
         Ok(true)
     }
 
-    /// Stores the pages of a group's log from an index on; `None` if it does not reach back so far.
+    /// Stores a group's log pages starting at `first`. Returns `None` if those entries were truncated.
     async fn log(
         &mut self,
         client: &Client,

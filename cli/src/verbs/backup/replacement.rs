@@ -1,6 +1,6 @@
-//! Replaces the backups in a folder by a new one, so that none holds what was erased before.
+//! Replaces the backups in a directory with a new one, so that none contains erased data.
 //!
-//! Invariants: no backup is deleted before the new one has been read and found whole; an encrypted one is not replaced by a plain one.
+//! Invariants: no backup is deleted until the new one is verified, and an encrypted backup is never replaced by a plaintext one.
 
 use std::path::PathBuf;
 
@@ -12,37 +12,37 @@ use crate::backup::{Backup, describe_missing, shelf};
 use crate::error::CliError;
 use crate::output::remark;
 
-/// A folder whose backups can be replaced.
+/// A directory whose backups can be replaced.
 pub(in crate::verbs) struct Replacement {
     folder: PathBuf,
     keys: Keys,
 }
 
 impl Replacement {
-    /// Checks what can be checked before anything is erased.
+    /// Validates the directory and key before anything is erased.
     pub(in crate::verbs) fn of(folder: PathBuf, key: &KeyFile) -> Result<Self, CliError> {
         let (keys, backups) = (key.read()?, Backup::all(&folder)?);
         if keys.present().is_none() && backups.iter().any(|backup| backup.manifest.key.is_some()) {
             return Err(CliError::usage(
                 format!("the backups in `{}` are encrypted", folder.display()),
-                "give the key for the new one with --backup-key-file",
+                "pass the key for the new one with --backup-key-file",
             ));
         }
         Ok(Self { folder, keys })
     }
 
-    /// Makes the new backup, deletes the earlier ones of its cluster, and says what became of each.
+    /// Creates the new backup, deletes the cluster's earlier ones and reports each outcome.
     pub(in crate::verbs) async fn carry_out(self, client: &Client) -> Result<(), CliError> {
         let name = create(client, (&self.folder, &self.keys), Past::LeftOut).await?;
         let new = Backup::open(&self.folder.join(&name))?.with_keys(self.keys)?;
         if let Some(fault) = new.faults(&|_| {}).first() {
-            let what = format!("the new backup `{name}` is damaged, so the earlier ones stay: {fault}");
+            let what = format!("the new backup `{name}` is corrupt, so the earlier ones were kept: {fault}");
             return Err(CliError::refused(
                 what,
-                "make a backup in another folder, and delete this one",
+                "create a backup in another directory, and delete this one",
             ));
         }
-        remark(&format!("backup `{name}` is new"));
+        remark(&format!("created backup `{name}`"));
         for file in &new.manifest.missing {
             remark(&describe_missing(file));
         }
@@ -52,7 +52,7 @@ impl Replacement {
         for backup in earlier {
             if backup.manifest.cluster.0 != new.manifest.cluster.0 {
                 remark(&format!(
-                    "not erased: backup `{}`, which is of another cluster or of this one before a restore",
+                    "not erased: backup `{}`, which is from another cluster or from this one before a restore",
                     backup.name
                 ));
                 continue;

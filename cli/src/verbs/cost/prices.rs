@@ -1,4 +1,4 @@
-//! The file with prices, and what a month costs by them.
+//! The price list and monthly cost estimates.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::error::CliError;
 
 const GIB: f64 = 1_073_741_824.0;
 
-/// Prices in any one currency; what is left out costs nothing.
+/// Prices in a single currency. Omitted prices are zero.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Prices {
@@ -24,7 +24,7 @@ impl Prices {
         let text = std::fs::read_to_string(path).map_err(|error| CliError::file(path, &error))?;
         let wrong = |what: String| {
             let next =
-                "give `processor_hour`, `stored_gib_month`, `moved_gib` and `million_requests` as numbers";
+                "specify `processor_hour`, `stored_gib_month`, `moved_gib` and `million_requests` as numbers";
             CliError::usage(format!("file `{}`: {what}", path.display()), next)
         };
         let prices: Self = serde_saphyr::from_str(&text).map_err(|error| wrong(error.to_string()))?;
@@ -36,7 +36,7 @@ impl Prices {
         ] {
             if !price.is_finite() || price < 0.0 {
                 return Err(wrong(format!(
-                    "`{field}` is {price}, which is no number from zero on"
+                    "`{field}` is {price}, but must be a non-negative number"
                 )));
             }
         }

@@ -11,7 +11,7 @@ use crate::verbs::table_upload;
 use covey_client::Client;
 use covey_files::{Others, Wanted};
 
-/// The columns of a file of examples, by their role.
+/// The column roles in a file of examples.
 pub(super) struct Examples<'a> {
     pub(super) service: &'a str,
     pub(super) timestamp: &'a str,

@@ -1,9 +1,9 @@
-//! Writes tar files, in the form that POSIX calls ustar.
+//! Writes POSIX ustar archives.
 
 use std::io::{self, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Headers and contents begin at multiples of this.
+/// The alignment of headers and contents.
 const BLOCK_BYTES: usize = 512;
 /// The longest name without a prefix.
 const NAME_BYTES: usize = 100;
@@ -11,12 +11,12 @@ const NAME_BYTES: usize = 100;
 /// A tar file that is being written.
 pub(super) struct Archive<W> {
     target: W,
-    /// Seconds since 1970, for all files.
+    /// The modification time of all entries, in Unix seconds.
     made_at: u64,
 }
 
 impl<W: Write> Archive<W> {
-    /// Begins a file.
+    /// Starts an archive.
     pub(super) fn new(target: W) -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
@@ -34,7 +34,7 @@ impl<W: Write> Archive<W> {
         self.target.write_all(&[0; BLOCK_BYTES][..padding])
     }
 
-    /// Ends the file.
+    /// Writes the end-of-archive marker.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.target.write_all(&[0; 2 * BLOCK_BYTES])?;
         self.target.flush()
@@ -58,7 +58,7 @@ fn header(name: &str, bytes: usize, made_at: u64) -> io::Result<[u8; BLOCK_BYTES
     put(116, "0000000\0");
     put(124, &format!("{bytes:011o}\0"));
     put(136, &format!("{made_at:011o}\0"));
-    // While the checksum is computed, spaces stand in its place; `0` is an ordinary file.
+    // The checksum field counts as spaces while it is computed. Type `0` is a regular file.
     put(148, "        0");
     put(257, "ustar\x0000");
     let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();

@@ -1,4 +1,4 @@
-//! The other models of a deployment on the command line, as `MODEL@ALIAS` or `MODEL/VERSION`.
+//! Command-line syntax for ensemble members: `MODEL@ALIAS` or `MODEL/VERSION`.
 
 use covey_proto::v1;
 use covey_proto::v1::ensemble::member::Target;
@@ -39,7 +39,7 @@ pub(super) struct EnsembleOptions {
 }
 
 impl EnsembleOptions {
-    /// The message; `None` if there are no other models.
+    /// Converts to the wire message. `None` if no option is set.
     pub(super) fn into_wire(self) -> Result<Option<v1::Ensemble>, CliError> {
         let is_alone = self.step.is_empty()
             && self.switch.is_none()
@@ -97,7 +97,7 @@ fn wrong(text: &str, expected: &str) -> CliError {
     CliError::usage(format!("`{text}` is not {expected}"), "see `covey deploy --help`")
 }
 
-/// A name and a model: `risk=fraud_risk@champion`. The name may have further equals signs.
+/// Parses a name and a model, such as `risk=fraud_risk@champion`. The name may contain `=`.
 fn named(text: &str) -> Result<(&str, Member), CliError> {
     let (name, model) = text
         .rsplit_once('=')
@@ -135,7 +135,7 @@ fn weighted(text: &str) -> Result<Weighted, CliError> {
     })
 }
 
-/// On the wire, 0 is a weight that is not given.
+/// Rejects 0, which means unset on the wire.
 fn above_zero(weight: f64) -> Result<f64, CliError> {
     match weight > 0.0 {
         true => Ok(weight),
@@ -143,7 +143,7 @@ fn above_zero(weight: f64) -> Result<f64, CliError> {
     }
 }
 
-/// A number, `true` and `false` are what they look like; in quotes they are texts.
+/// Parses numbers and booleans as such, unless quoted. Anything else is a string.
 fn value_of(text: &str) -> Value {
     let json = serde_json::from_str::<Json>(text).ok();
     let scalar = json.filter(|json| json.is_number() || json.is_boolean() || json.is_string());
@@ -151,7 +151,7 @@ fn value_of(text: &str) -> Value {
     value.unwrap_or_else(|| Value::String(text.to_owned()))
 }
 
-/// The card of a deployment with its other models, if it has any.
+/// Adds the ensemble, if any, to a deployment's card.
 pub(super) fn shown(mut card: Card, ensemble: Option<&v1::Ensemble>) -> Card {
     let Some(ensemble) = ensemble else {
         return card;
@@ -195,7 +195,7 @@ pub(super) fn shown(mut card: Card, ensemble: Option<&v1::Ensemble>) -> Card {
     }
 }
 
-/// The notation of the options.
+/// Formats a member in command-line syntax.
 fn text(member: Option<&Member>) -> String {
     let member = member.cloned().unwrap_or_default();
     match member.target {

@@ -8,7 +8,7 @@ use crate::definition::rollout::as_kept;
 use crate::error::CliError;
 use crate::output::Card;
 
-/// The rollout with these steps and the usual limits.
+/// Parses the steps into a rollout with default limits.
 pub(super) fn steps(text: &str) -> Result<v1::Rollout, CliError> {
     let wrong = |reason: String| CliError::usage(reason, "see `covey deploy --help`, or declare it in YAML");
     let step = |text: &str| {
@@ -37,7 +37,7 @@ pub(super) fn steps(text: &str) -> Result<v1::Rollout, CliError> {
     .map_err(wrong)
 }
 
-/// The card of a deployment with its rollout, if one is declared.
+/// Adds the rollout, if any, to a deployment's card.
 pub(super) fn shown(card: Card, rollout: Option<&v1::Rollout>) -> Card {
     let Some(rollout) = rollout else {
         return card;

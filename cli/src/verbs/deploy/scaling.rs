@@ -1,4 +1,4 @@
-//! A number of replicas that follows the load, on the command line: `0..20:queue_ms=5`.
+//! Command-line syntax for autoscaling: `0..20:queue_ms=5`.
 
 use covey_proto::v1;
 use covey_proto::v1::scaling::Target;
@@ -8,16 +8,16 @@ use crate::definition::scaling::micros;
 use crate::error::CliError;
 use crate::output::Card;
 
-/// Limits and target.
+/// Parses the limits and the target.
 pub(super) fn read(text: &str) -> Result<v1::Scaling, CliError> {
-    let wrong = |reason: String| CliError::usage(reason, "write it like 0..20:queue_ms=5");
+    let wrong = |reason: String| CliError::usage(reason, "use the form 0..20:queue_ms=5");
     let parts = text.split_once(':').and_then(|(limits, target)| {
         let ((min, max), (name, number)) = (limits.split_once("..")?, target.split_once('=')?);
         let number: f64 = number.parse().ok()?;
         Some((min.parse().ok()?, max.parse().ok()?, name, number))
     });
     let (min, max, name, number) =
-        parts.ok_or_else(|| wrong(format!("`{text}` has not both limits and a target")))?;
+        parts.ok_or_else(|| wrong(format!("`{text}` must have both limits and a target")))?;
     let target = match name {
         "queue_ms" => Target::QueueMicros(micros(number).map_err(wrong)?),
         "latency_ms" => Target::LatencyMicros(micros(number).map_err(wrong)?),
@@ -25,7 +25,7 @@ pub(super) fn read(text: &str) -> Result<v1::Scaling, CliError> {
         "processor" => Target::Processor(number),
         other => {
             return Err(wrong(format!(
-                "`{other}` is neither queue_ms, latency_ms, in_flight nor processor"
+                "`{other}` is not one of queue_ms, latency_ms, in_flight or processor"
             )));
         }
     };
@@ -37,7 +37,7 @@ pub(super) fn read(text: &str) -> Result<v1::Scaling, CliError> {
     })
 }
 
-/// The card of a deployment with its limits and the last change, if the number of replicas follows the load.
+/// Adds the autoscaling limits and history, if any, to a deployment's card.
 pub(super) fn shown(card: Card, scaling: Option<&v1::Scaling>, scaled: Option<&v1::Scaled>) -> Card {
     let Some(scaling) = scaling else {
         return card;

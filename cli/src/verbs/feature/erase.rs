@@ -1,4 +1,4 @@
-//! `covey feature erase`: erases entities, and tells what was erased, what was not searched, and which nodes have not finished.
+//! `covey feature erase`: erases entities, and reports what was erased, what was not searched, and which nodes have not finished.
 
 use std::path::PathBuf;
 
@@ -53,7 +53,7 @@ impl Erase {
             Some(backups) => backups.carry_out(client).await,
             None => {
                 remark(
-                    "backups still hold it: the same command with --replace-backups FOLDER takes it out of them",
+                    "backups still contain the data: rerun with --replace-backups FOLDER to remove it from them",
                 );
                 Ok(())
             }
@@ -87,13 +87,13 @@ fn print(reply: &v1::EraseEntitiesReply, output: Output) {
             false => "except for the items listed as not erased, ",
         };
         remark(&format!(
-            "{exception}the erased values are in no file of {} any more; a join key can stay in a list of files until the node's next start",
+            "{exception}the erased values are no longer in any file on {}; a join key can remain in a file list until the node restarts",
             done.join(", ")
         ));
     }
     for node in behind {
         remark(&format!(
-            "the files of {} may still hold it; they follow by themselves, ten minutes after it is back: {}",
+            "files on {} may still contain the data; they are purged automatically ten minutes after the node is back: {}",
             node.node, node.obstacle
         ));
     }

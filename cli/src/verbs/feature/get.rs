@@ -50,9 +50,9 @@ impl Get {
     }
 }
 
-/// The moment of each row.
+/// The as-of timestamp of each row.
 fn moments(batch: &Batch, column: &str) -> Result<Vec<i64>, CliError> {
-    let refused = |reason: String| CliError::refused(reason, "name another column with --as-of, or a moment");
+    let refused = |reason: String| CliError::refused(reason, "pass another column or a timestamp to --as-of");
     let values = batch
         .column(column)
         .ok_or_else(|| refused(format!("the rows have no column `{column}`")))?;
@@ -63,7 +63,7 @@ fn moments(batch: &Batch, column: &str) -> Result<Vec<i64>, CliError> {
     values.iter().map(moment).collect()
 }
 
-/// A listing with one feature per line and its status for a single row; with one row per line for several rows.
+/// Lists a single row as one feature per line with its status, and several rows as one row per line.
 fn listing(columns: &[(String, Vec<Value>)], statuses: &[v1::FeatureStatuses]) -> Listing {
     let rows = columns.first().map_or(0, |(_, values)| values.len());
     if rows == 1 {

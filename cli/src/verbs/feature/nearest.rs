@@ -37,7 +37,7 @@ pub struct Nearest {
     consistency: Option<v1::Consistency>,
 }
 
-/// The measures of nearness.
+/// Similarity metrics.
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum By {
     Cosine,
@@ -45,16 +45,16 @@ enum By {
     Euclidean,
 }
 
-/// The numbers of a vector.
+/// A query vector.
 #[derive(Debug, Clone, PartialEq)]
 struct Numbers(Vec<f32>);
 
-/// Reads numbers with commas between them, in brackets or not.
+/// Parses comma-separated numbers, optionally in brackets.
 fn numbers(text: &str) -> Result<Numbers, String> {
     let inner = text.trim().trim_start_matches('[').trim_end_matches(']');
     let number = |part: &str| {
         let number: Option<f32> = part.trim().parse().ok().filter(|number: &f32| number.is_finite());
-        number.ok_or_else(|| format!("`{}` is no number", part.trim()))
+        number.ok_or_else(|| format!("`{}` is not a number", part.trim()))
     };
     inner
         .split(',')
@@ -115,7 +115,7 @@ impl Nearest {
     }
 }
 
-/// The column of a view that holds vectors, if there is one such column.
+/// The view's vector column, if it has exactly one.
 fn only_vector(catalog: &v1::Catalog, view: &str) -> Result<String, CliError> {
     let (_, definition) = find_view(catalog, view)?;
     let is_vector = |column: &&v1::Column| column.data_type() == v1::DataType::Vector;
@@ -128,11 +128,11 @@ fn only_vector(catalog: &v1::Catalog, view: &str) -> Result<String, CliError> {
     match columns.as_slice() {
         [only] => Ok((*only).to_owned()),
         [] => Err(CliError::refused(
-            format!("view `{view}` has no column of vectors"),
+            format!("view `{view}` has no vector column"),
             "declare one with `type: vector(DIMENSION)`",
         )),
         several => Err(CliError::usage(
-            format!("view `{view}` has several columns of vectors"),
+            format!("view `{view}` has several vector columns"),
             format!("choose one with --column: {}", several.join(", ")),
         )),
     }
@@ -147,7 +147,7 @@ mod tests {
         let expected = Ok(Numbers(vec![0.25, -1.0]));
         assert_eq!(numbers("0.25,-1"), expected);
         assert_eq!(numbers("[0.25, -1]"), expected);
-        assert_eq!(numbers("0.25,x"), Err("`x` is no number".to_owned()));
+        assert_eq!(numbers("0.25,x"), Err("`x` is not a number".to_owned()));
         assert!(numbers("").is_err() && numbers("1,inf").is_err());
     }
 }

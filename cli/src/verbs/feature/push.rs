@@ -1,4 +1,4 @@
-//! `covey feature push`: writes the rows of a file, a folder or a table into a view, in batches. Each batch is applied exactly
+//! `covey feature push`: writes the rows of a file, a directory or a table into a view, in batches. Each batch is applied exactly
 //! once.
 
 mod batch_size;
@@ -32,7 +32,7 @@ use tally::{Sent, Tally};
 
 /// Batches that may be in flight at the same time.
 const IN_FLIGHT_MAX: usize = 4;
-/// The pause before a batch is sent again because the cluster was unavailable.
+/// The delay before retrying a batch while the cluster is unavailable.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Options of `covey feature push`.
@@ -74,7 +74,7 @@ pub struct Push {
 }
 
 impl Push {
-    /// The push of a file that another command has made.
+    /// Builds a push for a file produced by another command.
     pub(crate) fn of(
         view: &str,
         file: PathBuf,
@@ -95,7 +95,7 @@ impl Push {
         }
     }
 
-    /// Pushes, and says in remarks what became of the rows. Fails if all of them were refused.
+    /// Pushes the rows and reports the outcome on stderr. Fails if all rows were rejected.
     pub(crate) async fn run_aside(self, client: &Client) -> Result<(), CliError> {
         let (wanted, keys) = self.declared(&super::catalog(client).await?)?;
         let reader = self.reader(Files::find(&self.file).await?, wanted, keys);
@@ -109,7 +109,7 @@ impl Push {
         let (wanted, keys) = self.declared(&super::catalog(client).await?)?;
         let files = Files::find(&self.file).await?;
         if self.first_sequence.is_some() && files.len() > 1 {
-            let next = "push them one by one, or leave it to the producer's name to tell them apart";
+            let next = "push the files one at a time, or use --producer without --first-sequence";
             return Err(CliError::usage(
                 "--first-sequence numbers the batches of one file",
                 next,
@@ -184,7 +184,7 @@ impl Push {
         Ok(tally)
     }
 
-    /// What reads the files.
+    /// Builds the file reader.
     fn reader(&self, files: Files, wanted: Wanted, keys: Vec<String>) -> Reader {
         let rows_per_batch = match (self.batch_size, &self.producer) {
             (Some(rows), _) => rows as usize,
@@ -254,10 +254,10 @@ impl Push {
     }
 }
 
-/// A node's reply to a batch with the rows that it is about, or why there is none.
+/// A node's response paired with the batch's rows, or an error.
 type Answered = Result<(v1::PushReply, Sent), CliError>;
 
-/// Sends a batch until a node replies or the timeout passes. The request id makes sending it twice harmless.
+/// Sends a batch until a node replies or the timeout passes. The request id makes retries idempotent.
 async fn send(client: &Client, push: v1::PushRequest, sent: Sent) -> Answered {
     let until = Instant::now() + client.timeout();
     loop {
@@ -266,7 +266,7 @@ async fn send(client: &Client, push: v1::PushRequest, sent: Sent) -> Answered {
             Err(status) => CliError::from(status),
         };
         if !error.is_unavailable() || Instant::now() >= until {
-            return Err(error.during(&format!("rows from line {} on", sent.first_line())));
+            return Err(error.during(&format!("rows starting at line {}", sent.first_line())));
         }
         // sleep: the cluster may be electing a leader; an immediate retry would only add load.
         sleep(PAUSE).await;

@@ -12,26 +12,26 @@ use crate::error::CliError;
 use crate::output::remark;
 use covey_files::{Batch, TableFile, Types, Wanted};
 
-/// The largest number of rows that a file for one request may have.
+/// The maximum number of rows in a file for a single request.
 const ROWS_MAX: usize = 1_000;
 
-/// As of when rows are read.
+/// The point in time at which rows are read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum AsOf {
-    /// This moment, for all rows.
+    /// One timestamp for all rows.
     Moment(Timestamp),
-    /// The moment in this column of each row.
+    /// Each row's timestamp in this column.
     Column(String),
 }
 
 impl FromStr for AsOf {
     type Err = String;
 
-    /// A text that begins with a digit is a moment, and any other one a column.
+    /// A string that starts with a digit or sign is a timestamp. Anything else is a column name.
     fn from_str(text: &str) -> Result<Self, String> {
         match text.starts_with(|first: char| first.is_ascii_digit() || "+-".contains(first)) {
             true => cell::moment_option(text).map(Self::Moment),
-            false if text.is_empty() => Err("a moment or the name of a column is missing".to_owned()),
+            false if text.is_empty() => Err("expected a timestamp or a column name".to_owned()),
             false => Ok(Self::Column(text.to_owned())),
         }
     }
@@ -62,7 +62,7 @@ impl Rows {
                 let mut file = TableFile::open(file, Wanted::with_others(types), ROWS_MAX)?;
                 let batch = file.next_batch()?;
                 let batch = batch
-                    .ok_or_else(|| CliError::refused("the file has no rows", "give a file with some"))?;
+                    .ok_or_else(|| CliError::refused("the file has no rows", "pass a file with at least one row"))?;
                 if file.next_batch()?.is_some() {
                     return Err(CliError::refused(
                         format!("the file has more than {ROWS_MAX} rows"),
@@ -79,13 +79,13 @@ impl Rows {
         match of_cell.or(of_row) {
             Some((place, reason)) => Err(CliError::refused(
                 format!("{place}{reason}"),
-                "correct the value and repeat the command",
+                "correct the value and retry",
             )),
             None => Ok(batch),
         }
     }
 
-    /// The column with the moment of each row, if one is named.
+    /// The as-of timestamp column, if one is given.
     pub(crate) fn time_column(&self) -> Option<&str> {
         match &self.as_of {
             Some(AsOf::Column(name)) => Some(name),
@@ -98,7 +98,7 @@ impl Rows {
         if self.row.is_empty() {
             return Err(CliError::usage(
                 "no rows are given",
-                "give --row NAME=VALUE ... or --file FILE",
+                "pass --row NAME=VALUE ... or --file FILE",
             ));
         }
         Ok(Batch::of_pairs(&self.row, &Wanted::with_others(types))?)

@@ -1,11 +1,11 @@
-//! `covey feature search`: finds entities, views, features and services by what is written about them.
+//! `covey feature search`: finds entities, views, features and services by their metadata.
 
 use covey_proto::v1;
 use covey_state::catalog::{FeatureView, ViewSelection};
 
 use crate::output::Listing;
 
-/// Something of the catalog, with all that people have written about it.
+/// A catalog object and its searchable metadata.
 struct Entry<'a> {
     kind: &'static str,
     name: String,
@@ -15,7 +15,7 @@ struct Entry<'a> {
 }
 
 impl Entry<'_> {
-    /// Whether each of the words, in lower case, is in some text of the entry.
+    /// Whether every lowercase term occurs in some field.
     fn has(&self, words: &[String]) -> bool {
         let texts = [self.name.as_str(), self.description, self.owner];
         let texts = texts.into_iter().chain(self.tags.iter().map(String::as_str));
@@ -26,7 +26,7 @@ impl Entry<'_> {
     }
 }
 
-/// What has all of these words, in letters of either case.
+/// Lists the entries that contain all terms, ignoring case.
 pub(super) fn find(catalog: &v1::Catalog, words: &[String]) -> Listing {
     let words: Vec<String> = words.iter().map(|word| word.to_lowercase()).collect();
     let mut listing = Listing::new(&["kind", "name", "owner", "tags", "description"]);
@@ -42,7 +42,7 @@ pub(super) fn find(catalog: &v1::Catalog, words: &[String]) -> Listing {
     listing
 }
 
-/// Everything that can be found. A feature has the owner, the tags and the description of its view.
+/// All searchable entries. A feature inherits its view's owner, tags and description.
 fn entries(catalog: &v1::Catalog) -> Vec<Entry<'_>> {
     let mut entries = Vec::new();
     for entity in &catalog.entities {

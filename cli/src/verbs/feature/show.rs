@@ -87,11 +87,11 @@ pub(super) fn view(catalog: &v1::Catalog, name: &str, output: Output) -> Result<
     Ok(())
 }
 
-/// Prints how many entities a view has, how new their rows are, and for each column the share of nulls.
+/// Prints a view's entity count, row freshness and null fraction per column.
 pub(super) fn freshness(profile: &v1::ViewProfile, output: Output) {
     let mut columns = Listing::new(&["column", "nulls"]);
     for column in &profile.columns {
-        #[allow(clippy::cast_precision_loss, reason = "a share for people")]
+        #[allow(clippy::cast_precision_loss, reason = "only used for display")]
         let share = (column.rows > 0).then(|| column.nulls as f64 / column.rows as f64);
         columns.row([column.column.clone().into(), share.into()]);
     }
@@ -111,7 +111,7 @@ pub(super) fn freshness(profile: &v1::ViewProfile, output: Output) {
     }
 }
 
-/// What a window computes, in words.
+/// Describes a window aggregate.
 fn window_of(aggregate: &Aggregate) -> String {
     let Aggregate { column, function, .. } = aggregate;
     let mut text = match function {

@@ -1,4 +1,4 @@
-//! `covey feature usage`: who uses each feature, and which ones nobody uses.
+//! `covey feature usage`: lists each feature's consumers, and unused features.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use covey_state::transformation::Transformation;
 use crate::error::CliError;
 use crate::output::Listing;
 
-/// The users of a feature.
+/// The consumers of a feature.
 #[derive(Debug, Default, PartialEq)]
 struct Users {
     services: BTreeSet<String>,
@@ -19,10 +19,10 @@ struct Users {
     deployments: BTreeSet<String>,
 }
 
-/// The users of all features, by view and feature.
+/// The consumers of all features, by view and feature.
 type Usage = BTreeMap<(String, String), Users>;
 
-/// Asks for all models and deployments, and lists the features of one view or of all.
+/// Fetches all models and deployments, and lists the features of one view or of all.
 pub(super) async fn list(
     client: &Client,
     catalog: &v1::Catalog,
@@ -37,7 +37,7 @@ pub(super) async fn list(
     for model in models.into_inner().models {
         let request = v1::ListVersionsRequest { model: model.name };
         let reply = client.registry().list_versions(request).await?.into_inner();
-        // Older versions that no alias points to are kept for the record.
+        // Older versions without an alias do not count as in use.
         let in_use = |version: &v1::ModelVersion| {
             version.number == model.newest_version
                 || model.aliases.values().any(|number| *number == version.number)

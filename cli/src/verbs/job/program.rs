@@ -1,4 +1,4 @@
-//! What `covey job` shows of a job that runs a program.
+//! `covey job` output for script and container jobs.
 
 use covey_client::Client;
 use covey_proto::v1;
@@ -8,13 +8,13 @@ use super::state_text;
 use crate::error::CliError;
 use crate::output::{Card, Output, moment, say, say_json};
 
-/// Prints the end of what the program has written.
+/// Prints the tail of the job's output.
 pub(super) async fn logs(client: &Client, id: String, output: Output) -> Result<(), CliError> {
     let log = client.training().get_job_log(v1::GetJobRequest { id }).await?;
     let text = log.into_inner().text;
     match output {
         Output::Json => say_json(&serde_json::json!({ "text": text })),
-        // Somebody else's program must not steer the terminal.
+        // Strip control characters, so that untrusted output cannot manipulate the terminal.
         Output::Table => text
             .lines()
             .for_each(|line| say(&line.replace(|c: char| c.is_control() && c != '\t', " "))),

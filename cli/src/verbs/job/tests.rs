@@ -1,4 +1,4 @@
-//! How people read the progress and the metrics of a job.
+//! Tests for the display of job progress and metrics.
 
 use super::*;
 

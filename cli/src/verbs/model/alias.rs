@@ -1,4 +1,4 @@
-//! `covey model alias`: moves aliases, protects them, and shows how they moved.
+//! `covey model alias`: sets and protects aliases, and shows their history.
 
 use covey_client::Client;
 use covey_proto::v1;
@@ -8,7 +8,7 @@ use crate::cell;
 use crate::error::CliError;
 use crate::output::{Listing, Output, moment, remark, version};
 
-/// Verbs of `covey model alias`.
+/// Subcommands of `covey model alias`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Alias {
     /// Assign an alias to a version, or remove it
@@ -130,7 +130,7 @@ impl Alias {
                         version,
                     })
                     .await?;
-                remark("next: somebody else makes the move with `covey model alias set`");
+                remark("next: another user applies the change with `covey model alias set`");
             }
             Self::Protected => protected(client).await?.print(output),
             Self::History { model, alias, at } => {

@@ -1,6 +1,6 @@
-//! `covey model copy`: registers a version of one cluster in another one, with the same files.
+//! `covey model copy`: copies a model version and its files to another cluster.
 //!
-//! Invariants: a version that is there already is not made again; a cluster is shown no credentials but its own.
+//! Invariants: an existing version is not duplicated, and each cluster receives only its own credentials.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,7 +16,7 @@ use crate::error::CliError;
 use crate::output::remark;
 use crate::verbs::artifact;
 
-/// Stands between a cluster's name and that of its job or training set, which cannot have it.
+/// Separates a cluster name from a job or training set name, which cannot contain it.
 const OF_CLUSTER: char = '/';
 
 /// Options of `covey model copy`.
@@ -93,7 +93,7 @@ impl Transfer {
     }
 }
 
-/// The name of a cluster, for those who may know it.
+/// The cluster's name, or a placeholder if the caller may not read it.
 async fn cluster_name(client: &Client) -> Result<String, CliError> {
     match client.cluster().get_status(v1::GetStatusRequest {}).await {
         Ok(status) => Ok(status.into_inner().name),
@@ -102,8 +102,8 @@ async fn cluster_name(client: &Client) -> Result<String, CliError> {
     }
 }
 
-/// The version with the cluster's name before its job and its training set. The other cluster may have others of these names, and the
-/// gate of a pipeline must not take such a set for the one that its champion has learnt from.
+/// Prefixes the version's job and training set with the cluster name. The destination may use the same names, and a pipeline gate
+/// must not mistake its own training set for the champion's.
 fn of_cluster(mut spec: v1::VersionSpec, cluster: &str) -> v1::VersionSpec {
     if let Some(lineage) = &mut spec.lineage {
         for name in [&mut lineage.job, &mut lineage.dataset] {
@@ -115,7 +115,7 @@ fn of_cluster(mut spec: v1::VersionSpec, cluster: &str) -> v1::VersionSpec {
     spec
 }
 
-/// Whether a version has these files and reads the same inputs. One whose files the caller may not see is known by its lineage.
+/// Whether a version has these files and reads the same inputs. If its files are hidden from the caller, compares lineage instead.
 fn is_copy(version: &v1::ModelVersion, wanted: &v1::VersionSpec) -> bool {
     version.spec.as_ref().is_some_and(|spec| {
         let is_same = match version.personal.is_empty() {
@@ -126,7 +126,7 @@ fn is_copy(version: &v1::ModelVersion, wanted: &v1::VersionSpec) -> bool {
     })
 }
 
-/// Brings the files of a version over, one at a time through a private folder, and returns it with their manifests there.
+/// Copies a version's files one at a time through a private directory. Returns the spec with the destination's manifests.
 async fn with_files(
     from: &Client,
     to: &Client,
@@ -146,7 +146,7 @@ async fn with_files(
             let what = format!("`{name}` arrived with SHA-256 {found} instead of {}", file.sha256);
             return Err(CliError::unavailable(
                 what,
-                "repeat the command; no version was made",
+                "retry the command; no version was created",
             ));
         }
         file.chunks = uploaded.chunks;
@@ -154,7 +154,7 @@ async fn with_files(
     Ok(spec)
 }
 
-/// Registers the version. Its model is made only when nothing else is missing, so that a refusal leaves none without versions.
+/// Registers the version. Creates the model only if nothing else is missing, so that a rejection leaves no empty model.
 async fn register(
     from: &Client,
     to: &Client,
@@ -169,7 +169,7 @@ async fn register(
         Ok(version) => return Ok(version.into_inner()),
         Err(status) if status.code() != Code::NotFound => return Err(status.into()),
         Err(status) if !status.message().starts_with("model ") => {
-            let next = "declare it there with `covey apply --context`, and repeat the command";
+            let next = "declare it there with `covey apply --context`, then retry";
             return Err(CliError::from(status).and_next(next));
         }
         Err(_) => {}
@@ -186,7 +186,7 @@ async fn register(
         .into_inner())
 }
 
-/// What a model predicts; empty for those who may not list the models.
+/// The model's description, or an empty string if the caller may not list models.
 async fn description(client: &Client, model: &str) -> String {
     let listed = client.registry().list_models(v1::ListModelsRequest {}).await;
     let mut models = listed.into_iter().flat_map(|reply| reply.into_inner().models);

@@ -1,4 +1,4 @@
-//! Writes a version as a model file of another library.
+//! Exports a model version in a third-party format.
 
 use std::path::{Path, PathBuf};
 
@@ -45,7 +45,7 @@ impl Export {
         let written = written.map_err(|error| {
             CliError::refused(
                 error.to_string(),
-                "choose a version whose algorithm is among these",
+                "choose a version with a supported algorithm",
             )
         })?;
         std::fs::write(&self.to, &written).map_err(|error| CliError::file(&self.to, &error))?;
@@ -57,14 +57,14 @@ impl Export {
     }
 }
 
-/// Says which number stands for which class, because a file of LightGBM has no names for them.
+/// Describes the mapping from class index to name, which a LightGBM file does not store.
 fn numbered(classes: &[String]) -> String {
     let named = classes
         .iter()
         .enumerate()
         .map(|(number, name)| format!("{number}={name}"));
     format!(
-        "the file has no names of classes; they are {}",
+        "the file has no class names; they are {}",
         named.collect::<Vec<_>>().join(", ")
     )
 }
@@ -74,13 +74,13 @@ async fn read(client: &Client, spec: &v1::VersionSpec) -> Result<Artifact, CliEr
     let unreadable = |reason: String| {
         CliError::refused(
             reason,
-            "only models that Covey has trained are written for other libraries",
+            "only models trained by Covey can be exported",
         )
     };
     let file = spec.artifacts.first();
     let file = file.ok_or_else(|| unreadable("the version has no files".to_owned()))?;
     let folder =
-        tempfile::tempdir().map_err(|error| CliError::file(Path::new("a temporary folder"), &error))?;
+        tempfile::tempdir().map_err(|error| CliError::file(Path::new("a temporary directory"), &error))?;
     let path = folder.path().join("model");
     artifact::download(client, file, &path).await?;
     let bytes = std::fs::read(&path).map_err(|error| CliError::file(&path, &error))?;

@@ -1,4 +1,4 @@
-//! What `covey model import` and `kind: Model` say of an external model: the file that describes it, written from a few options.
+//! Generates an external model's description file from `covey model import` options or `kind: Model` fields.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use tempfile::TempDir;
 use crate::error::CliError;
 use crate::verbs::artifact;
 
-/// The name of a description that is written here.
+/// The name of the generated description file.
 const DESCRIPTION: &str = "external.json";
 
-/// Options of `covey model import`, which stand before --command.
+/// Options of `covey model import` that must precede --command.
 const OPTIONS: [&str; 6] = [
     "--alias",
     "--image",
@@ -40,13 +40,13 @@ pub(crate) struct External {
     pub(crate) files: Vec<PathBuf>,
 }
 
-/// The file of a model as it is uploaded.
+/// A model file to upload.
 pub(crate) struct ModelFile {
     /// Its path.
     pub(crate) path: PathBuf,
     /// The names of the inputs, unless the file has them.
     pub(crate) inputs: Vec<String>,
-    /// The folder of a file that was written for this.
+    /// The temporary directory, if the file was generated.
     _written: Option<TempDir>,
 }
 
@@ -71,7 +71,7 @@ impl External {
         })
     }
 
-    /// The description; the same options give the same bytes. An input is a number, or a text if `:text` follows its name.
+    /// Builds the description deterministically. An input is numeric unless its name ends in `:text`.
     fn description(&self, inputs: &[String]) -> Json {
         let input = |input: &String| match input.strip_suffix(":text") {
             Some(name) => json!({ "name": name, "kind": "text" }),
@@ -84,7 +84,7 @@ impl External {
         }
     }
 
-    /// An argument of the program that was hardly meant for it.
+    /// Finds a command argument that was probably meant for `covey model import`.
     pub(crate) fn misplaced(&self) -> Option<&str> {
         let mut arguments = self.command.iter().map(String::as_str);
         arguments.find(|argument| {
@@ -93,7 +93,7 @@ impl External {
         })
     }
 
-    /// Uploads the files of the process.
+    /// Uploads the external model's files.
     pub(crate) async fn upload(&self, client: &Client) -> Result<Vec<v1::Artifact>, CliError> {
         let mut uploaded = Vec::new();
         for path in &self.files {
@@ -102,7 +102,7 @@ impl External {
         Ok(uploaded)
     }
 
-    /// The name and the SHA-256 of each file of the process.
+    /// The name and SHA-256 of each of the external model's files.
     pub(crate) fn digests(&self) -> Result<BTreeSet<(String, String)>, CliError> {
         let digest = |path: &PathBuf| {
             let digest = artifact::digests(path)?.pop();

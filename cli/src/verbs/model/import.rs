@@ -1,6 +1,6 @@
 //! `covey model import`: registers a model that another library has trained, or an external one.
 //!
-//! Declared in YAML, the same model is registered once: a version with the same file, service and inputs is found again.
+//! Applying a YAML definition is idempotent: a version with the same file, service and inputs is reused.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -56,12 +56,12 @@ impl Import {
             alias: self.alias.clone().unwrap_or_default(),
             files: self.external.upload(client).await?,
         };
-        // Large models take long, and so do programs that must start first.
+        // Importing a large model or starting an external one can be slow.
         let registered = client.registry().import_model(patiently(request)).await?;
         Ok(registered.into_inner())
     }
 
-    /// Registers the version unless it is there, and moves the alias unless it points to it. Returns the number of the version.
+    /// Registers the version and sets the alias, unless already done. Returns the version number.
     pub(crate) async fn apply(&self, client: &Client) -> Result<u64, CliError> {
         let standing = self.standing(client).await?;
         let (Some(version), Some(alias)) = (standing.version, &self.alias) else {
@@ -84,7 +84,7 @@ impl Import {
         Ok(version)
     }
 
-    /// What the cluster has of the model.
+    /// Looks up the model in the registry.
     pub(crate) async fn standing(&self, client: &Client) -> Result<Standing, CliError> {
         let file = self.model_file()?;
         let digest = artifact::digests(&file.path)?.pop().unwrap_or_default();
@@ -108,7 +108,7 @@ impl Import {
         self.external.model_file(self.file.as_deref(), &self.inputs)
     }
 
-    /// Whether a version has these files, with the same service and inputs. Without names of inputs, those of the version fit.
+    /// Whether a version has these files, with the same service and inputs. An empty `inputs` matches any.
     fn is_same(
         &self,
         version: &v1::ModelVersion,
@@ -130,12 +130,12 @@ impl Import {
     }
 }
 
-/// What the cluster has of a model.
+/// A model's current state in the registry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Standing {
     /// Whether there is a model of that name.
     pub(crate) is_registered: bool,
-    /// The newest version that is the same.
+    /// The latest matching version.
     pub(crate) version: Option<u64>,
     /// The version to which the alias points.
     pub(crate) alias_at: Option<u64>,
@@ -185,7 +185,7 @@ mod tests {
         assert!(!is_same(import(None, &[]), "abc"));
         assert!(!is_same(import(service, &[]), "def"));
 
-        // The process of an external model finds the files under their names, and no others.
+        // An external model sees exactly these files, so their names matter.
         let server = |name: &str| BTreeSet::from([(name.to_owned(), "def".to_owned())]);
         let mut external = version.clone();
         let spec = external.spec.as_mut().unwrap();

@@ -1,4 +1,4 @@
-//! `covey model report`: what a version was worth when its training ended, where it is worth least, and what it goes by.
+//! `covey model report`: a version's evaluation metrics, worst-performing slices and feature importance.
 
 use covey_client::Client;
 use covey_proto::v1;
@@ -11,7 +11,7 @@ use crate::curve;
 use crate::error::CliError;
 use crate::output::{Card, Listing, Output, measure, say, say_json};
 
-/// Lines of a table for people; programs get all.
+/// The maximum rows per table. JSON output is not limited.
 const LINES_MAX: usize = 10;
 
 /// Prints the report of a version.
@@ -37,7 +37,7 @@ pub(super) async fn print(client: &Client, which: VersionChoice, output: Output)
     Ok(())
 }
 
-/// The figures of the whole model.
+/// The model's overall metrics.
 fn card(report: &v1::ModelReport) -> Card {
     let trained_on = report.trained_on.clone().unwrap_or_default();
     let judged_by = if report.held_out {
@@ -78,7 +78,7 @@ fn dataset(trained_on: &TrainedOn) -> String {
     )
 }
 
-/// The tables for people, each with its title.
+/// The report's tables and their titles.
 fn listings(report: &v1::ModelReport) -> Vec<(String, Listing)> {
     let shown = |value: f64| measure(value, Output::Table);
     let share = |value: Option<f64>| value.map_or(Json::Null, shown);
@@ -97,11 +97,11 @@ fn listings(report: &v1::ModelReport) -> Vec<(String, Listing)> {
             share(*recall),
         ]);
     }
-    let mut listings = vec![("How well each class is found".to_owned(), classes)];
+    let mut listings = vec![("Precision and recall by class".to_owned(), classes)];
     for Calibration { class, bins } in &report.calibration {
         let title = match class.as_str() {
             "" => "Predicted and observed values".to_owned(),
-            class => format!("Predicted and observed shares of `{class}`"),
+            class => format!("Predicted and observed rates of `{class}`"),
         };
         let mut listing = Listing::new(&["predicted", "observed", "rows"]);
         for bin in bins {
@@ -113,7 +113,7 @@ fn listings(report: &v1::ModelReport) -> Vec<(String, Listing)> {
     for feature in report.importance.iter().take(LINES_MAX) {
         importance.row([feature.feature.as_str().into(), shown(feature.mean_amount)]);
     }
-    listings.push(("What the features add to the margin".to_owned(), importance));
+    listings.push(("Feature importance (contribution to the margin)".to_owned(), importance));
     let mut slices = Listing::new(&["feature", "value", "rows", "metrics"]);
     for Slice {
         feature,
@@ -133,11 +133,11 @@ fn listings(report: &v1::ModelReport) -> Vec<(String, Listing)> {
             metrics.into(),
         ]);
     }
-    listings.push(("Where it is worth least".to_owned(), slices));
+    listings.push(("Worst-performing slices".to_owned(), slices));
     listings
 }
 
-/// Everything, for programs.
+/// The full report as JSON.
 fn as_json(report: &v1::ModelReport) -> Json {
     let trained_on = report.trained_on.clone().unwrap_or_default();
     let classes = report.classes.iter().map(|class| {
@@ -213,7 +213,7 @@ mod tests {
         let (title, worst) = &tables[tables.len() - 1];
         assert_eq!(
             (title.as_str(), worst.len()),
-            ("Where it is worth least", LINES_MAX)
+            ("Worst-performing slices", LINES_MAX)
         );
         assert!(worst.table().contains("log_loss=0.5"), "{}", worst.table());
     }

@@ -1,4 +1,4 @@
-//! Waits until a node has given up its leaderships or its replicas.
+//! Waits until leadership or replicas have moved off a node.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use covey_state::Length;
 /// A leadership transfer to the node that began before the drain can still arrive within this time.
 const ARRIVES_WITHIN: Duration = Duration::from_secs(2);
 
-/// What the node gives up.
+/// What is moved off the node.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum GivesUp {
     Leadership,
@@ -37,7 +37,7 @@ impl GivesUp {
         }
     }
 
-    /// What the node still has to give up; `None` when it is done. While groups move, one of them may still need this node, even
+    /// Describes the remaining work; `None` when it is done. While groups move, one of them may still need this node, even
     /// though the plan gives it no replica.
     fn left(self, node: &v1::Node, status: &v1::ClusterStatus) -> Option<String> {
         match (self, node.leaders, node.replicas, status.groups_moving) {
@@ -49,7 +49,7 @@ impl GivesUp {
     }
 }
 
-/// Waits until the node has given up its leaderships or replicas, and has stayed free of them for `ARRIVES_WITHIN`.
+/// Waits until the node has held no leaderships or replicas for `ARRIVES_WITHIN`.
 pub(super) async fn wait_given_up(
     client: &Client,
     node: &str,
@@ -64,7 +64,7 @@ pub(super) async fn wait_given_up(
     let mut most = 0;
     let mut free_since = None;
     wait_for(
-        &format!("node {node} gives up its {what}"),
+        &format!("moving {what} off node {node}"),
         wait.duration(),
         async || {
             let now = status(client).await?;
@@ -80,7 +80,7 @@ pub(super) async fn wait_given_up(
                 None if free_since.is_some_and(|since| since.elapsed() >= ARRIVES_WITHIN) => {
                     Look::Reached(())
                 }
-                None => Look::NotYet("it has none; one may still be under way to it".to_owned()),
+                None => Look::NotYet("none left; a transfer to the node may still be in flight".to_owned()),
                 Some(_) if held == 0 => moving(&now),
                 Some(text) => Look::Part {
                     done: most - held,

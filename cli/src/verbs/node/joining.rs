@@ -1,4 +1,4 @@
-//! What a new node proves itself with: a certificate where nodes have them, otherwise a token where authentication is on.
+//! Credentials for a joining node: a certificate if the cluster uses TLS, or else a token if authentication is enabled.
 
 use std::net::IpAddr;
 
@@ -13,24 +13,24 @@ use crate::output::remark;
 use crate::verbs::cert::Folder;
 use crate::verbs::token::now;
 
-/// How long the token is good, in microseconds.
+/// The join token's lifetime in microseconds.
 const LIFE: i64 = HOUR;
 
-/// What the command that starts a new node has to bring.
+/// The credential in a new node's start command.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Proof {
-    /// Nothing: the cluster takes everybody, or somebody else has to make the token.
+    /// No credential: authentication is disabled, or an admin has to create the token.
     Nothing,
     /// An API token.
     Token(String),
-    /// A token for which the cluster gives the node its certificate.
+    /// A token that the node exchanges for its certificate.
     Invitation(String),
-    /// The files of a certificate with this name, which is still to be made.
+    /// The name of a certificate that the user still has to create.
     Certificate(String),
 }
 
 impl Proof {
-    /// The command that starts a node at `host`, with what it has to bring.
+    /// Adds the credential to the start command of a node at `host`.
     pub(super) fn added_to(&self, command: &str, host: &str) -> String {
         let is_here = host
             .parse::<IpAddr>()
@@ -47,7 +47,7 @@ impl Proof {
     }
 }
 
-/// Prepares the cluster for a node at `host`. `authority` is where the key may be that signs its certificate.
+/// Prepares the cluster for a node at `host`. `authority` is the directory that may hold the CA key.
 pub(super) async fn prepare(
     client: &Client,
     known: &v1::ClusterStatus,
@@ -71,13 +71,13 @@ pub(super) async fn prepare(
         }
     }
     remark(&format!(
-        "first make its certificate with `covey cert create-node {name} --host {host}`, and copy ca.crt, {name}.crt and {name}.key to it; \
+        "first create its certificate with `covey cert create-node {name} --host {host}`, and copy ca.crt, {name}.crt and {name}.key to it; \
          or have an admin who has ca.key run this command, and nothing has to be copied"
     ));
     Ok(Proof::Certificate(name))
 }
 
-/// `None` if the sender has no right to it, or the cluster's version has no tokens yet.
+/// Returns `None` if the caller lacks permission, or the cluster version does not support tokens.
 fn unless_refused<T>(answer: Result<T, Status>) -> Result<Option<T>, Status> {
     match answer {
         Err(status) if matches!(status.code(), Code::PermissionDenied | Code::FailedPrecondition) => Ok(None),
@@ -85,7 +85,7 @@ fn unless_refused<T>(answer: Result<T, Status>) -> Result<Option<T>, Status> {
     }
 }
 
-/// A name for a certificate that no node has joined with, and none is invited with: it belongs to the first node that shows it, for good.
+/// A certificate name that no node or invitation uses. A name belongs permanently to the first node that presents it.
 fn free_name(known: &v1::ClusterStatus, tokens: &[v1::Token]) -> String {
     let is_free = |name: &String| {
         let invited = token_name(name);
@@ -100,7 +100,7 @@ fn token_name(node: &str) -> String {
     format!("join-{node}")
 }
 
-/// A new token for one node without a certificate, if the cluster asks for one.
+/// A new token for one node without a certificate, if the cluster requires one.
 async fn token(client: &Client) -> Result<Proof, CliError> {
     let settings = client
         .access()
@@ -108,7 +108,7 @@ async fn token(client: &Client) -> Result<Proof, CliError> {
         .await;
     match settings {
         Ok(settings) if !settings.get_ref().authentication => return Ok(Proof::Nothing),
-        // An older release, which asks for none.
+        // Older releases require no token.
         Err(status) if status.code() == Code::Unimplemented => return Ok(Proof::Nothing),
         Err(status) if status.code() == Code::PermissionDenied => {
             remark("the node needs a token: ask an admin for `covey token create NAME --role node --once`");
@@ -133,7 +133,7 @@ async fn create_token(client: &Client, name: String, secret: &Secret, parcel: Ve
         parcel: parcel.into(),
     };
     client.access().create_token(request).await?;
-    remark("the token is good for one node, and for an hour");
+    remark("the token is valid for one node and expires in an hour");
     Ok(())
 }
 

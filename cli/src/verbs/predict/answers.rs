@@ -24,7 +24,7 @@ struct Line {
     reason: Option<String>,
 }
 
-/// The answers to all rows so far.
+/// The results for all rows so far.
 pub(super) struct Answers {
     listing: Listing,
     id_column: Option<String>,
@@ -34,7 +34,7 @@ pub(super) struct Answers {
     refused: usize,
     /// How many rows have no key, and the line of the first of them.
     keyless: (usize, u64),
-    /// What is printed instead of the listing, if it was asked for.
+    /// Printed instead of the listing with `--importance`.
     pub(super) importance: Option<Importance>,
 }
 
@@ -72,7 +72,7 @@ impl Answers {
     }
 
     /// Adds the rows of a batch. `predictions`, `reasons` and `more` have one entry for each row without an error, in order. `more`
-    /// are further answers of the model and, if they were asked for, the features and what they added.
+    /// holds additional model outputs and, if requested, the features and their contributions.
     pub(super) fn add(
         &mut self,
         batch: &Batch,
@@ -151,11 +151,11 @@ impl Answers {
         self.listing.row(row);
     }
 
-    /// Prints all answers. Fails if there were rows and none has a prediction.
+    /// Prints all results. Fails if there were rows and none has a prediction.
     pub(super) fn print(&self, output: Output) -> Result<(), CliError> {
         if let (keyless @ 1.., first) = self.keyless {
             remark(&format!(
-                "rows without a key passed over: {keyless}, the first in line {first}"
+                "rows without a key skipped: {keyless}, the first in line {first}"
             ));
         }
         if self.predicted + self.refused == 0 {
@@ -168,13 +168,13 @@ impl Answers {
         match (self.predicted, self.refused) {
             (_, 0) => Ok(()),
             (0, _) => Err(CliError::refused(
-                "no row could be predicted for",
-                "correct the rows by the reasons above",
+                "no row could be scored",
+                "fix the errors listed above",
             )),
             (predicted, refused) => {
                 let which = match &self.importance {
                     Some(_) => "which are not counted",
-                    None => "with the reason beside them",
+                    None => "each listed with its reason",
                 };
                 remark(&format!(
                     "{predicted} predictions; rows without one, {which}: {refused}"
@@ -185,7 +185,7 @@ impl Answers {
     }
 }
 
-/// Columns of values as they are shown.
+/// Converts columns of values to output cells.
 pub(super) fn cells_of(columns: Vec<(String, Vec<Value>)>) -> Vec<(String, Vec<Json>)> {
     let columns = columns.into_iter();
     columns
@@ -193,7 +193,7 @@ pub(super) fn cells_of(columns: Vec<(String, Vec<Value>)>) -> Vec<(String, Vec<J
         .collect()
 }
 
-/// The listing's name for a column of the file; `prediction` is taken by the answers.
+/// The listing's name for a column of the file; `prediction` is reserved for the results.
 fn shown_as(name: &str) -> String {
     if name == PREDICTION {
         format!("given_{PREDICTION}")

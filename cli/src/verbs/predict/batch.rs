@@ -1,8 +1,7 @@
-//! Batch predictions: a job predicts for every row of a file or of a training set, and the result is written to a file here,
-//! to a feature view, or to both.
+//! Batch prediction: a job scores every row of a file or training set, and writes the result to a local file, a feature view or
+//! both.
 //!
-//! A command that was interrupted goes on when it is repeated: until the result is complete, the id of the job is in a note beside
-//! its file.
+//! Rerunning an interrupted command resumes it. Until the result is complete, the job ID is stored in a sidecar file.
 
 use std::path::{Path, PathBuf};
 
@@ -22,7 +21,7 @@ use crate::verbs::feature::AsOf;
 use crate::verbs::table_upload::ParquetFile;
 use crate::verbs::{artifact, job};
 
-/// A batch prediction as it is ordered.
+/// A batch prediction request.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct BatchPrediction {
     /// The job's id; without one, a new job is submitted unless an interrupted one is known.
@@ -33,7 +32,7 @@ pub(crate) struct BatchPrediction {
     pub(crate) rows: RowSource,
     /// Whether the rows hold the inputs of the model.
     pub(crate) raw: bool,
-    /// As of when the features of the rows are read.
+    /// The point in time at which features are read.
     pub(crate) as_of: Option<AsOf>,
     /// The file to write.
     pub(crate) to: Option<PathBuf>,
@@ -50,14 +49,14 @@ pub(crate) enum RowSource {
     File(PathBuf),
 }
 
-/// The rows as the cluster can read them.
+/// The rows in a form that the cluster can read.
 enum Rows {
     Dataset(Named),
     File(ParquetFile, Vec<String>),
 }
 
 impl BatchPrediction {
-    /// Submits the job, or finds the one that was submitted before, waits for its end and downloads the result.
+    /// Submits or resumes the job, waits for it to finish and downloads the result.
     pub(crate) async fn run(&self, client: &Client) -> Result<v1::Job, CliError> {
         if let Some(view) = &self.to_view {
             into_view::check(client, view).await?;
@@ -95,7 +94,7 @@ impl BatchPrediction {
         Ok(ended)
     }
 
-    /// Whether a job predicts the same.
+    /// Whether a job matches this request.
     pub(crate) async fn is_same(&self, client: &Client, job: &v1::Job) -> Result<bool, CliError> {
         Ok(self.fits(job, &self.rows(client).await?))
     }
@@ -123,7 +122,7 @@ impl BatchPrediction {
             RowSource::Dataset(named) => return Ok(Rows::Dataset(named.clone())),
             RowSource::File(path) => path,
         };
-        // Codes such as `007` must stay texts. Any other column keeps what it holds, so that a bad value costs only its own row.
+        // Codes such as `007` must stay strings. Other columns keep their own types, so that a bad value fails only its row.
         let inputs = Inputs::of(client, &self.deployment, self.raw, None, None).await?;
         let texts = inputs.types.into_iter();
         let texts: Types = texts.filter(|(_, kind)| *kind == DataType::String).collect();
@@ -132,7 +131,7 @@ impl BatchPrediction {
         Ok(Rows::File(file, digests))
     }
 
-    /// The job that this order has submitted before, if it is still worth to be waited for.
+    /// Finds a previously submitted job for this request that can be resumed.
     async fn known(&self, client: &Client, rows: &Rows, note: &Note) -> Result<Option<String>, CliError> {
         let Some(id) = self.id.clone().or_else(|| note.read()) else {
             return Ok(None);
@@ -184,14 +183,14 @@ impl BatchPrediction {
         };
         if let Err(status) = client.training().submit_job(patiently(request)).await {
             let error = CliError::from(status);
-            // If no answer came, the job may have been submitted.
+            // Without a response, the job may still have been submitted.
             if !error.is_unavailable() {
                 note.remove();
             }
             return Err(error);
         }
         remark(&format!(
-            "job {id} predicts; `covey job show {id}` shows how far it is"
+            "submitted job {id}; see its progress with `covey job show {id}`"
         ));
         Ok(id)
     }
@@ -214,7 +213,7 @@ fn is_there(parts: &[v1::Artifact], path: &Path) -> Result<bool, CliError> {
     Ok(wanted.eq(&artifact::digests(path)?))
 }
 
-/// A small file beside the result that names the job, until the result is complete.
+/// A sidecar file that holds the job ID until the result is complete.
 struct Note(PathBuf);
 
 impl Note {
@@ -233,7 +232,7 @@ impl Note {
         std::fs::write(&self.0, id).map_err(|error| CliError::file(&self.0, &error))
     }
 
-    /// Removes the file. An error does no harm: the next command finds out that the job does not fit, or downloads its result again.
+    /// Removes the file. Failure is harmless: the next run detects a mismatched job or downloads the result again.
     fn remove(&self) {
         let _ = std::fs::remove_file(&self.0);
     }

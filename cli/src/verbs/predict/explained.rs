@@ -1,4 +1,4 @@
-//! What each input added to the predictions, as a column of the listing: lines for people, objects for programs.
+//! Per-input contributions to predictions as an output column: lines in tables, objects in JSON.
 
 use covey_proto::convert::explanation::Margin;
 use covey_proto::v1::Explanations;
@@ -19,8 +19,7 @@ pub(super) fn column(explanations: &Explanations, output: Output) -> (String, Ve
     (EXPLANATION.to_owned(), explanations.rows().map(cell).collect())
 }
 
-/// For each margin what is expected, what each input adds, the greatest amounts first, and the sum. Inputs that add nothing are left
-/// out.
+/// Formats each margin's base value, nonzero contributions (largest first) and sum.
 fn lines(margins: &[Margin<'_>]) -> Vec<String> {
     let mut lines = Vec::new();
     for margin in margins {

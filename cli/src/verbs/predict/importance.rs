@@ -1,15 +1,15 @@
-//! How much each input matters for some rows: the mean amount that it added to their margins.
+//! Feature importance over a set of rows: each input's mean absolute contribution to the margin.
 
 use covey_proto::v1::Explanations;
 
 use crate::output::{Listing, Output, measure};
 
-/// The amounts that were added so far.
+/// Accumulated contributions.
 #[derive(Debug, Default)]
 pub(super) struct Importance {
     inputs: Vec<String>,
     margins: Vec<String>,
-    /// Margin by margin, the sum of the amounts of each input.
+    /// The sum of absolute contributions, by margin and then by input.
     sums: Vec<f64>,
     rows: usize,
 }
@@ -36,7 +36,7 @@ impl Importance {
         }
     }
 
-    /// The mean amounts, the greatest first.
+    /// The mean absolute contributions, largest first.
     pub(super) fn listing(&self, output: Output) -> Listing {
         let mut listing = Listing::new(&["input", "margin", "mean amount"]);
         let (width, rows) = (self.inputs.len().max(1), self.rows.max(1) as f64);

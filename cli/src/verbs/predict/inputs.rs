@@ -15,7 +15,7 @@ use crate::verbs::model::version_of;
 use covey_client::Client;
 use covey_files::{Batch, Types};
 
-/// The column with the time as of which a row's features are read, unless another one is named.
+/// The default as-of timestamp column.
 const EVENT_TIME: &str = "event_time";
 
 /// The columns of a deployment's rows.
@@ -78,7 +78,7 @@ impl Inputs {
         inputs.is_declared = !inputs.types.is_empty();
         if let Some(ids) = id_column {
             inputs.asks_for_ids = inputs.types.contains_key(ids);
-            // Ids are text, even if they look like numbers.
+            // IDs are strings, even if they look like numbers.
             inputs.types.entry(ids.to_owned()).or_insert(DataType::String);
         }
         let time = time_column.unwrap_or(EVENT_TIME);
@@ -117,13 +117,13 @@ impl Inputs {
                 .column(time)
                 .is_some_and(|column| column[row] == Value::Null)
             {
-                let reason = "it is empty; say as of when, or leave the column out for now";
+                let reason = "it is empty; provide a timestamp, or omit the column to use the current time";
                 batch.blame(row, time, reason);
             }
         }
     }
 
-    /// Removes columns that the model does not declare. Rows that have no others are refused.
+    /// Removes columns that the model does not declare. Fails if no columns remain.
     pub(super) fn keep_declared(&self, rows: &mut Batch) -> Result<(), CliError> {
         let is_other = |name: &&String| self.is_declared && !self.types.contains_key(*name);
         let others: Vec<String> = rows.names.iter().filter(is_other).cloned().collect();
@@ -139,10 +139,10 @@ impl Inputs {
         let read: Vec<&str> = self.types.keys().filter(is_read).map(String::as_str).collect();
         Err(CliError::refused(
             format!(
-                "the rows have only `{}`, which is not asked for",
+                "the rows have only `{}`, which the model does not use",
                 others.join("`, `")
             ),
-            format!("give `{}`", read.join("`, `")),
+            format!("provide `{}`", read.join("`, `")),
         ))
     }
 }
@@ -172,7 +172,7 @@ async fn served_version(client: &Client, deployment: &str) -> Result<v1::Version
     }
 }
 
-/// The version of a deployment's own model with the inputs of all others that answer with it.
+/// Extends the primary model's spec with the inputs of the other ensemble members.
 async fn with_others(
     client: &Client,
     ensemble: &v1::Ensemble,
@@ -253,7 +253,7 @@ mod tests {
             .unwrap_err()
             .to_string();
         assert!(
-            refused.contains("`orgin`") && refused.contains("give `origin`"),
+            refused.contains("`orgin`") && refused.contains("provide `origin`"),
             "{refused}"
         );
     }

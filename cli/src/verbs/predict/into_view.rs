@@ -13,10 +13,10 @@ use covey_state::Timestamp;
 use crate::error::CliError;
 use crate::verbs::feature::{self, Push};
 
-/// The column of the result that a view has to have.
+/// The result column that the view must have.
 const PREDICTION: &str = "prediction";
 
-/// Refuses a view that would keep no prediction, before anything is computed.
+/// Rejects a view without a prediction column before the job starts.
 pub(super) async fn check(client: &Client, view: &str) -> Result<(), CliError> {
     let catalog = feature::catalog(client).await?;
     let (_, declared) = feature::find_view(&catalog, view)?;
@@ -32,7 +32,7 @@ pub(super) async fn check(client: &Client, view: &str) -> Result<(), CliError> {
 /// Pushes the result of a job, which is in this file.
 pub(super) async fn push(client: &Client, job: &v1::Job, result: &Path, view: &str) -> Result<(), CliError> {
     let batch = job.spec.as_ref().and_then(|spec| spec.batch.as_ref());
-    // One moment is that of the rows only where the result has no column for it.
+    // The fixed timestamp applies only if the result has no timestamp column.
     let (column, moment) = match batch.and_then(|batch| batch.as_of.clone()) {
         Some(AsOf::AsOfColumn(column)) => (Some(column), job.submitted_at_micros),
         Some(AsOf::AsOfMicros(micros)) => (None, micros),

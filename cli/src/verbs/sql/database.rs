@@ -1,4 +1,4 @@
-//! The database in memory that answers one query. It can be filled and asked, and a query can change nothing, here or in any file.
+//! The in-memory database for one query. The query cannot modify the database or any file.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -14,12 +14,12 @@ use serde_json::Value as Json;
 use crate::error::CliError;
 use crate::output::{Listing, number};
 
-/// The clock is read after so many steps of a query.
+/// SQLite steps between deadline checks.
 const STEPS: i32 = 10_000;
-/// The largest text that a query can make, in bytes.
+/// The largest string that a query can produce, in bytes.
 const TEXT_BYTES_MAX: i32 = 16 << 20;
 
-/// Before the name of a view whose newest rows are not here yet. No name begins like this.
+/// The name prefix for a view whose latest rows are not loaded yet. No real name starts with it.
 const WANTED: &str = "wanted ";
 
 /// What a table holds.
@@ -45,7 +45,7 @@ impl Shelf {
     }
 }
 
-/// A table that a query names.
+/// A table referenced by a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TableName {
     pub(super) shelf: Shelf,
@@ -54,7 +54,7 @@ pub(super) struct TableName {
 
 pub(super) struct Database {
     connection: Connection,
-    /// How many rows it takes, and how many it has.
+    /// The row limit and the current row count.
     rows: (u64, u64),
 }
 
@@ -65,9 +65,9 @@ impl Database {
             connection.execute_batch(&format!("attach ':memory:' as {}", shelf.schema()))?;
         }
         connection.execute_batch("pragma temp_store = memory")?;
-        // The first use of these functions makes their tables, which a query may not.
+        // These functions create their virtual tables on first use, which a query is not allowed to do.
         connection.query_row("select count(*) from json_each(1), json_tree(1)", [], |_| Ok(()))?;
-        // A name in double quotes that is no column would otherwise be a text.
+        // Otherwise SQLite treats an unknown double-quoted name as a string literal.
         connection.set_db_config(rusqlite::config::DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
         connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, TEXT_BYTES_MAX)?;
         connection.progress_handler(STEPS, Some(move || Instant::now() >= deadline))?;
@@ -77,7 +77,7 @@ impl Database {
         })
     }
 
-    /// A table that a query names and that is not here yet.
+    /// The next referenced table that is not loaded yet.
     pub(super) fn missing(&mut self, query: &str) -> Result<Option<TableName>, CliError> {
         let prepared = self.prepare(query).map(drop);
         self.connection
@@ -93,13 +93,14 @@ impl Database {
             .split_once('.')
             .unwrap_or((Shelf::Newest.schema(), written));
         let shelf = Shelf::ALL.into_iter().find(|shelf| shelf.schema() == schema);
-        let next = "write VIEW, history.VIEW, dead_letters.VIEW or datasets.NAME";
+        let next = "use VIEW, history.VIEW, dead_letters.VIEW or datasets.NAME";
         let shelf = shelf.ok_or_else(|| CliError::refused(format!("there is no table `{written}`"), next))?;
         let name = name.strip_prefix(WANTED).unwrap_or(name).to_owned();
         Ok(Some(TableName { shelf, name }))
     }
 
-    /// Makes a table. SQLite would take it for any table of its name without a schema, so a view of what is missing stands in for that one.
+    /// Creates a table. SQLite would resolve the unqualified name to it, so a placeholder view over a missing table shadows that
+    /// name.
     pub(super) fn create(&self, table: &TableName, columns: &[String]) -> Result<(), CliError> {
         let (name, wanted) = (quoted(&table.name), quoted(&format!("{WANTED}{}", table.name)));
         let stand_in = match table.shelf {
@@ -116,7 +117,7 @@ impl Database {
         Ok(self.connection.execute_batch(&statements)?)
     }
 
-    /// Adds rows, which are given as some of the table's columns.
+    /// Inserts rows, given as a subset of the table's columns.
     pub(super) fn insert(
         &mut self,
         table: &TableName,
@@ -149,7 +150,7 @@ impl Database {
         Ok(transaction.commit()?)
     }
 
-    /// At most so many rows of the answer, and whether there are more.
+    /// Runs the query. Returns up to `limit` rows and whether there are more.
     pub(super) fn answer(mut self, query: &str, limit: usize) -> Result<(Listing, bool), CliError> {
         let mut statement = self.prepare(query)?;
         let names = distinct(statement.column_names());
@@ -200,7 +201,7 @@ fn listed(names: &[String]) -> String {
         .join(", ")
 }
 
-/// Names that can be those of a JSON object: the second `amount` of a join is `amount:2`.
+/// Makes column names unique for use as JSON keys: a join's second `amount` becomes `amount:2`.
 fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
     let mut known = BTreeSet::new();
     let free = |name: &str| {
@@ -213,7 +214,7 @@ fn distinct<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
     names.map(free).collect()
 }
 
-/// Moments are written as SQLite's functions write them, which is also their order.
+/// Timestamps use the format of SQLite's date functions, which also sorts chronologically.
 fn stored(value: &Value) -> Stored {
     match value {
         Value::Null => Stored::Null,
@@ -248,10 +249,10 @@ fn message(error: &Error) -> String {
     }
 }
 
-/// The refusal of a query whose time is over.
+/// The error for a query that exceeded its deadline.
 pub(super) fn too_slow() -> CliError {
     let next = "read fewer rows with --from and --until, or allow more time with --timeout";
-    CliError::refused("the query has not ended in time", next)
+    CliError::refused("the query timed out", next)
 }
 
 impl From<Error> for CliError {
@@ -260,10 +261,10 @@ impl From<Error> for CliError {
             (_, Some(ErrorCode::OperationInterrupted)) => too_slow(),
             (Error::InvalidQuery | Error::MultipleStatement, _)
             | (_, Some(ErrorCode::AuthorizationForStatementDenied)) => {
-                Self::refused("this is not one query that only reads", "give one `select`")
+                Self::refused("only a single read-only query is allowed", "pass one `select`")
             }
             (_, _) => Self::refused(
-                format!("the query: {}", message(&error)),
+                format!("query failed: {}", message(&error)),
                 "correct it; the dialect is SQLite's",
             ),
         }

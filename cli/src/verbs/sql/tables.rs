@@ -1,4 +1,4 @@
-//! Fetches the tables that a query names from the cluster.
+//! Fetches the tables that a query references from the cluster.
 
 use covey_client::Client;
 use covey_files::{TableFile, Types, Wanted};
@@ -11,14 +11,14 @@ use crate::error::CliError;
 use crate::output::remark;
 use crate::verbs::{artifact, dataset};
 
-/// The dead letters that a node gives at most.
+/// The maximum number of dead letters that a node returns.
 const LETTERS_MAX: u32 = 10_000;
 const BATCH_ROWS: usize = 10_000;
 
-/// The event times from which on, and before which, rows of views are read.
+/// The half-open event time range of view rows to read.
 type Times = (Option<Timestamp>, Option<Timestamp>);
 
-/// Makes a table and fills it.
+/// Creates and populates a table.
 pub(super) async fn load(
     client: &Client,
     name: &TableName,
@@ -56,7 +56,7 @@ async fn rows(
     Ok(())
 }
 
-/// A refused row may have any columns with any values, so they are one JSON object.
+/// A rejected row can have arbitrary columns and values, so it is stored as one JSON object.
 async fn letters(client: &Client, name: &TableName, database: &mut Database) -> Result<(), CliError> {
     let request = v1::ListDeadLettersRequest {
         view: name.name.clone(),
@@ -101,7 +101,7 @@ async fn letters(client: &Client, name: &TableName, database: &mut Database) -> 
 async fn training_set(client: &Client, name: &TableName, database: &mut Database) -> Result<(), CliError> {
     let named = name.name.parse();
     let named = named
-        .map_err(|reason| CliError::refused(reason, "write datasets.NAME or datasets.\"NAME@VERSION\""))?;
+        .map_err(|reason| CliError::refused(reason, "use datasets.NAME or datasets.\"NAME@VERSION\""))?;
     let manifest = dataset::find(client, &named).await?;
     artifact::check_given_out("the training set", &manifest.personal)?;
     let folder = tempfile::tempdir().map_err(|error| CliError::file(&std::env::temp_dir(), &error))?;

@@ -1,4 +1,4 @@
-//! What is shown of the time between two samples: lines for people, and the same for programs.
+//! Statistics for the interval between two samples, as text or JSON.
 
 use covey_proto::v1;
 use serde_json::{Value as Json, json};
@@ -8,7 +8,7 @@ use super::traffic::Traffic;
 use crate::output::{Listing, Output, number, say, say_json};
 use crate::verbs::status::state_text;
 
-/// What operators ask, this command and the page: it is no work of the cluster.
+/// Calls made by operators, this command and the web UI, which are excluded from the traffic.
 const OF_OPERATORS: [&str; 7] = [
     "covey.v1.Cluster/",
     "covey.v1.Admin/",
@@ -19,7 +19,7 @@ const OF_OPERATORS: [&str; 7] = [
     "covey.v1.Training/ListJobs",
 ];
 
-/// The figures of about a second.
+/// Statistics for an interval of about one second.
 pub(super) struct Figures {
     name: String,
     requests: f64,
@@ -33,7 +33,7 @@ pub(super) struct Figures {
 }
 
 impl Figures {
-    /// What has happened between two samples.
+    /// Computes the statistics between two samples.
     pub(super) fn between(before: &Sample, now: &Sample) -> Self {
         let seconds = (now.at - before.at).as_secs_f64().max(1e-3);
         let traffic = Traffic::between((&before.nodes, &now.nodes), of_clients);
@@ -70,7 +70,7 @@ impl Figures {
         }
     }
 
-    /// The figures as lines.
+    /// Formats the statistics as text.
     pub(super) fn text(&self) -> String {
         let (there, wanted) = self.replicas;
         let time = |ms: Option<f64>| ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1} ms"));
@@ -92,7 +92,7 @@ impl Figures {
     }
 }
 
-/// The requests of clients that came to a node, without those of operators.
+/// A node's client traffic, excluding operator calls.
 fn of_clients(node: &v1::NodeActivity) -> Traffic {
     let mut all = Traffic::default();
     for call in &node.calls {
@@ -197,7 +197,7 @@ fn deployments(before: &Sample, now: &Sample, seconds: f64) -> Listing {
     listing
 }
 
-/// The groups whose members change or have not caught up, as their leaders say.
+/// The groups whose leaders report a membership change or a lagging member.
 fn moving(replicas: &[v1::list_groups_reply::Replica]) -> Listing {
     let mut listing = Listing::new(&["group on the move", "leader", "voters", "catching up"]);
     for leader in replicas.iter().filter(|replica| replica.role == "leader") {

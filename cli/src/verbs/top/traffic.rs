@@ -1,22 +1,22 @@
-//! Requests between two moments, from what the nodes have counted since they were started.
+//! Request statistics between two samples, derived from the nodes' cumulative counters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_proto::v1;
 
-/// Requests of some calls, or of a deployment.
+/// Request counts for a set of calls or a deployment.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Traffic {
     requests: u64,
     failed: u64,
-    /// Requests by the longest duration of their range, in nanoseconds.
+    /// A latency histogram, keyed by bucket upper bound in nanoseconds.
     ranges: BTreeMap<u128, u64>,
 }
 
 impl Traffic {
-    /// The requests that `pick` finds at the nodes and that came between two answers of each. A node without an earlier answer is left
-    /// out; one that was started anew counts from its start.
+    /// Sums the change in the counters that `pick` selects on each node. A node without an earlier sample is skipped, and a
+    /// restarted node counts from its restart.
     pub(super) fn between(
         (before, now): (&[v1::NodeActivity], &[v1::NodeActivity]),
         pick: impl Fn(&v1::NodeActivity) -> Self,
@@ -36,7 +36,7 @@ impl Traffic {
         all
     }
 
-    /// Requests that were counted together.
+    /// Builds the statistics from one set of counters.
     pub(super) fn of(requests: u64, failed: u64, durations: Option<&v1::Durations>) -> Self {
         let ranges = durations.iter().flat_map(|durations| &durations.ranges);
         let range = |range: &v1::durations::Range| {
@@ -70,16 +70,16 @@ impl Traffic {
         self
     }
 
-    /// How many requests there were in each second, and how many of them failed.
+    /// Requests and failures per second.
     #[allow(clippy::cast_precision_loss, reason = "requests of a few seconds")]
     pub(super) fn per_second(&self, seconds: f64) -> (f64, f64) {
         (self.requests as f64 / seconds, self.failed as f64 / seconds)
     }
 
-    /// The milliseconds that this share of the requests did not exceed, as far as their ranges tell. `None` without requests.
+    /// The latency in milliseconds at this quantile, interpolated within its bucket. `None` without requests.
     #[allow(
         clippy::cast_precision_loss,
-        reason = "a range says no more than half of its length"
+        reason = "a bucket is only accurate to a factor of two"
     )]
     pub(super) fn quantile_ms(&self, share: f64) -> Option<f64> {
         let all: u64 = self.ranges.values().sum();
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn only_what_came_between_two_answers_counts() {
         let before = [node("n1", 10.0, 100), node("n2", 10.0, 50)];
-        // The second node was started anew, the third is new here.
+        // The second node restarted, and the third is new.
         let now = [node("n1", 11.0, 130), node("n2", 0.5, 7), node("n3", 9.0, 1_000)];
         let counted = |node: &v1::NodeActivity| Traffic::of(node.memory_bytes, 0, None);
         let found = Traffic::between((&before, &now), counted);

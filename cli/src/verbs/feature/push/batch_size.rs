@@ -1,20 +1,20 @@
-//! How many rows a batch of a push has, unless the user says it. Pure.
+//! Chooses the default batch size for a push. Pure.
 //!
-//! Every batch costs each group a log entry and a sync, and rows of one entity in a batch share the writes of its newest row and its tiles.
-//! So short rows go in larger batches.
+//! Every batch costs each group a log entry and a sync, and an entity's rows in one batch share the writes to its latest row and
+//! tiles. Small rows therefore use larger batches.
 
 use covey_files::Types;
 use covey_state::DataType;
 
-/// The rows of a batch that a producer numbers. It never changes: a number has to mean the same rows in every release.
+/// The batch size with producer sequence numbers. It must never change, so that a number means the same rows in every release.
 pub(super) const NUMBERED_ROWS: usize = 1_000;
 
 const ROWS_MIN: usize = 1_000;
 const ROWS_MAX: usize = 10_000;
-/// The values that a batch grows to. A node reserves some 100 bytes for each, so the smallest one has room for all batches in flight.
+/// Target values per batch. A node reserves about 100 bytes for each, so even the smallest node can hold all in-flight batches.
 const VALUES: usize = 160_000;
 
-/// The rows of a batch with these columns, some of which are join keys. Keys are short; other texts and lists may have 64 KiB each.
+/// The batch size for these columns. Join keys are short, but other strings and lists can be 64 KiB each.
 pub(super) fn fitting(columns: &Types, keys: &[String]) -> usize {
     let mut others = columns.iter().filter(|(name, _)| !keys.contains(name));
     match others.all(|(_, data_type)| is_short(*data_type)) {
@@ -40,7 +40,7 @@ const fn is_short(data_type: DataType) -> bool {
 mod tests {
     use super::*;
 
-    /// For a text as the key, and so many other columns.
+    /// The batch size for a string key and `count` other columns.
     fn rows(count: usize, data_type: DataType) -> usize {
         let others = (0..count).map(|number| (format!("c{number}"), data_type));
         let columns = others.chain([("card".to_owned(), DataType::String)]);

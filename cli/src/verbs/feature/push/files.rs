@@ -1,4 +1,4 @@
-//! The files of a push: a single one of this machine, or those of a folder or a table, here or in a store.
+//! The input of a push: one local file, or a directory or table on disk or in an object store.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use covey_sources::{Address, DataFile, Folder, Table};
 
 use crate::error::CliError;
 
-/// Files with rows, known by their positions.
+/// Data files, addressed by index.
 #[derive(Debug, Clone)]
 pub(super) enum Files {
     One(PathBuf),
@@ -21,7 +21,7 @@ pub(super) enum Files {
 }
 
 impl Files {
-    /// The files at a path or an address; at least one.
+    /// Finds the files at a path or URL. Fails if there are none.
     pub(super) async fn find(path: &Path) -> Result<Self, CliError> {
         let folder = match path.to_str().filter(|text| text.contains("://")).map(str::parse) {
             None if path.is_dir() => Folder::Local(path.to_owned()),
@@ -30,7 +30,7 @@ impl Files {
             Some(Ok(Address::Folder(folder))) => folder,
             Some(Ok(Address::Topic(_))) => {
                 return Err(CliError::usage(
-                    "a topic has no end",
+                    "cannot push a topic, because it is unbounded",
                     "declare it as `kind: Source`",
                 ));
             }
@@ -40,8 +40,8 @@ impl Files {
         let table = Arc::new(Table::open(folder)?);
         let files = table.files().await?;
         if files.is_empty() {
-            let what = format!("folder `{}` has no files with rows", path.display());
-            let next = "give a folder with .parquet, .csv, .tsv, .json or .jsonl files";
+            let what = format!("directory `{}` has no data files", path.display());
+            let next = "specify a directory with .parquet, .csv, .tsv, .json or .jsonl files";
             return Err(CliError::refused(what, next));
         }
         Ok(Self::Many {
@@ -65,7 +65,7 @@ impl Files {
         }
     }
 
-    /// What the rows of a file have in columns that are not in it.
+    /// Constant column values that are not stored in the file itself.
     pub(super) fn constants(&self, position: usize) -> &[(String, String)] {
         match self {
             Self::One(_) => &[],
@@ -73,7 +73,7 @@ impl Files {
         }
     }
 
-    /// The bytes of a file. On this machine a link may lead anywhere: it is read with the user's own rights.
+    /// Fetches a file. Local symlinks are followed, because they are read with the user's own permissions.
     pub(super) async fn fetch(&self, position: usize) -> Result<File, Fault> {
         let path = match self {
             Self::One(path) => path.clone(),
@@ -83,7 +83,7 @@ impl Files {
         File::open(&path).map_err(|error| Fault::unreadable(&path, &error))
     }
 
-    /// Begins to read a file that was fetched.
+    /// Opens a reader over a fetched file.
     pub(super) fn open(
         &self,
         (position, fetched): (usize, File),
@@ -98,7 +98,7 @@ impl Files {
         }
     }
 
-    /// How many rows they have, if all of them say it and none has to be fetched for that.
+    /// The total row count, if every file is local and records its own.
     pub(super) async fn rows(&self, wanted: &Wanted) -> Result<Option<u64>, Fault> {
         if matches!(self, Self::Many { is_here: false, .. }) {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! `covey feature push --replace`: the rows go into a load, which takes the place of the view's rows only if all of them are in.
+//! `covey feature push --replace`: stages the rows in a bulk load, which replaces the view's rows only if all are accepted.
 
 use covey_client::Client;
 use covey_proto::v1;
@@ -23,12 +23,12 @@ impl<'a> Load<'a> {
         Ok(Self { client, view, id })
     }
 
-    /// What pushes name.
+    /// The load ID to send with each push.
     pub(super) const fn id(&self) -> u32 {
         self.id
     }
 
-    /// Switches the view over if every row was taken, and prints what became of them.
+    /// Commits the load if every row was accepted, and prints the outcome.
     pub(super) async fn end(self, sent: Result<Tally, CliError>, output: Output) -> Result<(), CliError> {
         let (view, is_whole) = (self.view, sent.as_ref().is_ok_and(Tally::is_whole));
         let request = v1::EndLoadRequest {
@@ -37,23 +37,23 @@ impl<'a> Load<'a> {
             abandon: !is_whole,
         };
         let ended = self.client.features().end_load(request).await;
-        let stays = format!("view `{view}` keeps the rows that it had");
+        let stays = format!("view `{view}` is unchanged");
         let tally = sent.map_err(|error| error.during(&stays))?;
         if !is_whole {
-            // A load that could not be abandoned ends by itself.
+            // If abandoning the load failed, it expires automatically.
             tally.show(output);
             return Err(match tally.is_clean() {
                 true => CliError::refused(format!("there are no rows; {stays}"), "check --file"),
                 false => CliError::refused(
-                    format!("rows were refused; {stays}"),
-                    "correct the file by the reasons above",
+                    format!("rows were rejected; {stays}"),
+                    "fix the errors listed above",
                 ),
             });
         }
         let version = ended?.into_inner().schema_version;
         tally.show(output);
         remark(&format!(
-            "view `{view}` has these rows and no others, as version {version}"
+            "replaced all rows of view `{view}`, as version {version}"
         ));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Reads the files of a push into batches, several files at a time, each by a thread of its own.
+//! Reads the files of a push into batches concurrently, with one thread per open file.
 
 use std::fs::File;
 use std::io::Seek as _;
@@ -18,17 +18,17 @@ use crate::error::CliError;
 
 /// Files that are read at the same time.
 const READERS_MAX: usize = 4;
-/// Batches that have been read and not been sent yet.
+/// The maximum number of batches read but not yet sent.
 const WAITING_MAX: usize = 4;
 
-/// What is read, and how.
+/// The input files and read options.
 pub(super) struct Reader {
     pub(super) files: Files,
     pub(super) wanted: Wanted,
     /// The join keys of the view.
     pub(super) keys: Vec<String>,
     pub(super) view: String,
-    /// When all rows were true, for files without event times.
+    /// The event time for files that have none.
     pub(super) event_time: Option<Timestamp>,
     pub(super) rows_per_batch: usize,
     /// See the options of the same names.
@@ -36,7 +36,7 @@ pub(super) struct Reader {
     pub(super) first_sequence: Option<u64>,
 }
 
-/// A file that is read.
+/// An input file.
 #[derive(Debug, Default)]
 pub(super) struct Source {
     /// Its path, if there are several files.
@@ -46,7 +46,7 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// The reason why a row was refused, with the file if there are several.
+    /// Prefixes a message with the file name if there are several files.
     pub(super) fn tell(&self, reason: String) -> String {
         match &self.name {
             Some(name) => format!("{name}: {reason}"),
@@ -61,14 +61,14 @@ pub(super) struct Read {
     pub(super) sifted: Sifted,
     /// The number of the batch in its file.
     pub(super) sequence: u64,
-    /// What is to be said about the file.
+    /// Notices about the file.
     pub(super) remarks: Vec<String>,
 }
 
 type Reads = mpsc::Sender<Result<Read, CliError>>;
 
 impl Reader {
-    /// Starts to read. The batches of a file come in its order, those of several files in any.
+    /// Starts reading. Batches are ordered within a file, but not across files.
     pub(super) fn start(self) -> mpsc::Receiver<Result<Read, CliError>> {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
         let (reader, next) = (Arc::new(self), Arc::new(AtomicUsize::new(0)));
@@ -78,7 +78,7 @@ impl Reader {
                 let positions = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
                 for file in positions.take_while(|position| *position < reader.files.len()) {
                     if let Err(error) = reader.read(file, &sender) {
-                        // Nobody listens any more if another file has failed before.
+                        // The receiver is gone if another file failed first.
                         let _ = sender.blocking_send(Err(error));
                         return;
                     }
@@ -88,7 +88,7 @@ impl Reader {
         receiver
     }
 
-    /// Sends the batches of a file, until somebody stops to listen.
+    /// Sends a file's batches until the receiver is dropped.
     fn read(&self, position: usize, reads: &Reads) -> Result<(), CliError> {
         let name = self.files.name(position);
         let (path, mut fetched) = (
@@ -124,7 +124,7 @@ impl Reader {
                 if !others.is_empty() {
                     let others = others.join(", ");
                     remarks.push(format!(
-                        "columns that view `{}` does not have are left out: {others}",
+                        "columns that view `{}` does not have are ignored: {others}",
                         self.view
                     ));
                 }
@@ -173,8 +173,8 @@ fn no_event_time(path: &Path, others: &[String]) -> CliError {
         .iter()
         .filter(|name| name.contains("time") || name.contains("date"));
     let next = match times.next() {
-        Some(name) => format!("if `{name}` is it, add --rename {name}=event_time"),
-        None => "name the column with --rename COLUMN=event_time, or give one moment for all rows with --event-time".to_owned(),
+        Some(name) => format!("if `{name}` is the event time, add --rename {name}=event_time"),
+        None => "name the column with --rename COLUMN=event_time, or set one timestamp for all rows with --event-time".to_owned(),
     };
     CliError::refused(
         format!("file `{}` has no column `event_time`", path.display()),

@@ -12,14 +12,14 @@ use crate::error::CliError;
 use crate::output::{Card, Listing, Output, remark, say, warn};
 use covey_files::{Batch, Place};
 
-/// Limit of listed reasons; rows refused for further reasons are only counted.
+/// The maximum number of reasons listed. Rows rejected for other reasons are only counted.
 const REASONS_LISTED: usize = 20;
 
-/// What the client remembers about the rows of a batch until the node replies.
+/// Row metadata retained until the node responds to a batch.
 pub(super) struct Sent {
     file: Arc<Source>,
     places: Vec<Place>,
-    /// The error message of each row that has a value that could not be read.
+    /// Parse errors by row.
     troubles: BTreeMap<u64, String>,
 }
 
@@ -37,7 +37,7 @@ impl Sent {
         }
     }
 
-    /// How many rows there are.
+    /// The number of rows.
     pub(super) fn rows(&self) -> u64 {
         self.places.len() as u64
     }
@@ -60,10 +60,10 @@ pub(super) struct Tally {
     accepted: u64,
     /// Rows that the node already had.
     present: u64,
-    /// Whether the node compared the rows with those that it has.
+    /// Whether the node deduplicated against its stored rows.
     compared: bool,
     refused: u64,
-    /// How many of the refused rows a node keeps as dead letters.
+    /// The number of rejected rows stored as dead letters.
     letters: u64,
     /// For each reason the number of rows, and the first of them.
     reasons: BTreeMap<String, (u64, Place)>,
@@ -74,17 +74,17 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Whether no row was refused.
+    /// Whether no row was rejected.
     pub(super) fn is_clean(&self) -> bool {
         self.refused == 0
     }
 
-    /// Whether there were rows, and all of them are in.
+    /// Whether there were rows and all were accepted.
     pub(super) const fn is_whole(&self) -> bool {
         self.refused == 0 && self.accepted > 0
     }
 
-    /// Counts a row that was refused.
+    /// Counts a rejected row.
     pub(super) fn refuse(&mut self, place: Place, reason: String) {
         self.refused += 1;
         let (count, first) = self.reasons.entry(reason).or_insert((0, place));
@@ -94,15 +94,14 @@ impl Tally {
         }
     }
 
-    /// Counts the rows of a node's reply and returns how many there were. An error is extended by the number of rows that are
-    /// stored.
+    /// Records a response and returns its row count. An error is annotated with the number of rows stored so far.
     pub(super) fn answer(&mut self, answer: Answered) -> Result<u64, CliError> {
         match answer {
             Ok((reply, sent)) => Ok(self.add(reply, sent)),
             Err(error) if self.compared => {
                 let known = self.accepted + self.present;
-                let next = "push the whole file again once that is mended; only what is missing goes in";
-                Err(error.during(&format!("{known} rows are in")).and_next(next))
+                let next = "fix the error and push the whole file again; only missing rows are ingested";
+                Err(error.during(&format!("{known} rows are stored")).and_next(next))
             }
             Err(error) => Err(error),
         }
@@ -127,7 +126,7 @@ impl Tally {
         }
         for refused in reply.refused {
             self.letters += 1;
-            // The client's own message is better: it has seen the original text, the node only the value.
+            // Prefer the client's message, which is based on the original text instead of the parsed value.
             let reason = sent.troubles.remove(&refused.row).unwrap_or(refused.reason);
             let reason = sent.file.tell(reason);
             self.refuse(sent.place(refused.row), reason);
@@ -142,7 +141,7 @@ impl Tally {
         }
     }
 
-    /// Prints the numbers, and the reasons for refused rows.
+    /// Prints the counts and rejection reasons.
     pub(super) fn show(&self, output: Output) {
         let mut reasons = Listing::new(&["rows", "first row", "first line", "reason"]);
         for (reason, (count, first)) in self.reasons.iter().take(REASONS_LISTED) {
@@ -170,7 +169,7 @@ impl Tally {
         }
     }
 
-    /// Tells the result beside that of another command. Fails if rows were refused and none was accepted.
+    /// Reports the result on stderr, for use by another command. Fails if rows were rejected and none was accepted.
     pub(super) fn remark(&self, view: &str) -> Result<(), CliError> {
         let Self {
             accepted,
@@ -179,10 +178,10 @@ impl Tally {
             ..
         } = self;
         remark(&format!(
-            "view `{view}`: {accepted} rows accepted, {present} present, {refused} refused"
+            "view `{view}`: {accepted} rows accepted, {present} present, {refused} rejected"
         ));
         for (reason, (count, first)) in self.reasons.iter().take(REASONS_LISTED) {
-            remark(&format!("{count} from row {} on: {reason}", first.row));
+            remark(&format!("{count} starting at row {}: {reason}", first.row));
         }
         self.check()
     }
@@ -191,29 +190,29 @@ impl Tally {
         match self.accepted + self.present == 0 && self.refused > 0 {
             true => Err(CliError::refused(
                 "no row was accepted",
-                "correct the file by the reasons above",
+                "fix the errors listed above",
             )),
             false => Ok(()),
         }
     }
 
-    /// Prints the result. Fails if rows were refused and none was accepted.
+    /// Prints the result. Fails if rows were rejected and none was accepted.
     pub(super) fn print(&self, view: &str, output: Output) -> Result<(), CliError> {
         self.show(output);
         if self.letters > 0 {
             remark(&format!(
-                "see the refused rows with `covey feature dead-letters {view}`"
+                "see the rejected rows with `covey feature dead-letters {view}`"
             ));
         }
         self.check()?;
         if self.refused > 0 {
             remark(match self.compared {
                 true => {
-                    "next: correct the refused rows and push the whole file again; only what is missing goes in"
+                    "next: correct the rejected rows and push the whole file again; only missing rows are ingested"
                 }
                 false => {
-                    "next: correct the refused rows and push them alone, in a file of their own; \
-                     the others are in, and pushed again they count again in aggregates"
+                    "next: correct the rejected rows and push only those, in a separate file; \
+                     the others are stored, and pushing them again would count them twice in aggregates"
                 }
             });
         }
