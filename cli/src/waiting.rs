@@ -20,9 +20,9 @@ pub(crate) enum Look<T> {
     Part {
         /// The number of finished items.
         done: u64,
-        /// The number of all items.
+        /// The total number of items.
         total: u64,
-        /// What is counted.
+        /// The name of the counted items.
         text: String,
     },
 }
@@ -48,7 +48,7 @@ pub(crate) async fn wait_for<T>(
                 progress::show_part(&spinner, done, total);
                 format!("{done} of {total} {text}")
             }
-            Err(error) if error.is_unavailable() => "not available for the moment".to_owned(),
+            Err(error) if error.is_unavailable() => "temporarily unavailable".to_owned(),
             Err(error) => return Err(error),
         };
         spinner.set_message(format!("{what}: {far}"));
@@ -56,7 +56,7 @@ pub(crate) async fn wait_for<T>(
             let text = format!("{what}: not done after {} s: {far}", limit.as_secs());
             return Err(CliError::unavailable(
                 text,
-                "it goes on by itself; look again, or wait longer with --wait",
+                "the operation continues in the background; check again later, or wait longer with --wait",
             ));
         }
     }

@@ -1,8 +1,7 @@
-//! Who may do what, at run time: finds out who sends a request, judges it by the rules of the cluster, and keeps and shows the audit
-//! trail.
+//! Runtime access control: authenticates and authorizes requests, and maintains the audit trail.
 //!
-//! The rules are part of the control group's state, and every node judges by its copy of it, so no request waits for a log because of
-//! them. Invariant: while authentication is on, a request whose sender is not proved does nothing, and no service is asked.
+//! RBAC rules are part of the control group's state. Each node uses its local copy, so authorization never waits for a Raft log.
+//! Invariant: while authentication is on, an unauthenticated request has no effect and reaches no service.
 
 mod credentials;
 mod door;

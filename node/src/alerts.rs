@@ -1,7 +1,6 @@
-//! Alerts that reach people. The leader of the control group looks at what the rules watch, raises and ends alerts through the log, and
-//! tells their receivers.
+//! Alerting. The control group's leader evaluates the rules, raises and resolves alerts through the log, and notifies receivers.
 //!
-//! Invariant: an alert has one id, whichever node tells of it and however often; it is told again rather than not at all.
+//! Invariant: delivery is at least once, and an alert keeps its id across nodes and retries.
 
 mod judge;
 mod load;
@@ -31,18 +30,18 @@ use crate::group_client::same_kind;
 
 /// How often the rules are checked.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// How long a receiver may take to answer.
+/// The timeout for a receiver's response.
 const SEND_LIMIT: Duration = Duration::from_secs(5);
-/// The most rules of a cluster that are checked.
+/// The maximum number of rules evaluated per cluster.
 const RULES_MAX: usize = 1_000;
 
-/// Declares or changes a rule.
+/// Creates or updates a rule.
 pub(crate) async fn apply(context: &Context, caller: &Caller, rule: AlertRule) -> Result<AlertRule, Failure> {
     change(context, caller, AlertCommand::Put(rule.clone())).await?;
     Ok(rule)
 }
 
-/// Tells nobody of a rule's alerts until this moment.
+/// Suppresses a rule's notifications until the given time.
 pub(crate) async fn silence(
     context: &Context,
     caller: &Caller,
@@ -90,7 +89,7 @@ async fn books(
     Ok(books.collect())
 }
 
-/// Checks the rules and tells their receivers for as long as this node leads the control group.
+/// Evaluates the rules and notifies their receivers while this node leads the control group.
 pub(crate) async fn keep_told(context: Context) {
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -101,7 +100,7 @@ pub(crate) async fn keep_told(context: Context) {
                 if !watching.context.groups.leads(GroupId::CONTROL) {
                     watching = Watching::new(watching.context);
                 } else if let Err(failure) = watching.look().await {
-                    tracing::warn!(reason = chain(&failure), "the alert rules could not be checked; it is tried again");
+                    tracing::warn!(reason = chain(&failure), "failed to evaluate alert rules; retrying");
                 }
             }
             Some(Ok((errand, has_arrived))) = watching.sending.join_next() => {
@@ -111,13 +110,13 @@ pub(crate) async fn keep_told(context: Context) {
     }
 }
 
-/// What a leader remembers between two looks.
+/// The leader's state between evaluations.
 struct Watching {
     context: Context,
     measures: Measures,
     lasting: Lasting,
     telling: Telling,
-    /// Alerts on their way; each returns whether it has arrived.
+    /// In-flight notifications. Each task returns whether it was delivered.
     sending: JoinSet<(Errand, bool)>,
 }
 
@@ -132,7 +131,7 @@ impl Watching {
         }
     }
 
-    /// Checks all rules once, and sends what is due.
+    /// Evaluates all rules once and sends due notifications.
     async fn look(&mut self) -> Result<(), Failure> {
         let caller = Caller::internal("alerts");
         let known = books(&self.context, &caller, Consistency::Local).await?;
@@ -158,11 +157,11 @@ impl Watching {
         }
         for command in changes {
             if let AlertCommand::Raise { rule, subject, what } = &command {
-                tracing::warn!(rule, subject, what, "an alert is raised");
+                tracing::warn!(rule, subject, what, "alert raised");
             }
             change(&self.context, &caller, command).await?;
         }
-        // What has just been raised is sent now, not with the next look.
+        // Send new alerts now instead of at the next evaluation.
         let present = books(&self.context, &caller, Consistency::Linearizable).await?;
         self.telling.keep(&present);
         self.send(&present);
@@ -188,7 +187,7 @@ impl Watching {
     }
 }
 
-/// Sends an alert to one receiver, and returns whether it has arrived.
+/// Sends an alert to one receiver, and returns whether it was delivered.
 async fn deliver(receivers: Receivers, message: Message, errand: Errand, now: Timestamp) -> (Errand, bool) {
     let Some(receiver) = receivers.get(&errand.receiver) else {
         return (errand, false);
@@ -196,7 +195,7 @@ async fn deliver(receivers: Receivers, message: Message, errand: Errand, now: Ti
     let sent = send(receiver, &message, now).await;
     if let Err(error) = &sent {
         let (receiver, reason) = (&errand.receiver, chain(&**error));
-        tracing::warn!(receiver, reason, "an alert has not arrived; it is sent again");
+        tracing::warn!(receiver, reason, "failed to deliver an alert; retrying");
     }
     let has_arrived = sent.is_ok();
     (errand, has_arrived)

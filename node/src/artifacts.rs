@@ -40,7 +40,7 @@ pub(crate) use upload::Upload;
 
 /// The largest file that a node reads itself, in bytes.
 pub const ARTIFACT_BYTES_MAX: u64 = 1 << 30;
-/// The largest file of a run, which a node only passes on. Its manifest, a hash for each chunk, is one entry of 2 MiB.
+/// The maximum size of a run's file, which a node only streams. Its manifest of chunk hashes is one 2 MiB entry.
 const RUN_FILE_BYTES_MAX: u64 = 64 << 30;
 /// The timeout for transferring one chunk to or from a peer, while others are transferred at the same time.
 const CHUNK_LIMIT: Duration = Duration::from_secs(30);
@@ -48,8 +48,8 @@ const CHUNK_LIMIT: Duration = Duration::from_secs(30);
 pub(crate) const CHUNKS_AT_ONCE: usize = 16;
 /// Chunks of all files that a node stores or fetches concurrently. Others wait.
 const CHUNKS_MAX: usize = 64;
-/// Limit of chunks that a majority has and that are still being sent to the remaining nodes. Beyond it, those nodes get them
-/// when a record references them.
+/// The maximum number of chunks still being sent after a majority has them. Beyond it, the remaining nodes get a chunk when a
+/// record references it.
 const LATE_CHUNKS_MAX: usize = 16;
 
 /// The files of the cluster. Clones share all state.
@@ -170,7 +170,7 @@ impl Artifacts {
         }
     }
 
-    /// Stores a chunk on this node, durably, if its disk has room.
+    /// Stores a chunk on this node, durably, if its disk has space.
     pub(crate) async fn put_local(&self, bytes: Bytes, kind: WriteKind) -> Result<Digest, Failure> {
         self.disks.admit_file()?;
         let store = self.store.clone();
@@ -181,7 +181,7 @@ impl Artifacts {
         blocking(write).await
     }
 
-    /// Those of these chunks that this node has, each with the time at which it was last stored here.
+    /// The subset of these chunks on this node, each with its last write time.
     pub(crate) async fn stored_here(
         &self,
         digests: Vec<Digest>,
@@ -196,7 +196,7 @@ impl Artifacts {
         .await
     }
 
-    /// Deletes chunks on this node that were stored last at these times; see [`Artifacts::stored_here`].
+    /// Deletes chunks on this node whose last write time is unchanged; see [`Artifacts::stored_here`].
     pub(crate) async fn remove_local(&self, chunks: Vec<(Digest, SystemTime)>) -> Result<(), Failure> {
         let store = self.store.clone();
         let mut chunks = chunks.into_iter();
@@ -260,7 +260,7 @@ impl Artifacts {
     }
 }
 
-/// Waits for a peer's answer at most for `limit`, because a peer can be alive and not answer.
+/// Awaits a peer's response with a timeout, because a live peer can be unresponsive.
 async fn in_time<T>(
     node: NodeId,
     limit: Duration,
@@ -271,7 +271,7 @@ async fn in_time<T>(
             .map(Response::into_inner)
             .map_err(|status| Failure::from_peer(node, status)),
         Err(_) => Err(Failure::DeadlineExceeded {
-            what: format!("a chunk's way to or from node {node}"),
+            what: format!("transferring a chunk to or from node {node}"),
         }),
     }
 }
@@ -301,7 +301,7 @@ fn check_size(artifact: &Artifact) -> Result<(), Failure> {
     let expected = bytes.div_ceil(CHUNK_BYTES as u64);
     if chunks != expected {
         let reason = format!(
-            "`{}` names {chunks} chunks, its {bytes} bytes fill {expected}",
+            "`{}` lists {chunks} chunks, but its {bytes} bytes need {expected}",
             artifact.name
         );
         return Err(Failure::invalid("artifact.chunks", reason));

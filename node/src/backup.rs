@@ -1,8 +1,8 @@
-//! Hands out what a group holds, for a backup: its state at one moment as sorted files, and the names of the files in the artifact store
-//! that it refers to. What becomes of that is in `run/restore.rs`.
+//! Exports a group for a backup: a consistent snapshot as sorted files, plus the artifacts that it references. See
+//! `run/restore.rs` for the restore.
 //!
-//! Invariants: everything that was acknowledged before the call is included; every value is verified on the way, so damage is never
-//! handed out; one file lies on this node's disk at a time, and the next is written when the caller has taken it.
+//! Invariants: all writes acknowledged before the call are included; every value is verified, so corrupt data is never exported;
+//! only one file is on disk at a time, and the next is written once the caller has read it.
 
 pub(crate) mod log;
 
@@ -36,18 +36,18 @@ use crate::error::{Failure, chain};
 
 /// Bytes of a file in one message.
 const PART_BYTES: usize = 1 << 20;
-/// Parts that the caller has not taken yet.
+/// The number of parts buffered for the caller.
 const PARTS_WAITING: usize = 4;
-/// How long the replica may take until it includes everything acknowledged before the call.
+/// The timeout for the replica to apply all writes acknowledged before the call.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
 
-/// Gives each group that is handed out a folder of its own.
+/// Gives each export a unique directory.
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
 type Parts = ReceiverStream<Result<v1::BackupPart, Status>>;
 type Sender = mpsc::Sender<Result<v1::BackupPart, Status>>;
 
-/// Hands out a group from this node, or else from the nearest one that has it.
+/// Exports a group from this node, or else from the nearest one that has it.
 pub(crate) async fn hand_out(context: &Context, caller: &Caller, group: GroupId) -> Result<Parts, Failure> {
     if !context.control.current().placements.contains_key(&group) {
         return Err(Failure::not_found("group", group.to_string()));
@@ -87,7 +87,7 @@ fn passed_on(mut parts: tonic::Streaming<v1::BackupPart>) -> Parts {
     ReceiverStream::new(receiver)
 }
 
-/// Hands out a group from the replica on this node.
+/// Exports a group from the replica on this node.
 pub(crate) async fn hand_out_here(
     context: &Context,
     caller: &Caller,
@@ -113,15 +113,15 @@ pub(crate) async fn hand_out_here(
     tokio::task::spawn_blocking(move || {
         let _entered = span.enter();
         if let Err(failure) = source.send(&parts) {
-            tracing::warn!(%group, reason = chain(&failure), "a group could not be handed out for a backup");
-            // An error means that the caller has closed the stream and needs no answer.
+            tracing::warn!(%group, reason = chain(&failure), "failed to export a group for a backup");
+            // An error means that the caller has closed the stream and needs no response.
             let _ = parts.blocking_send(Err(failure.into()));
         }
     });
     Ok(ReceiverStream::new(receiver))
 }
 
-/// The last part, but for the position in its stored form. The control group tells about the cluster.
+/// The final part, without the encoded log position. For the control group it includes cluster metadata.
 fn end(group: GroupId, index: u64, view: &GroupView) -> Result<v1::BackupEnd, Failure> {
     let end = v1::BackupEnd {
         index,
@@ -143,7 +143,7 @@ fn end(group: GroupId, index: u64, view: &GroupView) -> Result<v1::BackupEnd, Fa
     })
 }
 
-/// A replica at one moment.
+/// A consistent view of a replica.
 struct Source {
     statedb: StateDb,
     state: GroupState,
@@ -231,7 +231,7 @@ fn tell(parts: &Sender, part: Part) -> bool {
         .is_ok()
 }
 
-/// A folder that goes when it is dropped. One that a crash has left is swept at the next start, as it belongs to no group.
+/// A directory that is removed on drop. After a crash it is removed at the next start, because it belongs to no group.
 struct Folder(PathBuf);
 
 impl Folder {
@@ -244,7 +244,7 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
-            tracing::debug!(folder = %self.0.display(), %error, "the folder of a backup is not there any more");
+            tracing::debug!(folder = %self.0.display(), %error, "failed to remove a backup's temporary directory");
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Batch predictions: jobs that predict for every row of a file, with the code and the bits of an online prediction.
+//! Batch prediction jobs, which use the online prediction code and give bit-identical results.
 //!
-//! The leader of a job's group coordinates it: it gives each node one piece of the file at a time, and commits which pieces are
-//! done. A piece with its answers is a file of its own; at the end the coordinator joins them. After a change of leader, the new
-//! one continues with the pieces that are missing.
+//! The leader of a job's group coordinates it: it assigns each node one partition of the file at a time, and checkpoints the
+//! finished ones. Each partition's output is a separate file, and the coordinator merges them at the end. A new leader resumes
+//! with the missing partitions.
 //!
-//! Invariants: the result has one row for each row of the file, in the same order. The version and the moments as of which features
-//! are read are fixed when the job is submitted, so a piece can be repeated anywhere. Online requests go first.
+//! Invariants: the output has one row per input row, in the same order. The model version and feature timestamps are fixed at
+//! submission, so a partition can be retried on any node. Online requests have priority.
 
 mod coordinator;
 mod dealer;
@@ -52,7 +52,7 @@ pub(crate) async fn spawn(context: &Context) -> Result<(), Failure> {
 }
 
 /// Validates and submits a batch prediction. Submitting the same one again returns the existing job; another job with the same id is
-/// refused.
+/// rejected.
 pub(crate) async fn submit(
     context: &Context,
     caller: &Caller,
@@ -101,7 +101,7 @@ pub(crate) async fn submit(
     same(training::job(context, caller, id).await?, &asked)
 }
 
-/// Answers the request `NodePeer.PredictPiece` of a coordinator on any node. Dropping this future stops the work soon after.
+/// Handles `NodePeer.PredictPiece` from a coordinator on any node. Dropping this future stops the work soon after.
 pub(crate) async fn predict_piece(
     context: &Context,
     request: node_v1::PredictPieceRequest,
@@ -113,7 +113,7 @@ pub(crate) async fn predict_piece(
     })
 }
 
-/// Refuses a file that lacks a column, or has no rows.
+/// Rejects a file that lacks a column, or has no rows.
 async fn check(
     context: &Context,
     caller: &Caller,
@@ -123,7 +123,7 @@ async fn check(
     if file.rows() == 0 {
         return Err(Failure::invalid("batch.file", "it has no rows"));
     }
-    // A node has to read the largest row group; if it is only busy now, it has room later.
+    // The largest row group must fit in the memory budget. A temporarily full budget is not an error.
     let (budget, weight) = (&context.memory.requests, file.weight(&(0..file.rows())));
     if let Err(failure @ Failure::TooLarge { .. }) =
         budget.take(Holder::unnamed(NAME), piece::READING, weight)
@@ -133,7 +133,7 @@ async fn check(
     let types = types(context, pinned.version(), batch.raw)?;
     let questions = Questions::new(&types, batch, context.clock.now(), file.schema())?;
     layout::Layout::new(file.schema(), pinned.outputs()).check()?;
-    // Without rows, only what concerns all of them can be wrong.
+    // An empty query surfaces only the errors that would affect every row.
     let rows = (questions.no_rows()?, batch.raw);
     let nothing = PredictQuery::of_rows(&batch.deployment, rows, Vec::new(), Freshness::Local);
     let checked = pinned.predict(context, caller, &nothing, &|| true).await;
@@ -166,7 +166,7 @@ fn types(context: &Context, version: &ModelVersion, raw: bool) -> Result<Types, 
         .collect())
 }
 
-/// The rows of a training set, each as of its own time.
+/// Uses a training set as the input, with each row's own timestamp.
 fn of_dataset(batch: BatchPrediction, dataset: DatasetManifest) -> BatchPrediction {
     let time = match dataset.spec.spine {
         Spine::View { timestamp, .. } => timestamp,
@@ -180,7 +180,7 @@ fn of_dataset(batch: BatchPrediction, dataset: DatasetManifest) -> BatchPredicti
     }
 }
 
-/// The specification without what only a training uses.
+/// Clears the fields that only training jobs use.
 fn only_batch(spec: JobSpec) -> JobSpec {
     JobSpec {
         dataset: spec.dataset,
@@ -198,7 +198,7 @@ fn only_batch(spec: JobSpec) -> JobSpec {
     }
 }
 
-/// The existing job, if it equals the requested one. What the request leaves open matches whatever was chosen.
+/// The existing job, if it equals the requested one. Fields that the request leaves unset match any value.
 fn same(known: Job, asked: &JobSpec) -> Result<Job, Failure> {
     let mut of_known = only_batch(known.spec.clone());
     if asked.dataset_version == 0 {
@@ -223,7 +223,7 @@ fn same(known: Job, asked: &JobSpec) -> Result<Job, Failure> {
     }))
 }
 
-/// Nodes of release 0.1 know no batch predictions.
+/// Release 0.1 does not support batch predictions.
 fn check_cluster(catalog: &ControlState) -> Result<(), Failure> {
     let version = catalog.version();
     if version >= ClusterVersion::V2 {

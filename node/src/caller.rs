@@ -21,14 +21,14 @@ pub const DEADLINE_DEFAULT: Duration = Duration::from_secs(30);
 /// The first part number that `next_request_id` assigns. Smaller numbers are for callers that number the parts themselves.
 const FIRST_PART: u32 = 1 << 16;
 
-/// The sender of a client's request, as the first stage of the server has found out.
+/// The sender of a client request, as identified by the admission middleware.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sender {
-    /// How the name of the caller was proved.
+    /// The authentication method.
     pub method: Method,
     /// The address that the request came from, without a port; empty if it is not known.
     pub source: String,
-    /// The most rows that it may have stored; `None` is no limit.
+    /// The sender's stored row quota, if any.
     pub stored_rows_max: Option<u64>,
 }
 
@@ -39,16 +39,16 @@ pub struct Caller {
     pub request_id: u128,
     /// The name of the user, or of the internal driver.
     pub by: Arc<str>,
-    /// The time after which the answer is useless.
+    /// The time after which the response is useless.
     pub deadline: Instant,
     /// The span of the request at this node, if it is traced.
     pub trace: Option<Arc<Trace>>,
     parts: Arc<AtomicU32>,
-    /// The reserved memory. It is released with the last clone; one clone is kept until the answer has been sent.
+    /// The reserved memory. It is released with the last clone; one clone is kept until the response has been sent.
     held: Arc<Mutex<Option<Lease>>>,
     /// The sender; `None` for the internal drivers.
     sender: Option<Arc<Sender>>,
-    /// What the request does, and with what: the first right that it needs.
+    /// The request's action and object: the first permission that it needs.
     does: Arc<OnceLock<(Action, Object)>>,
     /// The object of this part of the request, if it has several.
     on: Option<Object>,
@@ -70,7 +70,7 @@ impl Caller {
         }
     }
 
-    /// Gives the caller the name that was proved.
+    /// Sets the caller's authenticated identity.
     pub fn known_as(&mut self, by: &str, sender: Sender) {
         if *self.by != *by {
             self.by = by.into();
@@ -78,9 +78,9 @@ impl Caller {
         self.sender = Some(Arc::new(sender));
     }
 
-    /// Notes what the request does. Only the first call counts.
+    /// Records the request's action and object. Only the first call takes effect.
     pub fn does(&self, action: Action, object: Object) {
-        // A stream may do the same with several objects; those that write name theirs with `on`.
+        // A stream may act on several objects. Writers override the object for each part.
         let _ = self.does.set((action, object));
     }
 
@@ -93,7 +93,7 @@ impl Caller {
         }
     }
 
-    /// The account under which the caller's rows are counted, and how many it may have stored; `None` if there is no limit.
+    /// The caller's quota account and stored row quota, if it has one.
     pub fn stored_rows_max(&self) -> Option<(String, u64)> {
         let sender = self.sender.as_ref()?;
         let most = sender.stored_rows_max?;
@@ -113,7 +113,7 @@ impl Caller {
         })
     }
 
-    /// The same request from its first part on, with this deadline.
+    /// The same request with its part numbers reset and a new deadline.
     #[must_use]
     pub fn anew(&self, deadline: Instant) -> Self {
         Self {
@@ -130,7 +130,7 @@ impl Caller {
         Self::new(Uuid::new_v4().as_u128(), by, Instant::now() + DEADLINE_DEFAULT)
     }
 
-    /// The caller of a gRPC request, as determined by the first stage of the server.
+    /// The caller of a gRPC request, as determined by the admission middleware.
     pub fn of<T>(request: &tonic::Request<T>) -> Self {
         match request.extensions().get::<Self>() {
             Some(caller) => caller.clone(),
@@ -146,7 +146,7 @@ impl Caller {
         }
     }
 
-    /// Reserves memory for this request until its answer has been sent. Fails at once if there is not enough.
+    /// Reserves memory for this request until its response has been sent. Fails immediately if there is not enough.
     pub fn take(&self, budget: &Budget, purpose: Purpose, bytes: u64) -> Result<(), Failure> {
         let mut held = self.held();
         match &*held {
@@ -156,7 +156,7 @@ impl Caller {
         Ok(())
     }
 
-    /// Keeps this reserved memory as well until the answer has been sent.
+    /// Keeps this reserved memory as well until the response has been sent.
     pub fn hold(&self, lease: Lease) {
         let mut held = self.held();
         match &*held {

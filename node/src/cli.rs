@@ -1,4 +1,4 @@
-//! The command line of the binary: the verbs that run a node, in addition to those of `covey-cli`.
+//! The command line of the binary: the commands that run a node, in addition to those of `covey-cli`.
 
 mod completion;
 mod fit;

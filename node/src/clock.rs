@@ -4,7 +4,7 @@
 //! The time of another node's clock is stored together with this node's monotonic clock. So a change of this node's clock shows
 //! at once, and a change of another one after the next exchange, which the membership module does.
 //!
-//! Invariant: a node with a doubted clock provides no time for writes; see [`Judgement`] for when a clock is doubted.
+//! Invariant: a node with a suspect clock provides no time for writes; see [`Judgement`] for the criteria.
 
 mod door;
 mod judgement;
@@ -23,12 +23,12 @@ pub use door::TimedMachine;
 pub use judgement::{Judgement, Offset};
 pub use skew::Skew;
 
-/// How long the answer of another clock counts; this covers several exchanges.
+/// How long a peer's clock sample stays valid. This spans several exchanges.
 const FORGET_AFTER: Duration = Duration::from_secs(10);
 /// After a start, writes wait for the first exchange, but at most this long.
 const FIRST_LIMIT: Duration = Duration::from_secs(2);
 
-/// Provides the time and judges whether it can be trusted. Clones share the answers of the other clocks.
+/// Provides the time and checks it against other nodes. Clones share the samples.
 #[derive(Debug, Clone)]
 pub struct Clock {
     shared: Arc<Shared>,
@@ -44,7 +44,7 @@ struct Shared {
     compared: watch::Sender<bool>,
 }
 
-/// The answer of another clock.
+/// A reading of a peer's clock.
 #[derive(Debug, Clone, Copy)]
 struct Told {
     said: Timestamp,
@@ -76,7 +76,9 @@ impl Clock {
 
     /// The current time for a write. Shortly after the start it waits until the other clocks have been read.
     ///
-    /// # Errors [`Skew::Doubted`] if the clocks of other nodes differ too much.
+    /// # Errors
+    ///
+    /// [`Skew::Doubted`] if the clocks of other nodes differ too much.
     pub async fn stamp(&self) -> Result<Timestamp, Skew> {
         let mut compared = self.shared.compared.subscribe();
         if !*compared.borrow_and_update() {
@@ -109,17 +111,17 @@ impl Clock {
         Ok(())
     }
 
-    /// The judgement on this node's clock.
+    /// The current assessment of this node's clock.
     pub fn judgement(&self) -> Judgement {
         self.look().1
     }
 
-    /// The offsets of this clock from each other clock that has answered recently.
+    /// The offsets of this clock from each recently sampled peer.
     pub fn offsets(&self) -> BTreeMap<NodeId, Offset> {
         self.offsets_at(wall(), Instant::now())
     }
 
-    /// Records the answer of another node's clock to a request that was sent at `asked`.
+    /// Records a peer's clock reading for a request sent at `asked`.
     pub fn heard(&self, node: NodeId, said: Timestamp, asked: Instant) {
         let uncertain = asked.elapsed() / 2;
         let told = Told {
@@ -206,7 +208,7 @@ mod tests {
     #[tokio::test]
     async fn a_clock_that_the_others_contradict_gives_no_time_to_write_with_and_says_why() {
         let clock = clock();
-        assert!(clock.stamp().await.is_ok(), "nobody else was heard of");
+        assert!(clock.stamp().await.is_ok(), "no peer has been sampled");
         told(&clock, -DAY_MICROS);
         let refused = clock.stamp().await.unwrap_err().to_string();
         for part in ["node n1", "86400.0 s ahead", "2 of the 2", "10.0 s", "NTP"] {
@@ -235,7 +237,7 @@ mod tests {
         assert!(futures::poll!(&mut waiting).is_pending());
         told(&clock, DAY_MICROS);
         clock.compared();
-        assert!(waiting.await.is_err(), "it has heard of the others");
+        assert!(waiting.await.is_err(), "the peers have been sampled");
 
         let lonely = Clock::new(NodeId::new(1), LIMIT);
         let late = lonely.shared.started + FIRST_LIMIT;

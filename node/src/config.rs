@@ -1,6 +1,6 @@
 //! The configuration of a node: options from the command line, the environment and a file, validated once.
 //!
-//! Invariant: a [`Config`] is valid. It listens on other addresses than loopback only with TLS, or with the option `--insecure`.
+//! Invariant: a [`Config`] is valid. It listens on non-loopback addresses only with TLS, or with the option `--insecure`.
 
 mod certificate;
 mod key;
@@ -39,7 +39,7 @@ pub const PEER_PORT: u16 = 7401;
 const SNAPSHOT_EVERY_RANGE: RangeInclusive<u64> = 20..=10_000_000;
 /// The default time without contact after which a node counts as dead.
 const DEAD_AFTER: Duration = Duration::from_secs(300);
-/// The smallest allowed value; with a shorter time, every restart would count as a death.
+/// The smallest allowed value; with a shorter time, every restart would count as a node failure.
 const DEAD_AFTER_MIN: Duration = Duration::from_secs(10);
 
 /// The default limit for the difference between clocks. Request ids are remembered for a day, and windows are at least a minute
@@ -48,9 +48,9 @@ const MAX_CLOCK_SKEW: Duration = Duration::from_secs(10);
 /// The smallest allowed value. Clocks that are synchronised by NTP differ by less, but a slow disk or CPU can look like a larger
 /// difference.
 const MAX_CLOCK_SKEW_MIN: Duration = Duration::from_secs(1);
-/// The default share of the volume, in percent, from which on a node takes no more data.
+/// The default disk usage, in percent, at which a node stops accepting data.
 const DISK_FULL_AT: u8 = 95;
-/// The allowed range of that share. At 100 the node goes on until a write fails, and then ends.
+/// The allowed range. At 100 the node continues until a write fails, and then exits.
 const DISK_FULL_AT_RANGE: RangeInclusive<u8> = 50..=100;
 /// The default interval between comparisons of a group's replicas.
 const VERIFY_EVERY: Duration = Duration::from_secs(3_600);
@@ -97,13 +97,13 @@ pub struct Config {
     /// The time without contact after which a node counts as dead, and its replicas are rebuilt on other nodes. The value of the
     /// node that leads the control group applies.
     pub dead_after: Duration,
-    /// How far this node's clock may differ from the others before the node refuses writes.
+    /// How far this node's clock may differ from the others before the node rejects writes.
     pub max_clock_skew: Duration,
-    /// The used share of the data directory's volume, in percent, from which on the node takes no more data.
+    /// The usage of the data volume, in percent, at which the node stops accepting data.
     pub disk_full_at: u8,
     /// The interval at which the leader of a group compares its replicas; zero means never.
     pub verify_every: Duration,
-    /// Whether the leader may answer linearizable reads from its lease.
+    /// Whether the leader may serve linearizable reads from its lease.
     pub lease_reads: bool,
     /// Whether the cluster version is raised automatically once every node supports a newer one.
     pub finalize_upgrades: bool,
@@ -113,21 +113,21 @@ pub struct Config {
     pub allow_job_commands: bool,
     /// Whether the node runs the container images of jobs.
     pub allow_job_images: bool,
-    /// The places in which the node reads sources.
+    /// The locations that ingestion sources may read.
     pub allowed_sources: Vec<Address>,
-    /// What this node shows on its connections, and whom it believes; `None` without TLS.
+    /// This node's certificate and trusted CA, or `None` without TLS.
     pub tls: Option<Identity>,
-    /// Where the operator's keys for encryption at rest come from; `None` if files are written as they are.
+    /// The source of the keys for encryption at rest, or `None` if it is off.
     pub key: Option<KeySource>,
-    /// Who can be told of alerts.
+    /// The alert receivers.
     pub receivers: Receivers,
-    /// The identity provider whose tokens prove who asks, if there is one.
+    /// The trusted identity provider, if any.
     pub issuer: Option<Issuer>,
-    /// Whether the node may listen on other addresses than loopback without TLS.
+    /// Whether the node may listen on non-loopback addresses without TLS.
     pub insecure: bool,
-    /// Whether this node lets everybody do everything although authentication is on.
+    /// Whether this node allows all requests even if authentication is on.
     pub without_authentication: bool,
-    /// Where traces go, if anywhere.
+    /// The trace collector, if any.
     pub collector: Option<Collector>,
     /// The format of log lines.
     pub log_format: LogFormat,
@@ -189,13 +189,13 @@ impl Config {
         if self.dead_after < DEAD_AFTER_MIN {
             let (given, least) = (self.dead_after.as_secs(), DEAD_AFTER_MIN.as_secs());
             let reason =
-                format!("{given} s is shorter than an election and a restart may take; at least {least} s");
+                format!("{given} s is shorter than an election and a restart may take; use at least {least} s");
             return Err(Failure::invalid("dead-after", reason));
         }
         if self.max_clock_skew < MAX_CLOCK_SKEW_MIN {
             let (given, least) = (self.max_clock_skew.as_millis(), MAX_CLOCK_SKEW_MIN.as_millis());
             let reason =
-                format!("{given} ms is less than clocks may differ that are kept; at least {least} ms");
+                format!("{given} ms is less than synchronized clocks may differ; use at least {least} ms");
             return Err(Failure::invalid("max-clock-skew", reason));
         }
         if !DISK_FULL_AT_RANGE.contains(&self.disk_full_at) {
@@ -208,7 +208,7 @@ impl Config {
         }
         if self.memory < MEMORY_MIN {
             let reason = format!(
-                "{} is less than a node works with; at least {MEMORY_MIN}",
+                "{} is too little for a node; use at least {MEMORY_MIN}",
                 self.memory
             );
             return Err(Failure::invalid("memory", reason));
@@ -231,7 +231,7 @@ impl Config {
         Ok(())
     }
 
-    /// The ports must be two that other machines reach only as the operator wants, and others must know where.
+    /// Checks that the ports are distinct, exposed only as the operator intends, and advertised at usable addresses.
     fn validate_addresses(&self) -> Result<(), Failure> {
         for (field, address) in [("api-listen", self.api_listen), ("peer-listen", self.peer_listen)] {
             if address.port() == 0 {
@@ -242,7 +242,7 @@ impl Config {
             }
             if !address.ip().is_loopback() && !self.insecure && self.tls.is_none() {
                 let reason = format!(
-                    "`{address}` is reachable from other machines without TLS; give --tls-ca, --tls-cert and --tls-key, or add --insecure to accept that"
+                    "`{address}` is reachable from other machines without TLS; set --tls-ca, --tls-cert and --tls-key, or add --insecure to accept that"
                 );
                 return Err(Failure::invalid(field, reason));
             }
@@ -255,7 +255,7 @@ impl Config {
             return Err(Failure::invalid("without-authentication", reason));
         }
         if self.api_listen == self.peer_listen {
-            let reason = format!("`{}` is the peers' address already", self.api_listen);
+            let reason = format!("`{}` is already the peer address", self.api_listen);
             return Err(Failure::invalid("api-listen", reason));
         }
         for (field, address) in [
@@ -287,7 +287,7 @@ fn validate_advertised(field: &str, address: &str) -> Result<(), Failure> {
     }
     match host {
         "" | "0.0.0.0" | "[::]" => {
-            unusable("cannot be reached from elsewhere; name a host that other nodes know")
+            unusable("cannot be reached by other nodes; use a specific host")
         }
         _ => Ok(()),
     }

@@ -1,4 +1,4 @@
-//! What every service of a node uses: access to the groups, the other nodes, artifacts, the clock and CPU time.
+//! State shared by a node's services: the groups, the other nodes, artifacts, the clock and CPU time.
 
 mod background;
 mod compute;
@@ -27,7 +27,7 @@ use crate::running_jobs::RunningJobs;
 use crate::service_plan::Plans;
 use crate::stored_rows::StoredRows;
 
-/// The parts of a running node. Clones share them, and cost next to nothing: each request makes some.
+/// The components of a running node. Cheap to clone, because every request does so.
 #[derive(Clone)]
 pub struct Context(Arc<Parts>);
 
@@ -46,7 +46,7 @@ impl Deref for Context {
     }
 }
 
-/// What a [`Context`] gives access to.
+/// The components behind a [`Context`].
 pub struct Parts {
     /// The client for all groups, which hold all durable state.
     pub groups: GroupClient,
@@ -68,15 +68,15 @@ pub struct Parts {
     pub memory: Memory,
     /// The thread pool for CPU-heavy work.
     pub compute: ComputePool,
-    /// The threads for long work that gives way to requests.
+    /// Low-priority threads for long-running work.
     pub background: Background,
     /// The training jobs in progress on this node.
     pub jobs: RunningJobs,
     /// The clock, and whether it can be trusted.
     pub clock: Clock,
-    /// The room on the disks of this node and of the others.
+    /// The free disk space of all nodes.
     pub disks: Disks,
-    /// How many rows the senders have stored who are held to a limit.
+    /// The stored row counts of accounts that have a quota.
     pub stored_rows: StoredRows,
     /// The configuration of this node.
     pub config: Arc<Config>,

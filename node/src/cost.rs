@@ -1,6 +1,7 @@
-//! What models, views and training sets cost: asks every node what it has counted and what it stores, and the groups for the files.
+//! Cost attribution for models, views and training sets. Collects usage and storage from every node, and file sizes from the
+//! groups.
 //!
-//! Nothing of it is in a log: a node counts from its start on.
+//! Usage is not persisted: each node counts from its startup.
 
 mod bill;
 
@@ -24,10 +25,10 @@ use crate::features::dataset;
 use crate::membership::activity;
 use crate::registry;
 
-/// How long a node may take to answer, and how much of that to weigh its state.
+/// The timeout for a node's report, and the part of it for measuring storage.
 const TELL_LIMIT: Duration = Duration::from_secs(20);
 const WEIGH_LIMIT: Duration = Duration::from_secs(15);
-/// About so many keys of each table are read to weigh it.
+/// The approximate number of keys sampled per table to estimate its size.
 const WEIGHED_KEYS: usize = 500_000;
 
 /// The costs in the whole cluster.
@@ -40,7 +41,7 @@ pub async fn everywhere(context: &Context, caller: &Caller) -> Result<v1::GetCos
     Ok(Bill::new(&catalog, &told).reply(&files?))
 }
 
-/// What this node has counted, and what it stores.
+/// This node's usage and storage.
 pub async fn here(context: &Context) -> node_v1::NodeCosts {
     let weights = weigh(context).await;
     let weighing = match &weights {
@@ -79,13 +80,13 @@ async fn ask(context: &Context, caller: &Caller, node: NodeId) -> (NodeId, Optio
     (node, timeout_at(caller.deadline, asked).await.ok().flatten())
 }
 
-/// Weighs the state as a job, which gives way to requests.
+/// Measures storage in a low-priority job.
 async fn weigh(context: &Context) -> Option<Weights> {
     let (state, until) = (context.groups.statedb().clone(), Instant::now() + WEIGH_LIMIT);
     let work = move || state.weigh(WEIGHED_KEYS, &|| Instant::now() < until);
     let weighed = timeout_at(until, context.compute.run(work)).await.ok()?;
     weighed
-        .inspect_err(|error| tracing::warn!(reason = chain(error), "the state cannot be weighed"))
+        .inspect_err(|error| tracing::warn!(reason = chain(error), "failed to measure storage usage"))
         .ok()?
 }
 

@@ -1,7 +1,6 @@
-//! The last step of every declaration: it is answered only when the nodes know it, so that the caller can send its next request
-//! to any node.
+//! Waits for a catalog change to propagate, so that the caller can send its next request to any node.
 //!
-//! Invariant: every node that answers knows the declaration. A node that does not answer delays the caller only briefly.
+//! Invariant: every responsive node has the change. An unresponsive node delays the caller only briefly.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +16,10 @@ use crate::context::Context;
 use crate::control::ControlState;
 use crate::error::{Failure, chain};
 
-/// Time limit for the answer of another node.
+/// The timeout for a peer's response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
-/// Waits until this node's copy of the catalog satisfies `applied`, and until every other node that answers has reached the same
-/// index.
+/// Waits until this node's copy of the catalog satisfies `applied`, and every responsive peer has reached the same index.
 pub(crate) async fn wait_until_known(
     context: &Context,
     caller: &Caller,
@@ -48,8 +46,8 @@ async fn wait_for_node(context: &Context, caller: &Caller, node: NodeId, index: 
     match timeout_at(caller.deadline, asked).await {
         Ok(Ok(_)) => {}
         Ok(Err(error)) => {
-            tracing::debug!(%node, error = chain(&error), "the node may not know what was declared")
+            tracing::debug!(%node, error = chain(&error), "failed to confirm that a node has the catalog change")
         }
-        Err(_) => tracing::debug!(%node, "the node does not know yet what was declared"),
+        Err(_) => tracing::debug!(%node, "node has not applied the catalog change yet"),
     }
 }

@@ -1,10 +1,9 @@
-//! The room on the volumes of the data directories, on this node and on the others.
+//! Tracks free space on the data volumes of all nodes.
 //!
-//! A node whose disk is written to the last byte ends, and answers no reads either. So before that, nothing is added to a group if
-//! an entry could only be durable with the copy of a node whose disk is full. What is small, makes room, or moves replicas to where
-//! there is room is still written.
+//! A node that runs out of disk space exits, and stops serving reads too. To prevent that, a group rejects new data if its quorum
+//! would depend on a node with a full disk. Commands that are small, free space or move replicas are still accepted.
 //!
-//! Invariant: an entry that was accepted is never refused afterwards: followers take every entry of their leaders.
+//! Invariant: an accepted entry is never rejected later: followers accept every entry from their leader.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,12 +14,12 @@ use std::time::Duration;
 use covey_state::{Command, NodeId};
 use tokio::time::Instant;
 
-/// How long it counts what another node has said about its disk.
+/// How long a peer's disk report stays valid.
 const FORGET_AFTER: Duration = Duration::from_secs(10);
-/// A disk that was full has room again when so much less is used, in percent: leaderships should not go to and fro.
+/// A disk stops counting as full this many percentage points below the limit, so that leadership does not flap.
 const RELIEF_PERCENT: f64 = 1.0;
 
-/// What is known of the disks. Clones share it.
+/// The disk state of all nodes. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Disks {
     shared: Arc<Shared>,
@@ -30,7 +29,7 @@ pub struct Disks {
 struct Shared {
     node: NodeId,
     data_dir: PathBuf,
-    /// From this share on, in percent, a disk counts as full.
+    /// The usage, in percent, at which a disk counts as full.
     full_at: u8,
     seen: Mutex<Seen>,
 }
@@ -39,23 +38,23 @@ struct Shared {
 struct Seen {
     here: Volume,
     is_full: bool,
-    /// Whether the disks of others are full, and when they said so.
+    /// When each peer last reported, and whether its disk was full.
     others: BTreeMap<NodeId, (Instant, bool)>,
 }
 
-/// A volume, as far as this process may fill it.
+/// The part of a volume that this process may use.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Volume {
     /// Its size in bytes; 0 if it is unknown.
     pub bytes: u64,
-    /// The bytes that are free.
+    /// The free space in bytes.
     pub free: u64,
 }
 
-/// Why nothing is added: too few disks have room.
+/// The error for a write when too few disks have free space.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the disk of {} is full, so no more data is taken, and reads go on: make room on the volume of the data directory by removing \
+    "the disk of {} is full, so new data is rejected while reads continue: free up space on the volume of the data directory by removing \
      other files or by enlarging it, or add a node (`covey node add`)",
     names(.nodes)
 )]
@@ -65,7 +64,7 @@ pub struct NoRoom {
 }
 
 impl Disks {
-    /// Looks at the volume of `data_dir`, which counts as full when `full_at` percent of it are used.
+    /// Monitors the volume of `data_dir`, which counts as full at `full_at` percent usage.
     pub fn new(node: NodeId, data_dir: &Path, full_at: u8) -> Self {
         let disks = Self {
             shared: Arc::new(Shared {
@@ -83,7 +82,7 @@ impl Disks {
     pub fn look(&self) {
         match measure(&self.shared.data_dir) {
             Ok(volume) => self.found(volume),
-            Err(error) => tracing::debug!(%error, "the room on the disk is unknown"),
+            Err(error) => tracing::debug!(%error, "failed to measure disk usage"),
         }
     }
 
@@ -99,7 +98,7 @@ impl Disks {
         seen.is_full = volume.used_percent() >= limit;
     }
 
-    /// Records what another node says about its disk.
+    /// Records a peer's disk report.
     pub fn heard(&self, node: NodeId, is_full: bool) {
         self.lock().others.insert(node, (Instant::now(), is_full));
     }
@@ -110,13 +109,13 @@ impl Disks {
         (seen.here, seen.is_full)
     }
 
-    /// Whether another node has room.
+    /// Whether any peer has free space.
     pub fn others_have_room(&self) -> bool {
         let seen = self.lock();
         seen.others.keys().any(|node| seen.room_of(*node) == Some(true))
     }
 
-    /// Checks that this node has room for a piece of a file.
+    /// Checks that this node has space for an artifact chunk.
     pub fn admit_file(&self) -> Result<(), NoRoom> {
         match self.here() {
             (_, false) => Ok(()),
@@ -126,7 +125,7 @@ impl Disks {
         }
     }
 
-    /// Checks that the voters of a group have room for what a command adds.
+    /// Checks that a group's voters have space for a command's data.
     pub fn admit(&self, command: &Command, voters: impl FnOnce() -> Vec<NodeId>) -> Result<(), NoRoom> {
         let seen = self.lock();
         let is_any_full = seen.is_full || seen.others.values().any(|(_, is_full)| *is_full);
@@ -149,7 +148,7 @@ impl Disks {
 }
 
 impl Seen {
-    /// Whether another node has room; `None` if it has not been heard of lately.
+    /// Whether a peer has free space, or `None` without a recent report.
     fn room_of(&self, node: NodeId) -> Option<bool> {
         let (at, is_full) = self.others.get(&node)?;
         (at.elapsed() < FORGET_AFTER).then_some(!is_full)
@@ -166,8 +165,8 @@ impl Volume {
     }
 }
 
-/// Refuses if the voters that have room are no majority, and one of the others is full. Voters that are not heard of (`None`) count
-/// as without room: an entry would then need the copy of the full one.
+/// Fails if a voter is full and those with space are not a majority. Voters without a recent report (`None`) count as having no
+/// space, because an entry would then depend on the full one.
 fn check(voters: &[NodeId], room: impl Fn(&NodeId) -> Option<bool>) -> Result<(), NoRoom> {
     let with_room = voters.iter().filter(|node| room(node) == Some(true)).count();
     let full: Vec<NodeId> = voters
@@ -181,7 +180,7 @@ fn check(voters: &[NodeId], room: impl Fn(&NodeId) -> Option<bool>) -> Result<()
     Err(NoRoom { nodes: full })
 }
 
-/// Whether a command brings data, as opposed to settings and to what goes on in the cluster.
+/// Whether a command adds data, as opposed to changing settings or cluster state.
 fn adds_data(command: &Command) -> bool {
     command.comes_in_masses()
         || matches!(
@@ -257,14 +256,14 @@ mod tests {
         assert_eq!(admit(model()), Ok(()));
         use_percent(&disks, 95);
         let refused = admit(model()).unwrap_err().to_string();
-        for part in ["node n1", "reads go on", "make room", "covey node add"] {
+        for part in ["node n1", "reads continue", "free up space", "covey node add"] {
             assert!(refused.contains(part), "{refused}");
         }
         assert!(disks.admit_file().is_err());
         let small = Command::CancelJob { id: "j".to_owned() };
-        assert_eq!(admit(small), Ok(()), "it makes room");
+        assert_eq!(admit(small), Ok(()), "it frees space");
         use_percent(&disks, 94);
-        assert!(admit(model()).is_err(), "a percent less is no relief yet");
+        assert!(admit(model()).is_err(), "still within the hysteresis");
         use_percent(&disks, 93);
         assert_eq!(admit(model()), Ok(()));
     }
@@ -273,10 +272,10 @@ mod tests {
     fn a_group_goes_on_as_long_as_a_majority_has_room_and_needs_no_full_node() {
         let disks = disks();
         let admit = || disks.admit(&model(), || voters(&[1, 2, 3]));
-        assert_eq!(admit(), Ok(()), "nobody was heard of, and nobody is full");
+        assert_eq!(admit(), Ok(()), "no node is known to be full");
         disks.heard(NodeId::new(2), false);
         disks.heard(NodeId::new(3), true);
-        assert_eq!(admit(), Ok(()), "two of three have room");
+        assert_eq!(admit(), Ok(()), "two of three have space");
         use_percent(&disks, 99);
         assert_eq!(admit().unwrap_err().nodes, voters(&[1, 3]));
         assert!(disks.others_have_room());

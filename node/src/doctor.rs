@@ -1,5 +1,5 @@
-//! Examines the cluster for its operators: what is wrong, or soon will be, and what to do about it. The nodes report the facts, and the
-//! findings follow from them without any further call.
+//! Diagnoses current and imminent cluster problems, and suggests fixes. Findings are computed from the nodes' reports without
+//! further calls.
 
 mod artifacts;
 mod evidence;
@@ -32,29 +32,29 @@ pub(crate) use evidence::{evidence_here, evidence_of};
 const REPORT_LIMIT: Duration = Duration::from_secs(1);
 /// How long a recount of artifact copies may take before the leaders' latest counts are used instead.
 const RECOUNT_LIMIT: Duration = Duration::from_secs(2);
-/// Names in one finding; of more, the number is told.
+/// The maximum number of names listed in a finding. The rest are counted.
 const NAMES_MAX: usize = 5;
 
-/// What the findings follow from.
+/// The input from which findings are computed.
 #[derive(Debug)]
 struct Facts {
     now: Timestamp,
     version: ClusterVersion,
     replication_factor: u32,
     authentication: bool,
-    /// Nodes that belong to the cluster, with what they report of their machines.
+    /// The cluster's nodes and their machine reports.
     nodes: Vec<(v1::Node, Option<Machine>)>,
     groups: Vec<Group>,
     artifacts: v1::ArtifactHealth,
 }
 
-/// A group as it is.
+/// A group's current state.
 #[derive(Debug)]
 struct Group {
     id: GroupId,
-    /// How many members it should have, and how many have nearly the whole log; `None` without a leader.
+    /// The desired and caught-up member counts. The latter is `None` without a leader.
     members: (usize, Option<usize>),
-    /// Nodes whose replica is damaged or stopped.
+    /// Nodes whose replica is corrupt or stopped.
     broken: Vec<String>,
 }
 
@@ -67,7 +67,7 @@ pub(crate) enum ArtifactCounts {
     Fresh,
 }
 
-/// Everything that was found, the worst first.
+/// All findings, most severe first.
 pub(crate) async fn examine(
     context: &Context,
     caller: &Caller,
@@ -159,7 +159,7 @@ impl Default for Facts {
     }
 }
 
-/// A finding: its topic, what it is about, what was found, and what to do.
+/// Builds a finding from its topic, subject, description and advice.
 fn finding(
     severity: v1::Severity,
     (topic, subject): (&str, &str),

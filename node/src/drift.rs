@@ -40,15 +40,15 @@ pub(crate) use tallies::Tallies;
 pub(crate) use tally::{Served, Tally};
 pub(crate) use unsent::Ingredients;
 
-/// Length of a window when no monitor says otherwise: a day.
+/// The default window length: one day.
 pub(crate) const WINDOW_MICROS_DEFAULT: i64 = covey_state::window::DAY;
-/// The verdict on a window comes when later ones have begun; so many windows before the newest one are looked through for it.
+/// How many windows to look back for a verdict. A window is scored only after later ones have begun.
 const VERDICTS_LATE: i64 = 10;
-/// Verdicts that are looked through at most.
+/// The maximum number of verdicts scanned.
 const VERDICTS_MAX: usize = 1_000;
 /// How long one node may take to flush and score.
 const FLUSH_LIMIT: Duration = Duration::from_secs(20);
-/// How long the last flush of a node that stops may take.
+/// The timeout for the final flush at shutdown.
 const LAST_FLUSH_LIMIT: Duration = Duration::from_secs(3);
 
 /// Starts the actors of drift monitoring on this node, which flush the counters in `tallies`.
@@ -70,7 +70,7 @@ pub(crate) async fn flush_before_stop(context: &Context) {
     }
 }
 
-/// Declares or changes a monitor.
+/// Creates or updates a monitor.
 pub(crate) async fn apply_monitor(
     context: &Context,
     caller: &Caller,
@@ -149,7 +149,7 @@ pub(crate) async fn alerts(
     Ok(found.filter_map(alert).collect())
 }
 
-/// Flushes the counters of every node that answers and then scores the windows; returns the number of flushed rows.
+/// Flushes the counters of every responsive node and then scores the windows; returns the number of flushed rows.
 pub(crate) async fn flush_everywhere(
     context: &Context,
     caller: &Caller,
@@ -186,7 +186,7 @@ enum Verdicts {
     Later,
 }
 
-/// Flushes this node's counters and, where it leads, scores: `NodePeer.FlushDrift`.
+/// Handles `NodePeer.FlushDrift`: flushes this node's counters, and scores the deployments whose group it leads.
 pub(crate) async fn flush_here(
     context: &Context,
     request: node_v1::FlushDriftRequest,
@@ -205,12 +205,12 @@ pub(crate) async fn flush_here(
     for name in names.filter(|name| groups.leads(groups.group_of_name(name))) {
         let scorer: ActorRef<scorer::Message> = find(scorer_name(context))?;
         let scored = call!(scorer, |reply| scorer::Message::Score(name.clone(), reply));
-        scored.map_err(|error| Failure::internal("asking the drift scorer", error.to_string()))??;
+        scored.map_err(|error| Failure::internal("calling the drift scorer", error.to_string()))??;
     }
     Ok(node_v1::FlushDriftReply { rows })
 }
 
-/// Has a deployment's counters flushed now, because there are too many to wait for the next round.
+/// Triggers an early flush for a deployment whose buffer is filling up.
 pub(crate) fn flush_soon(context: &Context, deployment: &str) {
     if let Ok(flusher) = find::<flusher::Message>(flusher_name(context)) {
         // A flusher that is being restarted flushes when it is back.
@@ -218,7 +218,7 @@ pub(crate) fn flush_soon(context: &Context, deployment: &str) {
     }
 }
 
-/// The monitor of a deployment; of several, the first by name counts.
+/// A deployment's monitor. If there are several, the first by name wins.
 pub(crate) fn monitor_of<'a>(catalog: &'a ControlState, deployment: &str) -> Option<&'a Monitor> {
     catalog
         .monitors
@@ -234,10 +234,10 @@ pub(crate) fn window_micros_of(catalog: &ControlState, deployment: &str) -> i64 
 async fn flush(context: &Context, deployment: Option<String>) -> Result<u64, Failure> {
     let flusher: ActorRef<flusher::Message> = find(flusher_name(context))?;
     let flushed = call!(flusher, |reply| flusher::Message::FlushAndSay(deployment, reply));
-    flushed.map_err(|error| Failure::internal("asking the drift flusher", error.to_string()))?
+    flushed.map_err(|error| Failure::internal("calling the drift flusher", error.to_string()))?
 }
 
-/// Has a node flush its counters, and returns the number of rows; 0 if it does not answer.
+/// Flushes a node's counters. Returns the row count, or 0 if the node does not respond.
 async fn flush_on(
     context: &Context,
     caller: &Caller,

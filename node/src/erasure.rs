@@ -1,10 +1,10 @@
-//! Erasing entities: everything that the cluster holds of them goes, first through the log and then from the files of every node.
+//! Entity erasure: removes all of an entity's data, first through the log and then from every node's files.
 //!
-//! The groups are searched for traces, and the traces are erased by commands (`state/src/erasure.rs`). A node that was down meanwhile
-//! learns of it from the log, and cleans its files when it is back.
+//! The groups are searched for matching records, which are erased by commands (`state/src/erasure.rs`). A node that was down
+//! learns of the erasure from the log, and purges its files when it returns.
 //!
-//! Invariants: nothing is reported as erased before it is committed; the same request can be repeated at any time, and finds what has
-//! come since; what may still hold something of the entities, and is not erased, is named.
+//! Invariants: nothing is reported as erased before it is committed; a request can be repeated at any time, and covers data added
+//! since; anything that may still hold the entities' data is reported.
 
 mod batches;
 mod chunks;
@@ -36,29 +36,29 @@ use target::Target;
 
 pub(crate) use cleaning::{clean, keep_clean};
 
-/// Whether a file is about one of the entities.
+/// Whether a file contains one of the entities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Held {
-    /// One of its rows is.
+    /// At least one row matches.
     Yes,
-    /// None is.
+    /// No row matches.
     No,
-    /// Nobody knows any more.
+    /// It can no longer be determined.
     Unknown,
 }
 
 /// What was erased so far.
 #[derive(Default)]
 struct Report {
-    /// The number of things by their kind and the name of the object that had them.
+    /// The erased counts by kind and owning object.
     erased: BTreeMap<(&'static str, String), u64>,
     /// The last entry of each group that has erased something.
     positions: BTreeMap<GroupId, u64>,
-    /// What may still hold something.
+    /// Objects that may still hold the entities' data.
     left: Vec<String>,
 }
 
-/// The places from which rows of the entities may come again, in words.
+/// Describes the sources that could ingest the entities' rows again.
 async fn sources_of(ctx: &Context, caller: &Caller, target: &Target) -> Result<Vec<String>, Failure> {
     let records = ctx.groups.list(caller, Key::Source(String::new())).await?;
     let books = records
@@ -71,7 +71,7 @@ async fn sources_of(ctx: &Context, caller: &Caller, target: &Target) -> Result<V
             .any(|(view, _)| view.definition.name == source.view)
     };
     let told = |Source { name, from, .. }| {
-        format!("`{from}`, from where source `{name}` may bring their rows again")
+        format!("`{from}`, from which source `{name}` may ingest their rows again")
     };
     Ok(books
         .map(|book| book.source)
@@ -94,9 +94,9 @@ pub(crate) async fn erase(
         ..Report::default()
     };
     report.left.extend(sources_of(ctx, caller, &target).await?);
-    // The rows go first, so that no prediction or training set that comes later is made of them.
+    // Erase rows first, so that no later prediction or training set uses them.
     traces::erase_rows(ctx, caller, &target, &mut report).await?;
-    // Nodes hold their newest predictions back for some seconds.
+    // Nodes buffer their newest predictions for a few seconds.
     drift::flush_everywhere(ctx, caller, "").await?;
     traces::erase_predictions(ctx, caller, &target, &mut report).await?;
     let sets = datasets::erase(ctx, caller, &target, &mut report).await?;
@@ -131,9 +131,9 @@ fn check_cluster(version: ClusterVersion) -> Result<(), Failure> {
 }
 
 impl Report {
-    /// Has a group erase something, and returns how many things were there.
+    /// Proposes an erasure to a group, and returns the number of erased items.
     ///
-    /// Each command has an id of its own: a repeated request finds other traces, and must not get the answers of the first one.
+    /// Each command gets a fresh id, because a repeated request finds different records and must not get cached responses.
     async fn tell(
         &mut self,
         ctx: &Context,
@@ -151,11 +151,11 @@ impl Report {
         self.positions.insert(group, answered.position.index);
         match answered.answer {
             Answer::Number(count) => Ok(count),
-            other => Err(Failure::internal("erasing", format!("{other:?} is no number"))),
+            other => Err(Failure::internal("erasing", format!("{other:?} is not a number"))),
         }
     }
 
-    /// Notes what was erased.
+    /// Adds to an erased count.
     fn note(&mut self, kind: &'static str, name: &str, count: u64) {
         *self.erased.entry((kind, name.to_owned())).or_default() += count;
     }

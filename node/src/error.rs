@@ -1,4 +1,4 @@
-//! Everything that can go wrong above the Raft host, and the one place where it becomes a gRPC status.
+//! The error type for all layers above the Raft host, and its conversion to a gRPC status.
 
 mod consensus;
 mod moments;
@@ -21,10 +21,10 @@ use crate::clock::Skew;
 use crate::disk::NoRoom;
 pub(crate) use moments::readable;
 
-/// When to try again after a queue of the consensus layer was full.
+/// The retry delay when a consensus queue is full.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
 
-/// Names of errors that cannot be told from the gRPC code alone, because several share it.
+/// Error names that cannot be derived from the gRPC code, because several share it.
 const PASSED_ON: [&str; 6] = [
     "limit",
     "node_removed",
@@ -37,13 +37,13 @@ const PASSED_ON: [&str; 6] = [
 /// An error of any type that can be sent between threads.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a request was not answered as asked.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The state machine refused it: deterministic, nothing changed.
+    /// The state machine rejected the request deterministically, and nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The request is wrong, found before consensus.
+    /// The request failed validation before consensus.
     #[error("{field} is invalid: {reason}")]
     Invalid {
         /// The field's path.
@@ -51,22 +51,22 @@ pub enum Failure {
         /// What is wrong with which value.
         reason: String,
     },
-    /// The request does not prove who sends it.
+    /// The request is not authenticated.
     #[error("{reason}")]
     Unauthenticated {
         /// What is missing or wrong, without the secret itself.
         reason: String,
     },
-    /// The sender has no right to it.
+    /// The caller lacks a required permission.
     #[error("{reason}")]
     Denied {
-        /// Who may not do what, and which roles would allow it.
+        /// The caller, the denied action and the roles that would allow it.
         reason: String,
     },
-    /// The thing does not exist.
+    /// The object does not exist.
     #[error("{kind} `{name}` does not exist")]
     NotFound {
-        /// What kind of thing.
+        /// The object's kind.
         kind: &'static str,
         /// Its name.
         name: String,
@@ -80,7 +80,7 @@ pub enum Failure {
         #[source]
         source: Option<BoxError>,
     },
-    /// This node's clock may be wrong: it differs from most others, or a leader refuses its timestamps. Other nodes may be able
+    /// This node's clock may be wrong: it differs from most others, or a leader rejects its timestamps. Other nodes may be able
     /// to write.
     #[error(transparent)]
     Clock(#[from] Skew),
@@ -95,8 +95,8 @@ pub enum Failure {
         /// When to try again.
         retry_after: Duration,
     },
-    /// Only a part of the request was carried out before something went wrong.
-    #[error("{rows} rows are in, the others are not known to be: {next}, and only those are added")]
+    /// The request was only partially applied.
+    #[error("{rows} rows were written, the rest may not have been: {next}, and only those are added")]
     InPart {
         /// Rows that were accepted.
         rows: u64,
@@ -106,7 +106,7 @@ pub enum Failure {
         #[source]
         source: Box<Failure>,
     },
-    /// The request needs more memory than one caller may ever take here.
+    /// The request needs more memory than the per-caller limit.
     #[error(
         "{what} needs {needed} of memory, more than the {limit} that one caller may take here: {hint}, or give the node more with --memory"
     )]
@@ -120,7 +120,7 @@ pub enum Failure {
         /// What to do.
         hint: &'static str,
     },
-    /// The caller's deadline passed. The request may or may not have been carried out; repeat it with the same id.
+    /// The caller's deadline passed. The request may or may not have been applied; retry it with the same id.
     #[error("{what} did not finish before the deadline")]
     DeadlineExceeded {
         /// What did not finish.
@@ -132,15 +132,15 @@ pub enum Failure {
     /// The Raft host failed in a way that a retry does not fix.
     #[error("the consensus layer failed")]
     Cluster(#[source] covey_cluster::Error),
-    /// Another node refused, for the reason that it gives.
+    /// Another node returned an error.
     #[error("node {node} answered: {}", status.message())]
     Peer {
         /// The node.
         node: NodeId,
-        /// Its answer; the code is passed on.
+        /// Its status, whose code is forwarded.
         status: Box<Status>,
     },
-    /// A fault in the program itself.
+    /// An internal error.
     #[error("{what} failed")]
     Internal {
         /// What failed.
@@ -171,7 +171,7 @@ impl Failure {
         }
     }
 
-    /// A thing that does not exist.
+    /// An object that does not exist.
     pub fn not_found(kind: &'static str, name: impl Into<String>) -> Self {
         Self::NotFound {
             kind,
@@ -179,7 +179,7 @@ impl Failure {
         }
     }
 
-    /// Something that may work later.
+    /// A temporarily unavailable resource.
     pub fn unavailable(what: impl Into<String>) -> Self {
         Self::Unavailable {
             what: what.into(),
@@ -187,7 +187,7 @@ impl Failure {
         }
     }
 
-    /// A failure of the program itself.
+    /// An internal error.
     pub fn internal(what: impl Into<String>, source: impl Into<BoxError>) -> Self {
         Self::Internal {
             what: what.into(),
@@ -195,7 +195,7 @@ impl Failure {
         }
     }
 
-    /// The failure behind another node's error.
+    /// Converts a peer's error status.
     pub fn from_peer(node: NodeId, status: Status) -> Self {
         match status.code() {
             Code::Unavailable | Code::Cancelled | Code::Unknown => {
@@ -219,7 +219,7 @@ impl Failure {
         }
     }
 
-    /// The same failure with the object that it concerns: a refusal names the object after the field.
+    /// Adds the affected object to the field name of a validation rejection.
     pub fn about(self, kind: &str, name: &str) -> Self {
         match self {
             Self::Rejected(Rejection::Invalid { field, reason }) => Self::Rejected(Rejection::Invalid {
@@ -240,7 +240,7 @@ impl Failure {
         }
     }
 
-    /// Whether asking again later, or asking another node, may work.
+    /// Whether a retry, later or on another node, may succeed.
     pub fn may_pass(&self) -> bool {
         match self {
             Self::InPart { source, .. } => source.may_pass(),
@@ -251,7 +251,7 @@ impl Failure {
             | Self::DeadlineExceeded { .. }
             | Self::Storage(_)
             | Self::Cluster(_) => true,
-            // Damage on a node, and the removal of a node from the cluster, concern only that node; another one may answer.
+            // Corruption and removal from the cluster affect only that node, so another may succeed.
             Self::Peer { status, .. } => {
                 status.code() == Code::DataLoss || ["node_removed", "disk_full"].contains(&peer_name(status))
             }
@@ -265,7 +265,7 @@ impl Failure {
         }
     }
 
-    /// The field that is wrong, if it is one.
+    /// The invalid field, if this is a validation error.
     fn field(&self) -> Option<InvalidField> {
         let (Self::Invalid { field, reason } | Self::Rejected(Rejection::Invalid { field, reason })) = self
         else {
@@ -274,10 +274,10 @@ impl Failure {
         Some(InvalidField::new(field, readable(reason)))
     }
 
-    /// The gRPC code and the stable name that programs match on.
+    /// The gRPC code and the stable name that clients match on.
     pub(crate) fn code(&self) -> (Code, &'static str) {
         match self {
-            // `busy` promises that nothing was done, but here a part was.
+            // `busy` guarantees that the request had no effect, which is not true here.
             Self::InPart { source, .. } => match source.code() {
                 (Code::ResourceExhausted, "busy") => (Code::Unavailable, "unavailable"),
                 code => code,
@@ -298,14 +298,13 @@ impl Failure {
             Self::NotFound { .. } => (Code::NotFound, "not_found"),
             Self::Unavailable { .. } => (Code::Unavailable, "unavailable"),
             Self::Clock(_) => (Code::Unavailable, "clock_skew"),
-            // Clients do not repeat this by themselves: somebody has to make room first.
+            // Clients do not retry this automatically, because an operator must free space first.
             Self::NoRoom(_) => (Code::ResourceExhausted, "disk_full"),
             Self::Busy { .. } => (Code::ResourceExhausted, "busy"),
             Self::TooLarge { .. } => (Code::InvalidArgument, "limit"),
             Self::DeadlineExceeded { .. } => (Code::DeadlineExceeded, "deadline_exceeded"),
             Self::Storage(error) if error.is_corruption() => (Code::DataLoss, "storage"),
-            // A full disk, a full queue, a snapshot that is being installed: either it passes, or the node stops and others
-            // answer.
+            // A full disk, a full queue or a snapshot installation: either it resolves, or the node stops and others take over.
             Self::Storage(_) => (Code::Unavailable, "unavailable"),
             Self::Peer { status, .. } => (status.code(), peer_name(status)),
             Self::Cluster(_) | Self::Internal { .. } => (Code::Internal, "internal"),
@@ -329,7 +328,7 @@ impl From<EncodeError> for Failure {
 }
 
 impl From<Fault> for Failure {
-    /// A read may have stopped because of a failure of this crate, above all for lack of memory.
+    /// A read may have been aborted by one of this crate's failures, usually for lack of memory.
     fn from(fault: Fault) -> Self {
         let other = match fault.0.downcast::<covey_storage::Error>() {
             Ok(error) => return Self::Storage(*error),
@@ -348,12 +347,12 @@ impl From<Failure> for Fault {
     }
 }
 
-/// Whether a node refuses something for good because it is too large; release 0.1 had another code for it.
+/// Whether a node permanently rejected a request as too large. Release 0.1 used a different gRPC code for this.
 pub fn is_limit(status: &Status) -> bool {
     peer_name(status) == "limit"
 }
 
-/// The stable name in another node's answer. If this version does not know the name, it is derived from the gRPC code.
+/// The stable name in another node's response. If this version does not know the name, it is derived from the gRPC code.
 fn peer_name(status: &Status) -> &'static str {
     let told = status
         .metadata()

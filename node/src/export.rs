@@ -29,12 +29,12 @@ use covey_files::{arrow_array, arrow_type};
 /// The purpose of the reserved memory, for error messages.
 const EXPORTING: Purpose = Purpose {
     what: "exporting these predictions",
-    hint: "export a shorter time, or when less else is asked",
+    hint: "export a shorter time range, or retry under less load",
 };
 /// A row group is written when it has this many values, or this many bytes of text.
 const GROUP_VALUES: usize = 1 << 17;
 const GROUP_TEXTS: u64 = 4 << 20;
-/// Limit of parts that the caller has not read yet.
+/// The number of parts buffered for the caller.
 const PIECES_WAITING: usize = 4;
 /// The first columns of each file.
 const OWN: [(&str, DataType); 6] = [
@@ -49,7 +49,7 @@ const OWN: [(&str, DataType); 6] = [
 /// A part of the file.
 type Piece = Result<v1::ExportPredictionsReply, Failure>;
 
-/// Starts to write the file, without the personal data that is hidden. If it fails, the failure is the last part.
+/// Starts writing the file, masking hidden PII. A failure is sent as the last part.
 pub(crate) async fn export(
     ctx: &Context,
     caller: Caller,
@@ -77,7 +77,7 @@ pub(crate) async fn export(
     let ctx = ctx.clone();
     let writing = async move {
         if let Err(failure) = write(&ctx, &caller, (reach, &sight), &pieces).await {
-            // An error means that the caller has closed the stream and needs no answer.
+            // An error means that the caller has closed the stream and needs no response.
             let _ = pieces.send(Err(failure)).await;
         }
     };

@@ -1,12 +1,12 @@
-//! External models: programs and container images that speak the Open Inference Protocol. Each loaded version has a process of its own,
-//! which this node starts, asks and ends. The program of a job runs in the same way, once, as a [`JobProcess`].
+//! External models: commands and container images that implement the Open Inference Protocol. Each loaded version has its own
+//! process, which this node starts, queries and stops. A custom job runs the same way, once, as a [`JobProcess`].
 //!
-//! A version's first file is the [`Description`] of the model; its other files are put into the folder of the process. Between the
-//! node and the process stands a [`guard`](mod@guard): this binary under a hidden verb, which ends the process when the node is gone.
+//! A version's first file is the model's [`Description`]. Its other files are placed in the process's directory. The process runs
+//! under a [`guard`](mod@guard): a hidden subcommand of this binary that stops it when the node exits.
 //!
-//! Invariants: nothing is run unless the operator has allowed it on this node. A process gets no variable of the node's environment but
-//! `PATH`, and never outlives its node. A call that waits for a process takes no processor from others. While a process is started
-//! again, its rows are refused at once, so that another node can answer them.
+//! Invariants: nothing runs unless the operator has allowed it on this node. A process inherits only `PATH` from the node's
+//! environment, and never outlives its node. Waiting for a process uses no CPU. While a process restarts, its requests are
+//! rejected immediately, so that another node can serve them.
 
 mod container;
 mod description;

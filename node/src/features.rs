@@ -1,7 +1,7 @@
 //! The feature store on top of the consensus groups: writing rows, reading feature vectors, and building training sets.
 //!
 //! The groups make all exact decisions. This module translates names to positions, splits requests into one command or query for
-//! each group, and assembles the answers. Online reads and training sets use the same code ([`lookup`]), so that served features
+//! each group, and assembles the responses. Online reads and training sets use the same code ([`lookup`]), so that served features
 //! equal training features.
 
 pub(crate) mod batches;

@@ -1,4 +1,4 @@
-//! Reads the token out of a request's headers: `Bearer`, or `Basic` with the token as the password for tools that know nothing else.
+//! Parses the token in a request's headers: `Bearer`, or `Basic` with the token as the password for tools that require it.
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
@@ -8,16 +8,16 @@ use covey_state::access::Secret;
 
 use crate::error::Failure;
 
-/// What a request shows to prove who sends it.
+/// The credentials presented by a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Credentials {
     /// The secret of an API token.
     Secret(Secret),
-    /// A statement of an identity provider, which is not checked yet: a JSON Web Token.
+    /// A JWT from an identity provider, not yet verified.
     Statement(String),
 }
 
-/// What a request shows; `None` if it shows nothing.
+/// Parses the credentials of a request, if it has any.
 pub(super) fn shown(headers: &HeaderMap) -> Result<Option<Credentials>, Failure> {
     let Some(value) = headers.get(AUTHORIZATION) else {
         return Ok(None);
@@ -31,9 +31,9 @@ pub(super) fn shown(headers: &HeaderMap) -> Result<Option<Credentials>, Failure>
     let token = match scheme.to_ascii_lowercase().as_str() {
         "bearer" => value.to_owned(),
         "basic" => password(value).ok_or_else(|| unreadable("`Basic` needs `user:token` in base64"))?,
-        _ => return Err(unreadable("it is neither `Bearer TOKEN` nor `Basic`")),
+        _ => return Err(unreadable("expected `Bearer TOKEN` or `Basic`")),
     };
-    // Three parts with points between them; no API token has any.
+    // A JWT has three dot-separated parts. API tokens contain no dots.
     if token.bytes().filter(|byte| *byte == b'.').count() == 2 {
         return Ok(Some(Credentials::Statement(token)));
     }
@@ -41,7 +41,7 @@ pub(super) fn shown(headers: &HeaderMap) -> Result<Option<Credentials>, Failure>
     Ok(Some(Credentials::Secret(secret)))
 }
 
-/// The password of `user:password`; the user may be anything, because the token has a name of its own.
+/// The password in `user:password`. The user is ignored, because the token has its own name.
 fn password(encoded: &str) -> Option<String> {
     let text = String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?;
     text.split_once(':').map(|(_, password)| password.to_owned())
@@ -49,7 +49,7 @@ fn password(encoded: &str) -> Option<String> {
 
 fn unreadable(reason: &str) -> Failure {
     Failure::Unauthenticated {
-        reason: format!("the header `authorization` cannot be read: {reason}"),
+        reason: format!("malformed `authorization` header: {reason}"),
     }
 }
 

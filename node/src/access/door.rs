@@ -1,4 +1,4 @@
-//! Finds out who sends a request, and judges whether it may be made.
+//! Request authentication and authorization.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::control::ControlState;
 use crate::error::Failure;
 
-/// The judge of a node. Clones are the same one.
+/// Authenticates and authorizes a node's requests. Clones share state.
 #[derive(Clone)]
 pub struct Door(Arc<Parts>);
 
@@ -25,34 +25,34 @@ struct Parts {
     observed: Observed,
     shares: Shares,
     owner_cache: OwnerCache,
-    /// Whether the cluster asked for authentication when this node was last told.
+    /// The cluster's last known authentication setting.
     was_guarded: bool,
 }
 
-/// What is known of a request before its headers are read.
+/// The connection that a request arrived on.
 #[derive(Debug, Clone, Default)]
 pub struct Arrival {
-    /// The address that it came from, without a port; empty if it is not known.
+    /// The source address without the port, or empty if unknown.
     pub source: String,
-    /// Whom the certificate of its connection is for.
+    /// The subject of the client certificate.
     pub certificate: Option<Arc<Subject>>,
 }
 
 /// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Visitor {
-    /// Who it is, and how that was proved.
+    /// The identity and its authentication method.
     pub principal: Principal,
-    /// The address that the request came from; empty if it is not known.
+    /// The source address, or empty if unknown.
     pub source: String,
-    /// The token that was shown.
+    /// The digest of the presented token.
     secret: Option<Digest>,
-    /// Whether the request uses up the token.
+    /// Whether the request consumes the token.
     is_once: bool,
 }
 
 impl Visitor {
-    /// A sender of whom nothing has to be shown any more.
+    /// A requester with no API token to revalidate.
     pub(super) fn known(principal: Principal) -> Self {
         Self {
             principal,
@@ -62,14 +62,14 @@ impl Visitor {
         }
     }
 
-    /// Whether the name was proved. Otherwise authentication is off, and everybody may do everything.
+    /// Whether the requester is authenticated. If not, authentication is off and all requests are allowed.
     pub fn is_proved(&self) -> bool {
         self.principal.method != Method::Claimed
     }
 }
 
 impl Door {
-    /// The judge of the node that `context` belongs to. `was_guarded` counts until the node has a copy of the rules.
+    /// Creates a node's authorizer. `was_guarded` applies until the node has a copy of the rules.
     pub fn new(context: Context, observed: Observed, was_guarded: bool) -> Self {
         Self(Arc::new(Parts {
             context,
@@ -80,7 +80,7 @@ impl Door {
         }))
     }
 
-    /// Whether requests have to prove who sends them.
+    /// Whether requests must be authenticated.
     pub fn is_guarded(&self) -> bool {
         let copy = self.0.context.control.current();
         let is_on = match copy.cluster {
@@ -90,8 +90,7 @@ impl Door {
         is_on && !self.0.context.config.without_authentication
     }
 
-    /// The sender of a request with these headers. `claimed` is the name that it gives itself, which counts only while
-    /// authentication is off.
+    /// Identifies the sender of a request. `claimed` is its self-reported name, used only while authentication is off.
     pub fn identify(&self, headers: &HeaderMap, claimed: &str, arrival: Arrival) -> Result<Visitor, Failure> {
         if self.is_guarded() {
             return self.prove(headers, arrival);
@@ -101,7 +100,7 @@ impl Door {
         Ok(Visitor { source, ..known })
     }
 
-    /// The sender that headers and connection prove, whether or not the cluster asks for it.
+    /// Authenticates a request by its headers and connection, even if authentication is off.
     pub fn prove(&self, headers: &HeaderMap, arrival: Arrival) -> Result<Visitor, Failure> {
         let Arrival { source, certificate } = arrival;
         let secret = match shown(headers)? {
@@ -125,14 +124,14 @@ impl Door {
         })
     }
 
-    /// The sender that a certificate names. The connection may have outlived it.
+    /// Authenticates by client certificate, which may have expired since the connection was opened.
     fn certified(&self, certificate: Option<&Subject>) -> Result<Visitor, Failure> {
         let subject = certificate.ok_or_else(|| Failure::Unauthenticated {
-            reason: "the request does not say who sends it: add `authorization: Bearer TOKEN`, or connect with a certificate"
+            reason: "the request has no credentials: add `authorization: Bearer TOKEN`, or connect with a certificate"
                 .to_owned(),
         })?;
         if subject.ends_at <= self.0.context.clock.now().micros() / 1_000_000 {
-            let reason = format!("the certificate of {subject} has ended");
+            let reason = format!("the certificate of {subject} has expired");
             return Err(Failure::Unauthenticated { reason });
         }
         Ok(Visitor::known(match &subject.holder {
@@ -144,13 +143,13 @@ impl Door {
         }))
     }
 
-    /// The user whom a token of the identity provider names.
+    /// Authenticates by a JWT from the identity provider.
     fn stated(&self, token: &str) -> Result<Visitor, Failure> {
         let refused = |reason: String| Failure::Unauthenticated {
-            reason: format!("the JSON Web Token is not believed: {reason}"),
+            reason: format!("invalid JSON Web Token: {reason}"),
         };
         let issuer = self.0.context.config.issuer.as_ref();
-        let issuer = issuer.ok_or_else(|| refused("this node knows no identity provider".to_owned()))?;
+        let issuer = issuer.ok_or_else(|| refused("this node has no identity provider configured".to_owned()))?;
         let statement = issuer.read(token).map_err(refused)?;
         Ok(Visitor::known(Principal {
             groups: statement.groups,
@@ -158,15 +157,14 @@ impl Door {
         }))
     }
 
-    /// The token with this digest, while it is worth something. One for a single use may be shown again by the request that has
-    /// used it up, so the log decides about that.
+    /// Looks up a valid token by digest. A retry may present a single-use token again, so the state machine validates those.
     fn token<'a>(&self, copy: &'a ControlState, secret: &Digest) -> Result<&'a ApiToken, Failure> {
         let token = copy.access.tokens.get(secret);
         let token = token.ok_or_else(|| {
-            let reason = "no token of this cluster was shown".to_owned();
+            let reason = "the token is unknown to this cluster".to_owned();
             match self.0.context.control.is_caught_up() {
                 true => Failure::Unauthenticated { reason },
-                // It may have been made while this node was down.
+                // It may have been created while this node was down.
                 false => Failure::unavailable("the list of tokens"),
             }
         })?;
@@ -179,8 +177,7 @@ impl Door {
         }
     }
 
-    /// Checks that a sender has all these rights. The token is looked up again, because it may have been revoked since a stream
-    /// began.
+    /// Checks that a requester has all these permissions. Looks up the token again, because it may have been revoked mid-stream.
     pub fn judge(&self, visitor: &Visitor, id: u128, rights: &[(Action, Object)]) -> Result<(), Failure> {
         if !visitor.is_proved() {
             return Ok(());
@@ -208,12 +205,12 @@ impl Door {
         Ok(())
     }
 
-    /// Counts a request for its sender, if that has not had enough. `free` is the number of places that are left for everybody.
+    /// Admits a request if its sender is within its rate limits. `free` is the node's number of free request slots.
     pub fn share(&self, visitor: &Visitor, free: usize) -> Result<Share, Failure> {
         self.0.shares.take(visitor, self.limits(visitor), free)
     }
 
-    /// What the services get to know about a sender beside its name.
+    /// The sender details that services receive in addition to its name.
     pub fn sender(&self, visitor: &Visitor) -> Sender {
         Sender {
             method: visitor.principal.method,
@@ -229,7 +226,7 @@ impl Door {
         }
     }
 
-    /// The rules as this node knows them now, with the rest of the catalog.
+    /// This node's current copy of the control state, which includes the rules.
     pub(super) fn rules(&self) -> Arc<ControlState> {
         self.0.context.control.current()
     }
@@ -252,7 +249,7 @@ impl Door {
         self.0.observed.denied(visitor, (Action::Read, object), request);
     }
 
-    /// Gives out the parcel of the token that a new node shows, and uses up the token.
+    /// Consumes a new node's join token and returns its certificate bundle.
     pub async fn claim(&self, visitor: &Visitor, caller: &Caller) -> Result<Vec<u8>, Failure> {
         let copy = self.rules();
         let token = visitor
@@ -261,10 +258,10 @@ impl Door {
             .map(|secret| self.token(&copy, secret))
             .transpose()?;
         let Some((token, parcel)) = token.and_then(|token| Some((token, token.spec.parcel.clone()?))) else {
-            let reason = "no certificate waits for this sender; `covey node add` makes a token that has one";
+            let reason = "these credentials have no certificate to claim; create a join token with `covey node add`";
             return Err(Failure::invalid("authorization", reason));
         };
-        // The log would answer a repeat of the first use for a day.
+        // Deduplication would otherwise accept a retry of the first use for a day.
         if token.spec.expires_at <= self.0.context.clock.now() {
             let reason = format!("token `{}` is expired", token.spec.name);
             return Err(Failure::Unauthenticated { reason });
@@ -273,7 +270,7 @@ impl Door {
         Ok(parcel)
     }
 
-    /// Uses up a token that is good for one request. A repeat of that request is the same use.
+    /// Consumes a single-use token. A retry of the request counts as the same use.
     pub async fn spend(&self, visitor: &Visitor, caller: &Caller) -> Result<(), Failure> {
         let Some(secret) = visitor.secret.filter(|_| visitor.is_once) else {
             return Ok(());
@@ -281,7 +278,7 @@ impl Door {
         let name = visitor.principal.name.clone();
         let command = Command::Access(AccessCommand::SpendToken(name));
         let id = use_of(secret, caller.request_id);
-        // The trail has what the request does, not what it takes to be let in.
+        // Audit the request itself, not its authentication.
         let asking = Caller::new(caller.request_id, caller.by.clone(), caller.deadline);
         let spent = self
             .0
@@ -299,8 +296,8 @@ impl Door {
     }
 }
 
-/// The id under which a request uses up a token. The log knows repeats by their ids alone, and senders choose theirs, so it follows from
-/// the token, too: otherwise the answer for one token would hold for another.
+/// The request id for consuming a token. Requests are deduplicated by client-chosen id alone, so this id also depends on the
+/// token. Otherwise the cached response for one token would apply to another.
 fn use_of(secret: Digest, request: u128) -> RequestId {
     let both = Digest::of(&[secret.as_bytes(), &request.to_be_bytes()[..]].concat());
     let (first, _) = both

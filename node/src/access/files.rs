@@ -49,7 +49,7 @@ pub struct FileAccess {
 }
 
 impl FileAccess {
-    /// The access of the sender of a request.
+    /// Creates the file access for a request.
     pub fn new(door: &Door, visitor: &Visitor, caller: &Caller) -> Self {
         Self {
             context: door.context().clone(),

@@ -1,8 +1,8 @@
-//! What requests leave behind that change nothing themselves: denials and reads of personal data for the audit trail, and the last uses
-//! of tokens.
+//! Buffers events from requests that write nothing themselves: denials and PII reads for the audit trail, and token last-use
+//! times.
 //!
-//! They are collected and written every few seconds, many in one entry, so that nobody can fill the log with requests that are refused.
-//! What was seen since the last time is lost with a node that is killed.
+//! Events are flushed in batches every few seconds, so that rejected requests cannot flood the log. Unflushed events are lost if
+//! the node is killed.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -20,14 +20,14 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::chain;
 
-/// How often the observations are written.
+/// The interval between flushes.
 const WRITE_EVERY: Duration = Duration::from_secs(2);
-/// How old the recorded last use of a token may be while it is used.
+/// The maximum staleness of an active token's last-use time.
 const USE_MICROS: i64 = 5 * MINUTE;
-/// The most that is kept until it is written, equal requests counted once. It is what one entry may hold.
+/// The maximum number of distinct buffered events, which is the capacity of one log entry.
 const SEEN_MAX: usize = 1_000;
 
-/// Requests that are counted together.
+/// The key by which requests are aggregated.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Seen {
     by: String,
@@ -38,23 +38,23 @@ struct Seen {
     outcome: Outcome,
 }
 
-/// The last of several requests, and how many they were.
+/// The latest request id and the request count.
 type Counted = (RequestId, u64);
 
 #[derive(Debug, Default)]
 struct Notes {
     seen: BTreeMap<Seen, Counted>,
-    /// Requests for which there was no room.
+    /// Requests dropped because the buffer was full.
     left_out: u64,
     uses: BTreeMap<String, Timestamp>,
 }
 
-/// The observations of a node that are not written yet. Clones share them.
+/// A node's unflushed audit events. Clones share the buffer.
 #[derive(Debug, Clone, Default)]
 pub struct Observed(Arc<Mutex<Notes>>);
 
 impl Observed {
-    /// Notes that somebody was denied something.
+    /// Records a denied request.
     pub(super) fn denied(&self, who: &Visitor, what: (Action, Object), request: RequestId) {
         self.saw(who, what, (Outcome::Denied, request));
     }
@@ -81,7 +81,7 @@ impl Observed {
         self.count(seen, request, 1);
     }
 
-    /// Notes that a token was used.
+    /// Records that a token was used.
     pub(super) fn used(&self, token: &str, now: Timestamp) {
         let mut notes = self.notes();
         match notes.uses.get_mut(token) {
@@ -106,10 +106,10 @@ impl Observed {
     }
 }
 
-/// Writes what was observed, until the node stops.
+/// Flushes the buffer periodically until the node stops.
 pub async fn keep_written(context: Context, observed: Observed) {
     loop {
-        // sleep: requests come in bursts, and one entry has room for many.
+        // sleep: batches a burst of requests into one log entry.
         sleep(WRITE_EVERY).await;
         write_seen(&context, &observed).await;
         write_uses(&context, &observed).await;
@@ -124,7 +124,7 @@ async fn write_seen(context: &Context, observed: &Observed) {
     if left_out > 0 {
         tracing::warn!(
             left_out,
-            "more requests were denied or shown personal data than the audit trail takes at a time"
+            "audit buffer is full; dropped records of denials or PII reads"
         );
     }
     let mut of_groups: BTreeMap<GroupId, Vec<(Seen, Counted)>> = BTreeMap::new();
@@ -140,7 +140,7 @@ async fn write_seen(context: &Context, observed: &Observed) {
         let command = Command::Observe(all.collect());
         let caller = Caller::internal("access");
         if let Err(failure) = context.groups.ask_unique(&caller, group, command).await {
-            tracing::warn!(%group, reason = chain(&failure), "requests are not in the audit trail yet; trying again");
+            tracing::warn!(%group, reason = chain(&failure), "failed to write audit records; retrying");
             for (seen, (request, times)) in seen {
                 observed.count(seen, request, times);
             }
@@ -164,7 +164,7 @@ fn observation(seen: Seen, (request, times): Counted, kept_micros: i64) -> Obser
     }
 }
 
-/// Writes the last uses of those tokens whose recorded ones are too old.
+/// Updates the last-use times that are stale.
 async fn write_uses(context: &Context, observed: &Observed) {
     let uses = take(&mut observed.notes().uses);
     let copy = context.control.current();
@@ -183,10 +183,10 @@ async fn write_uses(context: &Context, observed: &Observed) {
         .ask_unique(&caller, GroupId::CONTROL, command)
         .await
     {
-        // The next use is as good as this one.
+        // The token's next use updates it.
         tracing::debug!(
             reason = chain(&failure),
-            "the last uses of tokens are not recorded"
+            "failed to record token last-use times"
         );
     }
 }

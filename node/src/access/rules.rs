@@ -1,5 +1,5 @@
-//! Reads and changes the rules: roles, bindings, tokens and settings. They belong to the control group, and a change is answered when
-//! the nodes know it.
+//! Manages roles, bindings, tokens and access settings. They are stored in the control group, and a change returns once it has
+//! propagated to the nodes.
 
 use covey_cluster::Consistency;
 use covey_proto::convert::access::{self as convert, parsed, token};
@@ -17,23 +17,23 @@ use crate::declared::wait_until_known;
 use crate::error::Failure;
 use crate::group_client::same_kind;
 
-/// What `as` begins with to ask about a token instead of a user.
+/// The prefix of `as` that selects a token instead of a user.
 const TOKEN: &str = "token:";
 
-/// Declares or changes a role.
+/// Creates or updates a role.
 pub async fn apply_role(context: &Context, caller: &Caller, role: Role) -> Result<Role, Failure> {
     change(context, caller, AccessCommand::PutRole(role.clone())).await?;
     Ok(role)
 }
 
-/// Removes a role that nobody has.
+/// Removes an unused role.
 pub async fn remove_role(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     change(context, caller, AccessCommand::RemoveRole(name))
         .await
         .map(drop)
 }
 
-/// The built-in roles, and those that were declared.
+/// The built-in and custom roles.
 pub async fn roles(context: &Context, caller: &Caller) -> Result<Vec<Role>, Failure> {
     let found = scan(context, caller, Key::Role(String::new())).await?;
     let declared = found.into_iter().filter_map(|record| match record {
@@ -43,7 +43,7 @@ pub async fn roles(context: &Context, caller: &Caller) -> Result<Vec<Role>, Fail
     Ok(built_in().iter().cloned().chain(declared).collect())
 }
 
-/// Gives a role to users and groups.
+/// Grants a role to users and groups.
 pub async fn apply_binding(
     context: &Context,
     caller: &Caller,
@@ -53,7 +53,7 @@ pub async fn apply_binding(
     Ok(binding)
 }
 
-/// Takes back what a binding gives.
+/// Removes a role binding.
 pub async fn remove_binding(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     change(context, caller, AccessCommand::RemoveBinding(name))
         .await
@@ -70,14 +70,14 @@ pub async fn bindings(context: &Context, caller: &Caller) -> Result<Vec<RoleBind
     Ok(bindings.collect())
 }
 
-/// Makes a token of a digest.
+/// Creates a token from the digest of its secret.
 pub async fn create_token(context: &Context, caller: &Caller, spec: TokenSpec) -> Result<v1::Token, Failure> {
     let name = spec.name.clone();
     change(context, caller, AccessCommand::CreateToken(spec)).await?;
     token_named(context, caller, &name).await
 }
 
-/// Makes a token worthless.
+/// Revokes a token.
 pub async fn revoke_token(context: &Context, caller: &Caller, name: String) -> Result<v1::Token, Failure> {
     if settings(context, caller).await?.authentication {
         check_admin_can_prove(context, caller, Some(&name)).await?;
@@ -110,7 +110,7 @@ async fn token_named(context: &Context, caller: &Caller, name: &str) -> Result<v
     }
 }
 
-/// The settings of authentication and audit.
+/// The authentication and audit settings.
 pub async fn settings(context: &Context, caller: &Caller) -> Result<AccessSettings, Failure> {
     let (groups, key) = (&context.groups, Key::AccessSettings);
     let found = groups
@@ -122,7 +122,7 @@ pub async fn settings(context: &Context, caller: &Caller) -> Result<AccessSettin
     })
 }
 
-/// Changes them. Authentication is not turned on while nobody could turn it off again.
+/// Updates the access settings. Enabling authentication fails if no admin could authenticate.
 pub async fn configure(
     context: &Context,
     caller: &Caller,
@@ -135,15 +135,15 @@ pub async fn configure(
     Ok(settings)
 }
 
-/// Refuses a change after which no good token has the role `admin`, `without` the one that is to go. The state machine counts users
-/// with that role, too, but without TLS and an identity provider they cannot prove who they are.
+/// Rejects a change that leaves no valid `admin` token, ignoring the token `without`. The state machine also counts admin users,
+/// but they cannot authenticate without TLS or an identity provider.
 async fn check_admin_can_prove(
     context: &Context,
     caller: &Caller,
     without: Option<&str>,
 ) -> Result<(), Failure> {
     if context.config.tls.is_some() || context.config.issuer.is_some() {
-        // Users can prove who they are then, and the state machine counts them.
+        // Users can authenticate, and the state machine counts them.
         return Ok(());
     }
     let (found, now) = (
@@ -163,19 +163,19 @@ async fn check_admin_can_prove(
     Err(Failure::Rejected(Rejection::WrongState {
         kind: "role".to_owned(),
         name: ADMIN.to_owned(),
-        state: "given by no other token".to_owned(),
+        state: "granted by no other token".to_owned(),
         hint: format!(
-            "make one first, so that you are not locked out: covey token create NAME --role {ADMIN}"
+            "create one first, so that you are not locked out: covey token create NAME --role {ADMIN}"
         ),
     }))
 }
 
-/// Who somebody is, with the roles that the cluster gives.
+/// A principal's identity and roles.
 pub fn identity(context: &Context, who: Principal) -> v1::Identity {
     convert::identity(who, &context.control.current().access.rules)
 }
 
-/// Whether somebody may do something, and why.
+/// Whether a principal may perform an action, and why.
 pub fn can_i(
     door: &Door,
     context: &Context,
@@ -188,7 +188,7 @@ pub fn can_i(
     if request.r#as.is_empty() && !door.is_guarded() {
         return Ok(v1::CanIReply {
             allowed: true,
-            reason: "authentication is off, so everybody may do everything".to_owned(),
+            reason: "authentication is off, so all requests are allowed".to_owned(),
         });
     }
     let who = match request.r#as.as_str() {
@@ -198,7 +198,7 @@ pub fn can_i(
     Ok(copy.access.rules.decide(&who, action, &object).into())
 }
 
-/// A user with groups, or a token.
+/// Resolves `name` to a token or to a user with `groups`.
 fn asked_about(access: &AccessState, name: &str, groups: Vec<String>) -> Result<Principal, Failure> {
     let Some(token) = name.strip_prefix(TOKEN) else {
         return Ok(Principal {
@@ -218,7 +218,7 @@ fn asked_about(access: &AccessState, name: &str, groups: Vec<String>) -> Result<
     })
 }
 
-/// Carries out a change, and waits until the nodes know it.
+/// Commits a change and waits for it to propagate to the nodes.
 async fn change(context: &Context, caller: &Caller, command: AccessCommand) -> Result<(), Failure> {
     let command = Command::Access(command);
     let answered = context
@@ -273,7 +273,7 @@ mod tests {
             access.rules.decide(&who, action, &object).is_allowed()
         };
         assert!(may("token:ci", Action::Describe) && !may("token:ci", Action::Alter));
-        assert!(!may("ci", Action::Describe), "a user is no token");
+        assert!(!may("ci", Action::Describe), "a user does not inherit a token's role");
         let unknown = asked_about(&access, "token:cd", Vec::new()).unwrap_err();
         assert_eq!(unknown.to_string(), "token `cd` does not exist");
     }

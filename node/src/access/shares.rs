@@ -1,9 +1,9 @@
-//! Sees to it that no sender takes the room of all: counts for each one its requests without an answer, its requests and its bytes a
-//! second.
+//! Per-caller rate limiting. Tracks in-flight requests, requests per second and bytes per second, so no caller starves the
+//! others.
 //!
-//! Everybody may take a multiple of what is left free, so one sender alone gets nearly all of a node, several get the same, and there is
-//! always room for the next. Roles may hold their senders to less. Each node counts for itself.
-//! Invariant: a share is given back when it is dropped, whatever the outcome of its request.
+//! A caller may hold a multiple of the free slots. A lone caller thus gets nearly the whole node, several get equal shares, and
+//! there is always capacity for a new one. Roles can set lower limits. Limits are per node.
+//! Invariant: a permit is released on drop, whatever the outcome of its request.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,20 +15,20 @@ use tokio::time::Instant;
 use super::Visitor;
 use crate::error::Failure;
 
-/// How many times the places that are left free somebody may have.
+/// A caller's in-flight limit, as a multiple of the free slots.
 const TIMES_FREE: u64 = 8;
-/// When to try again if others, or one's own requests, have to end first.
+/// The retry delay when the in-flight limit is reached.
 const PLACE_AFTER: Duration = Duration::from_millis(100);
-/// The most senders that are remembered without a request in progress.
+/// The maximum number of idle callers tracked.
 const REMEMBERED_MAX: usize = 10_000;
-/// How many seconds' worth somebody may save up: of requests one; of bytes two, of which streams leave one to other requests.
+/// Burst sizes in seconds. Streams leave one second of the byte budget to other requests.
 const REQUESTS_SAVED: f64 = 1.0;
 const BYTES_SAVED: f64 = 2.0;
 
-/// Who is counted: the principal, or the address if the name is not proved.
+/// The rate limit key: the principal, or the source address if unauthenticated.
 type Holder = (Method, String);
 
-/// The shares of all senders of a node. Clones are the same.
+/// A node's per-caller rate limiter. Clones share state.
 #[derive(Debug, Clone, Default)]
 pub struct Shares(Arc<Mutex<HashMap<Holder, Account>>>);
 
@@ -39,15 +39,15 @@ struct Account {
     bytes: Savings,
 }
 
-/// What is left of a limit by the second. It grows with time, up to some seconds' worth; below zero it is a debt.
+/// A token bucket that refills up to its burst size. The balance may be negative.
 #[derive(Debug, Default)]
 struct Savings {
     left: f64,
-    /// `None` before the first use, when all is there.
+    /// `None` before the first use, when the bucket is full.
     at: Option<Instant>,
 }
 
-/// A request that counts as one of its sender until this is dropped.
+/// Counts a request against its caller's in-flight limit until dropped.
 #[derive(Debug)]
 pub struct Share {
     shares: Shares,
@@ -55,7 +55,7 @@ pub struct Share {
     bytes_per_second: Option<u64>,
 }
 
-/// Counts the bytes of a request for its sender.
+/// Charges a request's bytes to its caller.
 #[derive(Debug, Clone)]
 pub struct Meter {
     shares: Shares,
@@ -75,7 +75,7 @@ impl Savings {
         rate
     }
 
-    /// How long it takes until this much is there.
+    /// The time until `wanted` tokens are available.
     fn until(&self, wanted: f64, rate: f64) -> Duration {
         let seconds = (wanted - self.left) / rate;
         Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX)
@@ -83,7 +83,7 @@ impl Savings {
 }
 
 impl Shares {
-    /// Counts a request, if its sender has not had enough. `free` is the number of places that are left for everybody.
+    /// Admits a request if its caller is within its limits. `free` is the node's number of free request slots.
     pub fn take(&self, who: &Visitor, limits: Limits, free: usize) -> Result<Share, Failure> {
         self.take_at(who, limits, (free, Instant::now()))
     }
@@ -107,7 +107,7 @@ impl Shares {
             accounts.retain(|_, account| account.in_flight > 0);
         }
         let account = accounts.entry(holder.clone()).or_default();
-        // Who has no place yet gets the last one.
+        // A caller without a slot may take the last one.
         let fair = TIMES_FREE.saturating_mul(free as u64).max(1);
         let most = limits.in_flight.unwrap_or(u64::MAX).min(fair);
         if account.in_flight >= most {
@@ -143,7 +143,7 @@ impl Shares {
 }
 
 impl Share {
-    /// Counts the bytes of this request; `None` if nobody asks for them.
+    /// The byte meter for this request, or `None` if the caller has no byte limit.
     pub fn meter(&self) -> Option<Meter> {
         Some(Meter {
             shares: self.shares.clone(),
@@ -158,7 +158,7 @@ impl Drop for Share {
         let mut accounts = self.shares.accounts();
         if let Some(account) = accounts.get_mut(&self.holder) {
             account.in_flight -= 1;
-            // Without limits of its own there is nothing to remember.
+            // A caller without rate limits has no state to retain.
             if account.in_flight == 0 && account.requests.at.is_none() && account.bytes.at.is_none() {
                 accounts.remove(&self.holder);
             }
@@ -167,7 +167,7 @@ impl Drop for Share {
 }
 
 impl Meter {
-    /// Counts bytes that were received or sent. Returns how long a stream has to wait before it goes on.
+    /// Charges bytes received or sent. Returns how long a stream must pause.
     pub fn count(&self, bytes: usize) -> Duration {
         self.count_at(bytes, Instant::now())
     }
@@ -201,7 +201,7 @@ mod tests {
     }
 
     fn told(refused: Result<Share, Failure>) -> String {
-        refused.expect_err("it has had enough").to_string()
+        refused.expect_err("the limit is exceeded").to_string()
     }
 
     #[test]
@@ -221,7 +221,7 @@ mod tests {
         );
         assert!(take("modest", free - 1).is_ok());
         drop(held);
-        assert!(shares.accounts().is_empty(), "nothing is left of them");
+        assert!(shares.accounts().is_empty(), "idle callers are removed");
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Who sees personal data: the only place that decides whether the sender of a request is shown a column that is marked `pii`.
+//! PII policy: the only place that decides whether a caller may see a column marked `pii`.
 //!
-//! Every answer that can hold values of the store asks here; `proto/src/access/personal.rs` lists the calls that have such answers.
-//! Invariant: while authentication is on, nobody sees such a column without the right to read it, and who sees it is in the audit trail.
+//! Every response that can contain stored values is checked here; `proto/src/access/personal.rs` lists those RPCs.
+//! Invariant: while authentication is on, reading such a column requires permission and is audited.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,10 +12,10 @@ use covey_state::access::{Action, Object, ObjectKind};
 use super::{Door, Visitor};
 use crate::control::ControlState;
 
-/// What stands between role, view and feature.
+/// Separates role, view and feature in a name.
 const GAP: &str = "__";
 
-/// What the sender of a request sees of the columns with personal data.
+/// Decides which PII columns a request may read.
 pub struct Sight(Option<Asking>);
 
 struct Asking {
@@ -23,17 +23,17 @@ struct Asking {
     visitor: Visitor,
     request: RequestId,
     copy: Arc<ControlState>,
-    /// Whether each column is hidden that was asked for, so that it is judged and noted once for a request.
+    /// Caches whether each column is hidden, so that it is authorized and audited once per request.
     judged: Mutex<BTreeMap<String, bool>>,
 }
 
 impl Sight {
-    /// That of somebody who sees everything: a node, or anybody while authentication is off.
+    /// A policy that hides nothing, for nodes and for any caller while authentication is off.
     pub const fn full() -> Self {
         Self(None)
     }
 
-    /// That of the sender of a request.
+    /// The policy for the sender of a request.
     pub fn of(door: &Door, visitor: &Visitor, request: u128) -> Self {
         let asking = || Asking {
             door: door.clone(),
@@ -45,7 +45,7 @@ impl Sight {
         Self(visitor.is_proved().then(asking))
     }
 
-    /// Whether nothing at all is hidden, whatever is marked.
+    /// Whether the policy hides nothing, regardless of `pii` marks.
     pub const fn is_full(&self) -> bool {
         self.0.is_none()
     }
@@ -61,7 +61,7 @@ impl Sight {
         })
     }
 
-    /// Whether a feature is hidden, given its name in vectors. That of a transformation is if anything is that it was ever computed from.
+    /// Whether a feature is hidden, by its name in feature vectors. A transformation is hidden if any past or present input is.
     pub fn hides(&self, feature: &str) -> bool {
         self.hides_stored(feature)
             || self
@@ -70,8 +70,8 @@ impl Sight {
                 .any(|origin| self.hides_stored(origin))
     }
 
-    /// The features that a transformation of this name was ever computed from, as far as that may hide it. The newest catalog says, because
-    /// the request may have read by one that is newer than its own copy.
+    /// The past and present inputs that can cause a transformation to be hidden. Uses the latest catalog, because the request may
+    /// have read with a newer one than its own copy.
     pub fn origins(&self, feature: &str) -> Vec<String> {
         let asking = self.0.as_ref().filter(|_| !feature.contains(GAP));
         let found = asking.and_then(|asking| asking.door.rules().derived.get(feature).cloned());
@@ -119,7 +119,7 @@ impl Asking {
     }
 }
 
-/// Every way in which a name is two with the gap between them. The first may end with an underscore, so gaps may overlap.
+/// All ways to split a name at the separator. The first part may end with an underscore, so separators may overlap.
 fn splits(name: &str) -> impl Iterator<Item = (&str, &str)> {
     let places = name.match_indices('_');
     places.filter_map(|(at, _)| Some((&name[..at], name[at..].strip_prefix(GAP)?)))

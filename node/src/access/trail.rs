@@ -1,4 +1,4 @@
-//! Shows and checks the audit trails of the groups.
+//! Lists and verifies the groups' audit trails.
 
 mod newest;
 
@@ -19,17 +19,17 @@ use crate::error::Failure;
 use crate::group_client::same_kind;
 pub use newest::newest;
 
-/// Records that are read at once.
+/// Records per page.
 const PAGE: usize = 1_000;
-/// How often a trail is checked again whose oldest records were deleted meanwhile.
+/// The maximum verification attempts when a trail's oldest records are deleted concurrently.
 const CHECKS_MAX: usize = 3;
 
-/// Which records somebody asks for.
+/// A filter on audit records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wanted {
     from: Timestamp,
     until: Timestamp,
-    /// Empty: everybody.
+    /// Empty matches all users.
     by: String,
     object: Option<Object>,
 }
@@ -62,7 +62,7 @@ impl Wanted {
     }
 }
 
-/// Sends the wanted records of all groups, page by page. Ends early when nobody reads them any more.
+/// Streams the matching records of all groups, page by page. Stops early if the receiver is dropped.
 pub async fn list(
     context: &Context,
     caller: &Caller,
@@ -107,7 +107,7 @@ fn show(group: GroupId, wanted: &Wanted, key: &Key, record: Record) -> Option<v1
     }
 }
 
-/// The first key that may come after one of the trail's.
+/// The smallest key after an audit trail key.
 fn after(key: &Key) -> Key {
     if let Key::AuditCount(span, common) = key {
         let mut bytes = *common.as_bytes();
@@ -125,7 +125,7 @@ fn after(key: &Key) -> Key {
     }
 }
 
-/// Checks every record of every group against its seal.
+/// Verifies the hash chain of every group.
 pub async fn verify(context: &Context, caller: &Caller) -> Result<v1::VerifyAuditReply, Failure> {
     let mut trails = Vec::new();
     for group in groups(context) {
@@ -161,7 +161,7 @@ async fn book(context: &Context, caller: &Caller, group: GroupId) -> Result<Opti
     })
 }
 
-/// Checks the records up to the end that the book names; later ones belong to the next check.
+/// Verifies the records up to the end recorded in `book`. Later ones are left to the next check.
 async fn check(
     context: &Context,
     caller: &Caller,

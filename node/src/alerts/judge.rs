@@ -1,4 +1,4 @@
-//! Decides which alerts are raised and which end, from what was found. Pure.
+//! Decides which alerts to raise and resolve from the current violations. Pure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,21 +6,21 @@ use std::time::Duration;
 use covey_state::alerting::{AlertBook, AlertCommand};
 use tokio::time::Instant;
 
-/// Something that a rule watches and that is not fine.
+/// A violation of an alert rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Trouble {
-    /// What it is about, such as `deployment/fraud`.
+    /// The affected object, such as `deployment/fraud`.
     pub(super) subject: String,
-    /// What was found.
+    /// A description of the violation.
     pub(super) what: String,
 }
 
-/// Since when troubles last that are no alerts yet, by rule and subject. Another node that takes over begins anew.
+/// Tracks the start time of each pending violation, by rule and subject. A new leader restarts the timers.
 #[derive(Debug, Default)]
 pub(super) struct Lasting(BTreeMap<(String, String), Instant>);
 
 impl Lasting {
-    /// The changes that follow from the troubles of a rule.
+    /// Returns the alert changes for a rule's current violations.
     pub(super) fn judge(
         &mut self,
         book: &AlertBook,
@@ -64,7 +64,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A rule of which these alerts are raised.
+    /// A rule with alerts raised for these subjects.
     pub(crate) fn book(raised: &[&str]) -> AlertBook {
         let rule = AlertRule {
             name: "disks".to_owned(),

@@ -1,6 +1,6 @@
-//! The requests of the last minute, from what the nodes have counted since they were started. Pure.
+//! Request statistics for the last minute, derived from the nodes' cumulative counters. Pure.
 //!
-//! Invariant: each node is compared with what it has told itself, so one that is away or starts anew changes nothing of the others' counts.
+//! Invariant: deltas are computed per node, so a node that is down or restarts does not affect the others' counts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,44 +8,44 @@ use std::time::Duration;
 use covey_proto::v1::{Durations, NodeActivity};
 use tokio::time::Instant;
 
-/// Rates and latencies are those of so long a time.
+/// The sliding window for rates and latencies.
 const SPAN: Duration = Duration::from_secs(60);
-/// Of fewer requests neither a share nor a quantile is told.
+/// The minimum sample size for an error rate or a quantile.
 const REQUESTS_MIN: u64 = 20;
-/// The share of the requests that a latency covers.
+/// The reported latency quantile.
 const COVERED: f64 = 0.99;
 
-/// What came lately.
+/// Recent request statistics.
 #[derive(Debug, Default)]
 pub(super) struct Load {
-    /// When the nodes were asked first.
+    /// When the nodes were first polled.
     begun: Option<Instant>,
-    /// What each node has told last, with the seconds for which it had run then.
+    /// Each node's last reported uptime in seconds and counters.
     told: BTreeMap<String, (f64, Counted)>,
-    /// What had come since the moment before, at some moments, the oldest first.
+    /// The increase between consecutive polls, oldest first.
     came: VecDeque<(Instant, Counted)>,
 }
 
-/// Requests by what they were for: in each range of durations, and those that failed.
+/// Request counts, failures and latency histograms by subject.
 type Counted = BTreeMap<String, Requests>;
 
 #[derive(Debug, Clone, Default)]
 struct Requests {
     all: u64,
     failed: u64,
-    /// By the longest duration of the range, in microseconds.
+    /// Counts by bucket upper bound, in microseconds.
     ranges: BTreeMap<u64, u64>,
 }
 
 impl Load {
-    /// Takes in what all nodes report, and forgets what is too old.
+    /// Records the nodes' reports and drops samples outside the window.
     pub(super) fn take(&mut self, nodes: &[NodeActivity], now: Instant) {
         self.begun.get_or_insert(now);
         let mut came = Counted::new();
         for node in nodes {
             let counted = counted(node);
             if let Some((had_run, before)) = self.told.get(&node.node) {
-                // A node that was started again counts from zero.
+                // A restarted node counts from zero.
                 let goes_on = node.running_seconds >= *had_run;
                 for (subject, all) in &counted {
                     let before = before.get(subject).filter(|_| goes_on);
@@ -60,13 +60,13 @@ impl Load {
         self.came.retain(|(at, _)| *at + SPAN > now);
     }
 
-    /// Whether a whole minute has been seen.
+    /// Whether a full window has been observed.
     pub(super) fn is_whole(&self) -> bool {
         let ends = self.begun.zip(self.came.back());
         ends.is_some_and(|(begun, (newest, _))| begun + SPAN <= *newest)
     }
 
-    /// The share of the requests that failed, by subject.
+    /// The error rate by subject.
     pub(super) fn failed(&self) -> Vec<(String, f64)> {
         let share = |requests: Requests| requests.failed as f64 / requests.all as f64;
         self.recent(|requests| requests.all)
@@ -74,7 +74,7 @@ impl Load {
             .collect()
     }
 
-    /// The seconds that 99 of 100 requests took at most, by subject. A range counts with its longest duration.
+    /// The p99 latency in seconds by subject, rounded up to the bucket's upper bound.
     pub(super) fn latency(&self) -> Vec<(String, f64)> {
         let answered = |requests: &Requests| requests.ranges.values().sum::<u64>();
         let latency = |requests: Requests| {
@@ -91,7 +91,7 @@ impl Load {
             .collect()
     }
 
-    /// What came in the last minute, where it is enough.
+    /// The window's totals for subjects with enough samples.
     fn recent(&self, enough: impl Fn(&Requests) -> u64) -> impl Iterator<Item = (String, Requests)> {
         let mut all = Counted::new();
         for (subject, requests) in self.came.iter().flat_map(|(_, came)| came) {
@@ -124,7 +124,7 @@ impl Requests {
     }
 }
 
-/// What a node has counted since it was started.
+/// A node's cumulative counts since startup.
 fn counted(node: &NodeActivity) -> Counted {
     let mut counted = Counted::new();
     for call in &node.calls {
@@ -156,7 +156,7 @@ mod tests {
 
     use super::*;
 
-    /// A node with so many quick and slow requests of one call, of which some failed.
+    /// A node's activity for one RPC, with the given numbers of fast, slow and failed requests.
     fn node(quick: u64, slow: u64, failed: u64) -> NodeActivity {
         let range = |seconds_max, requests| Range {
             seconds_max,
@@ -182,7 +182,7 @@ mod tests {
         let (mut load, begin) = (Load::default(), Instant::now());
         let at = |seconds| begin + Duration::from_secs(seconds);
         load.take(&[node(1_000, 1_000, 500)], at(0));
-        assert_eq!(load.failed(), [], "nothing has come since");
+        assert_eq!(load.failed(), [], "no requests since the first report");
         load.take(&[node(1_100, 1_000, 510)], at(30));
         assert_eq!(load.failed(), [("call/Predict".to_owned(), 0.1)]);
         assert_eq!(load.latency(), [("call/Predict".to_owned(), 0.001)]);

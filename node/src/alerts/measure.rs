@@ -1,4 +1,4 @@
-//! Looks at what the rules watch, each thing once for all of them.
+//! Collects the measurements for alert rules, once for all rules that share them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,23 +19,23 @@ use crate::features::profile;
 use crate::membership::activity;
 use crate::{doctor, drift};
 
-/// How often rows and labels are looked at, which takes longer than the rest.
+/// The interval between the more expensive checks of rows and labels.
 const SLOW_EVERY: Duration = Duration::from_secs(6);
-/// With fewer labels a window says little about quality.
+/// The minimum number of labels for a meaningful quality estimate.
 const LABELS_MIN: u64 = 100;
 
-/// What is remembered between two looks.
+/// State retained between evaluations.
 #[derive(Debug, Default)]
 pub(super) struct Measures {
     load: Load,
-    /// The troubles of the rules that are slow to check, and when they were found.
+    /// The cached violations of slow rules, and when they were computed.
     slow: Option<(Instant, BTreeMap<String, Vec<Trouble>>)>,
     /// By deployment, the newest window that had labels.
     labelled: BTreeMap<String, Timestamp>,
 }
 
 impl Measures {
-    /// The troubles of each rule that can be checked now.
+    /// The violations of each rule that can currently be evaluated.
     pub(super) async fn troubles(
         &mut self,
         context: &Context,
@@ -70,7 +70,7 @@ impl Measures {
         troubles
     }
 
-    /// The troubles with quality and freshness, which may be a few seconds old.
+    /// Quality and freshness violations, which may be a few seconds old.
     async fn slow_troubles(
         &mut self,
         context: &Context,
@@ -97,8 +97,8 @@ impl Measures {
         troubles
     }
 
-    /// Adds the open alerts of which nothing is measured yet. A new leader has not seen the requests of the last minute, and must not take
-    /// that for their end.
+    /// Adds the firing alerts that have no measurement yet. A new leader has not seen the last minute's requests, and must not
+    /// resolve alerts for that reason.
     fn or_open(&self, book: &AlertBook, measured: &[(String, f64)], mut found: Vec<Trouble>) -> Vec<Trouble> {
         for (subject, raised) in &book.raised {
             let is_known = self.load.is_whole() || measured.iter().any(|(known, _)| known == subject);
@@ -116,20 +116,20 @@ impl Measures {
             let is_slow = seconds > rule.limit && rule.is_about(subject.strip_prefix("deployment/")?);
             let (took, limit) = (seconds * 1e3, rule.limit * 1e3);
             let what =
-                format!("1 of 100 predictions takes more than {limit} ms, up to {took:.1} ms or longer");
+                format!("p99 prediction latency is about {took:.1} ms, above the limit of {limit} ms");
             is_slow.then_some(Trouble { subject, what })
         });
         found.collect()
     }
 
-    /// Calls count only where a rule names them: their errors are often those of their callers.
+    /// RPCs count only if the rule names them, because their errors are often client errors.
     fn failing(&self, rule: &AlertRule) -> Vec<Trouble> {
         let shares = self.load.failed().into_iter();
         let found = shares.filter_map(|(subject, share)| {
             let (kind, name) = subject.split_once('/')?;
             let is_meant = rule.is_about(name) && (kind == "deployment" || !rule.of.is_empty());
             let what = format!(
-                "{:.1} % of the requests are refused or fail, more than {:.1} %",
+                "{:.1} % of the requests are rejected or fail, more than {:.1} %",
                 share * 100.0,
                 rule.limit * 100.0
             );
@@ -161,26 +161,26 @@ impl Measures {
     }
 }
 
-/// A rule that cannot be checked is left as it is.
+/// Logs a failure. A rule that cannot be evaluated keeps its state.
 fn said<T>(found: Result<T, Failure>) -> Option<T> {
     found
-        .inspect_err(|failure| tracing::warn!(reason = chain(failure), "an alert rule cannot be checked"))
+        .inspect_err(|failure| tracing::warn!(reason = chain(failure), "failed to evaluate an alert rule"))
         .ok()
 }
 
-/// Whether a rule is about what `covey doctor` finds.
+/// Whether a rule watches `covey doctor` findings.
 const fn is_finding(watch: Watch) -> bool {
     !watch.has_limit() && !matches!(watch, Watch::Drift)
 }
 
-/// The names of the deployments that a rule is about.
+/// The names of the deployments that a rule applies to.
 fn deployments(context: &Context, rule: &AlertRule) -> Vec<String> {
     let catalog = context.control.current();
     let names = catalog.deployments.keys().filter(|name| rule.is_about(name));
     names.cloned().collect()
 }
 
-/// The findings of a topic that are worse than a notice; what is found about one subject is one trouble.
+/// Merges a topic's findings above notice severity into one violation per subject.
 fn of_findings(rule: &AlertRule, findings: &[v1::Finding]) -> Vec<Trouble> {
     let mut troubles = BTreeMap::<&str, Vec<&str>>::new();
     for finding in findings {
@@ -197,14 +197,14 @@ fn of_findings(rule: &AlertRule, findings: &[v1::Finding]) -> Vec<Trouble> {
     troubles.into_iter().map(trouble).collect()
 }
 
-/// The newest window with enough labels counts.
+/// Evaluates the newest window with enough labels.
 fn bad_quality(deployment: &str, windows: &[v1::Performance], least: f64) -> Option<Trouble> {
     let mut newest = windows.iter().rev();
     let window = newest.find(|window| window.labels >= LABELS_MIN && !window.auc.is_nan())?;
     (window.auc < least).then(|| Trouble {
         subject: format!("deployment/{deployment}"),
         what: format!(
-            "the area under the curve of version {} is {:.3}, less than {least}",
+            "the AUC of version {} is {:.3}, less than {least}",
             window.version, window.auc
         ),
     })
@@ -237,7 +237,7 @@ async fn stale_views(context: &Context, caller: &Caller, rule: &AlertRule) -> Re
         if let Some(newest) = newest.filter(|newest| (*newest as f64) < oldest) {
             found.push(Trouble {
                 subject: format!("view/{name}"),
-                what: format!("its newest row is of {}", moment_text(newest)),
+                what: format!("its newest row is from {}", moment_text(newest)),
             });
         }
     }

@@ -1,4 +1,4 @@
-//! What receivers get of an alert: its headers and its body. Pure.
+//! Builds the headers and body of alert notifications. Pure.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,14 +11,14 @@ use serde_json::{Value as Json, json};
 
 use crate::config::{AlertFormat, Receiver};
 
-/// Alertmanager is told again and again, as Prometheus does it, and repeats by its own rules; after this time without news it takes an
-/// alert for ended.
+/// Alertmanager resolves an alert after this long without an update. Like Prometheus, Covey resends alerts periodically, and
+/// Alertmanager applies its own repeat rules.
 const FORGOTTEN_AFTER: i64 = 5 * MINUTE;
 
-/// An alert on its way to its receivers.
+/// The content of an alert notification.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Message {
-    /// The same for all repetitions.
+    /// Stable across retries and repeats.
     pub(super) id: String,
     pub(super) cluster: String,
     pub(super) rule: String,
@@ -27,7 +27,7 @@ pub(super) struct Message {
     pub(super) raised: Raised,
 }
 
-/// A document with its headers, as names and values.
+/// HTTP headers and body.
 pub(super) type Letter = (Vec<(&'static str, String)>, Vec<u8>);
 
 impl Message {
@@ -42,7 +42,7 @@ impl Message {
         }
     }
 
-    /// The alert as a receiver wants it, signed if it has a secret.
+    /// The alert in the receiver's format, signed if the receiver has a secret.
     pub(super) fn letter(&self, to: &Receiver, now: Timestamp) -> Letter {
         let body = match to.format {
             AlertFormat::Webhook => self.for_programs(),
@@ -52,7 +52,7 @@ impl Message {
         let body = body.to_string().into_bytes();
         let mut headers = Vec::new();
         if to.format == AlertFormat::Webhook {
-            // An alert and its end are two messages.
+            // An alert and its resolution have different message ids.
             let end = if self.raised.ended.is_some() { "-end" } else { "" };
             let (id, seconds) = (format!("{}{end}", self.id), now.micros() / 1_000_000);
             if let Some(secret) = &to.secret {
@@ -64,7 +64,7 @@ impl Message {
         (headers, body)
     }
 
-    /// The alert as subject and text of a mail.
+    /// The alert as an email subject and body.
     pub(super) fn mail(&self) -> (String, String) {
         let Self {
             id,
@@ -75,7 +75,7 @@ impl Message {
             ..
         } = self;
         let (state, until) = match raised.ended {
-            Some(ended) => ("is over", format!(" until {}", moment_text(ended.micros()))),
+            Some(ended) => ("resolved", format!(" until {}", moment_text(ended.micros()))),
             None => (self.severity(), String::new()),
         };
         let since = moment_text(raised.since.micros());
@@ -123,14 +123,14 @@ impl Message {
     }
 
     fn for_people(&self) -> Json {
-        // These three would be read as markup.
+        // Slack treats these characters as markup.
         let plain = |text: &str| {
             text.replace('&', "&amp;")
                 .replace('<', "&lt;")
                 .replace('>', "&gt;")
         };
         let state = match self.raised.ended {
-            Some(_) => "is over".to_owned(),
+            Some(_) => "resolved".to_owned(),
             None => format!("({})", self.severity()),
         };
         let text = format!(
@@ -141,7 +141,7 @@ impl Message {
     }
 }
 
-/// The signature of Standard Webhooks: of id, time and body, with HMAC-SHA256.
+/// The Standard Webhooks signature: HMAC-SHA256 over id, timestamp and body.
 fn signature(secret: &str, id: &str, seconds: i64, body: &[u8]) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let mut signed = format!("{id}.{seconds}.").into_bytes();
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(body[0]["endsAt"], json!(moment_text(2_000_000 + FORGOTTEN_AFTER)));
         let (_, body) = sent(&message(Some(3)), AlertFormat::Slack);
         let text = body["text"].as_str().unwrap();
-        assert!(text.contains("is over") && text.contains("&lt;1 %"), "{text}");
+        assert!(text.contains("resolved") && text.contains("&lt;1 %"), "{text}");
         let (subject, text) = message(None).mail();
         assert_eq!(subject, "[prod] full-disks critical: node/n1");
         assert!(

@@ -1,6 +1,6 @@
-//! Which receiver is to hear of which alert, and when again. Pure.
+//! Schedules alert notifications, repeats and retries. Pure.
 //!
-//! Invariant: an alert that has ended is forgotten only when every receiver has heard of the end, or could not be reached for a day.
+//! Invariant: a resolved alert is removed only after every receiver has been notified or has been unreachable for a day.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,15 +12,15 @@ use tokio::time::Instant;
 
 use crate::config::AlertFormat;
 
-/// The pause after a failed attempt; it doubles up to the longest one.
+/// The backoff after a failed attempt. It doubles up to the maximum.
 const PAUSE: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// How often Alertmanager is told, which repeats by its own rules.
+/// The resend interval for Alertmanager, which applies its own repeat rules.
 const ALERTMANAGER_EVERY: Duration = Duration::from_secs(60);
-/// How long after the end of an alert its receivers are tried, in microseconds.
+/// How long delivery is retried after an alert resolves, in microseconds.
 const GIVEN_UP_AFTER: i64 = DAY;
 
-/// An alert or its end, and a receiver.
+/// A notification of an alert or its resolution to one receiver.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Errand {
     pub(super) rule: String,
@@ -30,10 +30,10 @@ pub(super) struct Errand {
     pub(super) receiver: String,
 }
 
-/// What became of an errand.
+/// The delivery state of a notification.
 #[derive(Debug, Clone, Copy)]
 enum Told {
-    /// It has failed so many times before.
+    /// In flight, after `failed` failed attempts.
     Underway {
         failed: u32,
     },
@@ -44,12 +44,12 @@ enum Told {
     },
 }
 
-/// What was told by this node. Another one that takes over tells everything again, under the same ids.
+/// Tracks this node's notifications. A new leader resends all of them with the same ids.
 #[derive(Debug, Default)]
 pub(super) struct Telling(BTreeMap<Errand, Told>);
 
 impl Telling {
-    /// The errands of a rule that are due; they count as under way from now on. `format` knows the receivers that there are.
+    /// Returns a rule's due notifications and marks them in flight. `format` returns `None` for unknown receivers.
     pub(super) fn due(
         &mut self,
         book: &AlertBook,
@@ -83,7 +83,7 @@ impl Telling {
         due
     }
 
-    /// Notes how an errand has ended.
+    /// Records the result of a delivery attempt.
     pub(super) fn ended(&mut self, errand: Errand, has_arrived: bool, now: Instant) {
         let failed = match self.0.get(&errand) {
             Some(Told::Underway { failed }) => *failed,
@@ -99,7 +99,7 @@ impl Telling {
         self.0.insert(errand, told);
     }
 
-    /// The alerts of a rule whose end everybody knows, by subject.
+    /// The subjects of a rule's resolved alerts that need no further notification.
     pub(super) fn settled(
         &self,
         book: &AlertBook,
@@ -117,7 +117,7 @@ impl Telling {
         over.collect()
     }
 
-    /// Forgets what belongs to alerts that are gone.
+    /// Drops the state of removed alerts.
     pub(super) fn keep(&mut self, books: &[AlertBook]) {
         let present: BTreeSet<Errand> = books.iter().flat_map(errands).collect();
         self.0
@@ -162,12 +162,12 @@ mod tests {
         let book = book(&["n1"]);
         let due = telling.due(&book, webhook, at(0));
         assert_eq!(due.len(), 1);
-        assert_eq!(telling.due(&book, webhook, at(9)), [], "it is under way");
+        assert_eq!(telling.due(&book, webhook, at(9)), [], "it is in flight");
         telling.ended(due[0].clone(), false, at(10).0);
         assert_eq!(telling.due(&book, webhook, at(11)), []);
         assert_eq!(telling.due(&book, webhook, at(12)), due);
         telling.ended(due[0].clone(), false, at(12).0);
-        assert_eq!(telling.due(&book, webhook, at(15)), [], "the pause has doubled");
+        assert_eq!(telling.due(&book, webhook, at(15)), [], "the backoff has doubled");
         assert_eq!(telling.due(&book, webhook, at(16)), due);
         telling.ended(due[0].clone(), true, at(16).0);
         assert_eq!(telling.due(&book, webhook, at(75)), []);
@@ -193,7 +193,7 @@ mod tests {
             let raised = book.raised.get_mut("n1").unwrap();
             raised.ended = Some(at);
         };
-        assert!(telling.settled(&book, |_| true, CLOCK).is_empty(), "it goes on");
+        assert!(telling.settled(&book, |_| true, CLOCK).is_empty(), "it is still firing");
         ended(&mut book, CLOCK);
         assert!(telling.settled(&book, |_| true, CLOCK).is_empty());
         let due = telling.due(&book, webhook, (now, CLOCK));
@@ -204,7 +204,7 @@ mod tests {
         assert_eq!(
             late.settled(&book, |_| false, CLOCK),
             ["n1"],
-            "there is nobody to tell"
+            "there is no receiver to notify"
         );
     }
 }

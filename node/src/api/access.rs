@@ -18,7 +18,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// Limit of pages of audit records that the caller has not read yet.
+/// The maximum number of audit pages buffered for the caller.
 const PAGES_MAX: usize = 4;
 
 /// The implementation of both services.
@@ -35,7 +35,7 @@ impl AccessApi {
     }
 }
 
-/// The sender of a request, as the first stage has found out.
+/// The sender of a request, as identified by the admission middleware.
 fn sender<T>(request: &Request<T>) -> Result<Principal, Failure> {
     let guard = request.extensions().get::<Arc<Guard>>();
     let guard = guard.ok_or_else(|| Failure::unavailable("the sender of this request"))?;
@@ -45,7 +45,7 @@ fn sender<T>(request: &Request<T>) -> Result<Principal, Failure> {
 #[tonic::async_trait]
 impl Access for AccessApi {
     async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Result<Response<v1::Identity>, Status> {
-        // What is shown counts here while nobody has to show anything, so that it can be tried before authentication is turned on.
+        // Credentials are checked here even while authentication is off, so that they can be tested before it is turned on.
         let headers: &HeaderMap = request.metadata().as_ref();
         let proved = self.door.prove(headers, arrival(request.extensions()));
         let sender = proved.map_or_else(|_| sender(&request), |visitor| Ok(visitor.principal))?;
@@ -126,7 +126,7 @@ impl Access for AccessApi {
         &self,
         request: Request<v1::ClaimCertificateRequest>,
     ) -> Result<Response<v1::ClaimCertificateReply>, Status> {
-        // The token has to be shown also while nobody else has to show one.
+        // The token is required even while authentication is off.
         let headers: &HeaderMap = request.metadata().as_ref();
         let visitor = self.door.prove(headers, arrival(request.extensions()))?;
         let parcel = self.door.claim(&visitor, &Caller::of(&request)).await?;
@@ -185,7 +185,7 @@ impl Audit for AccessApi {
         let (replies, receiver) = tokio::sync::mpsc::channel(PAGES_MAX);
         let listing = async move {
             if let Err(failure) = rules::list_audit(&context, &caller, &wanted, &replies).await {
-                // An error means that the caller has closed the stream and needs no answer.
+                // An error means that the caller has closed the stream and needs no response.
                 let _ = replies.send(Err(failure.into())).await;
             }
         };

@@ -1,7 +1,6 @@
-//! Tables that travel as Arrow. They become columns of values at the door, and answers become Arrow there, so nothing behind it knows of
-//! this form.
+//! Arrow-encoded tables. The API layer converts them to and from value columns, so no other layer handles this format.
 //!
-//! Invariant: a table means the same in both forms.
+//! Invariant: both formats have the same semantics.
 
 pub(super) mod stream;
 #[cfg(test)]
@@ -30,22 +29,22 @@ const UNPACKING: Purpose = Purpose {
     what: "reading these Arrow rows",
     hint: "send fewer rows at a time",
 };
-/// The purpose of the memory that [`packing_weight`] names.
+/// The purpose of the memory that [`packing_weight`] estimates.
 pub(super) const PACKING: Purpose = Purpose {
-    what: "writing this answer as Arrow",
-    hint: "ask for fewer rows at a time",
+    what: "writing this response as Arrow",
+    hint: "request fewer rows at a time",
 };
-/// The memory that each byte of a value takes on its way into a stream: as an item of a list, in an array, and written.
+/// The memory needed to encode one byte of a value: as a list item, in an array and in the output stream.
 const PACKING_FACTOR: u64 = 9;
 
-/// The form of the tables of a request and its answer.
+/// The table format of a request and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Form {
     Columns,
     Arrow,
 }
 
-/// Turns the table in `field` into columns if it came as Arrow, and says how it came. Their memory is that of the request.
+/// Converts an Arrow table in `field` to columns, charging the memory to the request. Returns the original format.
 pub(super) fn unpack(
     (budget, caller): (&Budget, &Caller),
     field: &str,
@@ -60,7 +59,7 @@ pub(super) fn unpack(
     Ok(Form::Arrow)
 }
 
-/// The same for a message of a stream, which waits for memory. It is reserved only while the columns are made.
+/// Like [`unpack`], for a stream message. Waits for memory, and holds it only during the conversion.
 pub(super) async fn unpack_in_turn(
     (budget, caller): (&Budget, &Caller),
     field: &str,
@@ -76,11 +75,11 @@ pub(super) async fn unpack_in_turn(
     Ok(())
 }
 
-/// The stream of a table, if it can be read.
+/// Opens and validates a table's Arrow stream.
 fn open<'a>(field: &str, table: &'a v1::Table) -> Result<Stream<'a>, Failure> {
     let refused = |reason| invalid(field, reason);
     if !table.columns.is_empty() {
-        return Err(refused("there are `columns`, too; give one of them".to_owned()));
+        return Err(refused("`columns` is also set; set only one of them".to_owned()));
     }
     let stream = Stream::open(&table.arrow).map_err(refused)?;
     let mut fields = stream.schema().fields().iter();
@@ -89,7 +88,7 @@ fn open<'a>(field: &str, table: &'a v1::Table) -> Result<Stream<'a>, Failure> {
         .map_err(refused)?;
     match stream.rows() {
         rows if rows > PUSH_ROWS_MAX as u64 => Err(refused(format!(
-            "it has {rows} rows, and no call takes more than {PUSH_ROWS_MAX}"
+            "it has {rows} rows; the limit is {PUSH_ROWS_MAX}"
         ))),
         _ => Ok(stream),
     }
@@ -114,7 +113,7 @@ fn invalid(field: &str, reason: String) -> Failure {
 }
 
 impl Form {
-    /// The table of an answer in this form. A column has the type of its values, and that of numbers if these have several.
+    /// Encodes a response table in this format. A column has the type of its values, or `Float64` if they are mixed.
     pub(super) fn give(self, table: Option<v1::Table>) -> Result<Option<v1::Table>, Failure> {
         match (self, table) {
             (Form::Arrow, Some(table)) => {
@@ -137,7 +136,7 @@ impl Form {
     }
 }
 
-/// The memory that [`pack`] takes for a column beyond that of any other answer. A vector takes its room where it is missing, too.
+/// The extra memory that [`pack`] needs for a column. Null vectors take their full size.
 pub(super) fn packing_weight(data_type: DataType, values: &[Value]) -> u64 {
     let bytes = |value: &Value| match (data_type, value.content()) {
         (DataType::Vector(length), _) => usize::from(length) * size_of::<f32>(),
@@ -147,7 +146,7 @@ pub(super) fn packing_weight(data_type: DataType, values: &[Value]) -> u64 {
     PACKING_FACTOR * values.iter().map(bytes).sum::<usize>() as u64
 }
 
-/// Columns with their names and types as Arrow. One without a type gets nulls, whatever its values are.
+/// Encodes named, typed columns as Arrow. An untyped column becomes all nulls.
 pub(super) fn pack(
     columns: impl Iterator<Item = (String, Option<DataType>, Vec<Value>)>,
 ) -> Result<v1::Table, Failure> {
@@ -170,7 +169,7 @@ pub(super) fn pack(
     })
 }
 
-/// Lists have the type that Arrow's libraries give theirs, and vectors have their length.
+/// Lists use Arrow's default list type, and vectors use fixed-size lists.
 fn array(name: &str, data_type: DataType, values: &[Value]) -> Result<ArrayRef, Failure> {
     let array = covey_files::arrow_array(name, data_type, values).map_err(unwritten)?;
     let ArrowType::List(item) = array.data_type() else {
@@ -191,5 +190,5 @@ fn written(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
 }
 
 fn unwritten(error: impl std::error::Error + Send + Sync + 'static) -> Failure {
-    Failure::internal("writing an answer as Arrow", error)
+    Failure::internal("writing a response as Arrow", error)
 }

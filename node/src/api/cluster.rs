@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::membership::{Meeting, activity, groups, namespaces, operate, replication, report};
 use crate::{backup, cost, doctor, upgrade, verify};
 
-/// Limit of progress messages that the caller has not read yet.
+/// The maximum number of progress messages buffered for the caller.
 const PROGRESS_MAX: usize = 16;
 
 /// The implementation of both services.
@@ -53,7 +53,7 @@ impl Cluster for ClusterApi {
 
     async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinReply>, Status> {
         let caller = Caller::of(&request);
-        // The connection says whose certificate it is.
+        // The certificate name comes from the connection.
         let shown = request.extensions().get::<Arrived>();
         let shown = shown.and_then(|arrived| arrived.subject.as_ref()?.node());
         let spec = NodeSpec {
@@ -140,7 +140,7 @@ impl Cluster for ClusterApi {
                 // The caller has closed the stream.
                 () = replies.closed() => return,
             };
-            // An error means that the caller has closed the stream and needs no answer.
+            // An error means that the caller has closed the stream and needs no response.
             let _ = replies.send(last.map_err(Status::from)).await;
         };
         tokio::spawn(verifying.in_current_span());

@@ -1,7 +1,7 @@
-//! The connections of clients: takes them from the port, and answers their requests over HTTP/1 and HTTP/2 until the node stops.
+//! Accepts client connections and serves HTTP/1 and HTTP/2 requests until the node stops.
 //!
-//! Invariant: connections, the requests on each, and the time in which a client may take nothing or ask for nothing are limited, so what
-//! clients leave behind is gone after a while.
+//! Invariant: connections, requests per connection, idle time and stalled-read time are all bounded, so resources that clients
+//! abandon are eventually released.
 
 mod attendance;
 mod delivery;
@@ -37,14 +37,14 @@ use delivery::Deliveries;
 pub(super) use delivery::{Delivery, UNREAD_MAX};
 pub(super) use room::Room;
 
-/// Pause after the system gives no connection, above all because too many files are open.
+/// The delay after a failed accept, usually caused by the open file limit.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Requests at one time on one connection over HTTP/2. The client keeps further ones back.
+/// The maximum number of concurrent HTTP/2 streams per connection. The client queues further requests.
 const STREAMS_MAX: u32 = 1_024;
-/// A connection on which nothing was asked for so long is closed. Clients open another one when they need it.
+/// Connections that are idle for this long are closed. Clients reconnect on demand.
 const UNUSED_MAX: Duration = Duration::from_secs(600);
 
-/// Answers on these connections, as far as there is room for them, until `stopping`, and then finishes the requests in progress.
+/// Serves connections up to the limit until `stopping` is cancelled, then drains in-flight requests.
 pub(super) async fn serve<C>(
     (connections, room): (impl Stream<Item = io::Result<C>>, Room),
     routes: Routes,
@@ -53,7 +53,7 @@ pub(super) async fn serve<C>(
     C: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let router = routes.prepare().into_axum_router();
-    // Nothing is sent. Each connection has a sender, so that the end of the last one is noticed.
+    // Nothing is sent. Each connection holds a sender, so the channel closes with the last connection.
     let (open, mut are_closed) = mpsc::channel::<()>(1);
     {
         // The port is closed at the end of this block.
@@ -61,7 +61,7 @@ pub(super) async fn serve<C>(
         while let Some(Some(next)) = stopping.run_until_cancelled(connections.next()).await {
             match next {
                 Ok(connection) => {
-                    // Without a place, the connection is closed here.
+                    // Without a permit, the connection is closed here.
                     let Some(place) = room.take(source(&connection)) else {
                         continue;
                     };
@@ -72,8 +72,8 @@ pub(super) async fn serve<C>(
                     });
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "no connection can be taken");
-                    // sleep: no event tells when the system has room again.
+                    tracing::warn!(%error, "failed to accept a connection");
+                    // sleep: no event signals that OS resources are available again.
                     sleep(PAUSE).await;
                 }
             }
@@ -90,7 +90,7 @@ fn source(connection: &impl Connected) -> String {
     arrival(&about).source
 }
 
-/// Answers the requests of a connection until it is closed.
+/// Serves the requests of a connection until it is closed.
 async fn answer<C>(connection: C, router: Router, stopping: CancellationToken)
 where
     C: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -119,7 +119,7 @@ where
                 continue;
             }
             if is_stopping {
-                // It was asked to end, and still has something that its client does not take.
+                // Shutdown was already requested, but the client is not reading the remaining data.
                 return Poll::Ready(Ok(()));
             }
             is_stopping = true;
@@ -134,11 +134,11 @@ where
         })
     });
     if let Err(error) = closed.await {
-        tracing::debug!(error = chain(&*error), "a connection has failed");
+        tracing::debug!(error = chain(&*error), "connection failed");
     }
 }
 
-/// Both versions of the protocol, whose requests are handed over here.
+/// An HTTP/1 and HTTP/2 server that runs its requests on this executor.
 fn http(requests: Deliveries) -> auto::Builder<Deliveries> {
     let (stream_window, connection_window) = Audience::Clients.windows();
     let mut http = auto::Builder::new(requests);
@@ -160,7 +160,7 @@ mod tests {
 
     use super::*;
 
-    /// A port with room for so many connections, and the clients' ends of three.
+    /// Starts a server with the given connection limit, and returns three client streams.
     fn port(most: usize) -> [DuplexStream; 3] {
         let (clients, nodes): (Vec<_>, Vec<_>) = (0..3).map(|_| duplex(1 << 10)).unzip();
         let connections = futures::stream::iter(nodes.into_iter().map(Ok)).chain(futures::stream::pending());

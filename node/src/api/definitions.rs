@@ -91,7 +91,7 @@ fn namespace(request: v1::PutNamespaceRequest) -> Converted {
     })
 }
 
-/// A program that names no role gets one of whoever applies it.
+/// A custom job without a role gets one from the user who applies it.
 fn pipeline(mut pipeline: Pipeline) -> Command {
     if let Some(program) = pipeline.run.as_mut().filter(|program| program.role.is_empty()) {
         ADMIN.clone_into(&mut program.role);

@@ -1,8 +1,8 @@
-//! The HTTP interface of Feast's feature server, for its clients as they are.
+//! The Feast feature server HTTP API, for unmodified Feast clients.
 //!
-//! Feast's words mean this here: a feature view is a view, and is its own push source; a feature service is a service. Online and offline
-//! store are one, so that nothing is ever materialized. Feast's client repeats any request that a node was too busy for, writes included:
-//! a write has only those rows stored that are missing.
+//! A feature view maps to a view and is its own push source; a feature service maps to a service. There is one store for online
+//! and offline data, so nothing is materialized. The Feast client retries all requests on overload, so writes store only missing
+//! rows.
 
 mod answer;
 mod reading;
@@ -33,18 +33,18 @@ const READING: Purpose = Purpose {
     what: "reading these values",
     hint: "send fewer rows at a time",
 };
-/// The smallest size of a value in JSON that is common, for an estimate of their number.
+/// A typical minimum size of a JSON value, used to estimate the value count.
 const VALUE_TEXT_BYTES: usize = 4;
-/// More values are read or written in the compute pool, so that others do not wait for them.
+/// Requests with more values are parsed or serialized in the compute pool, so that they do not block others.
 const INLINE_MAX: usize = 10_000;
 
-const NOTHING_TO_MATERIALIZE: &str = "there is nothing to materialize: Covey has one store, and what is written to it can be read at once, \
+const NOTHING_TO_MATERIALIZE: &str = "there is nothing to materialize: Covey has one store, and written rows are readable immediately, \
      online and for training; write rows with /push or /write-to-online-store, or let Feast itself materialize from its offline store with \
      the online store covey.feast.CoveyOnlineStore (see docs/integrations/feast.md)";
 const NO_SEARCH: &str =
-    "Covey does not search for similar vectors; read features by their entities with /get-online-features";
+    "vector search is not supported on the Feast API; read features by entity with /get-online-features";
 
-/// Its routes.
+/// The Feast routes.
 pub(crate) fn routes(context: Context) -> Router {
     Router::new()
         .route("/get-online-features", post(get_online_features))
@@ -104,7 +104,7 @@ async fn search() -> Refused {
     Status::unimplemented(NO_SEARCH).into()
 }
 
-/// Clients of MLflow ask here, too.
+/// MLflow clients use this route too.
 async fn health(State(ctx): State<Context>) -> StatusCode {
     match ctx.control.is_caught_up() {
         true => StatusCode::OK,
@@ -118,7 +118,7 @@ async fn wrong_method() -> Response {
     response
 }
 
-/// Receives and reads a body. The memory for its values is reserved first.
+/// Receives and parses a body, reserving memory for its values first.
 async fn received<T>(ctx: &Context, caller: &Caller, headers: &HeaderMap, body: Body) -> Result<T, Failure>
 where
     T: DeserializeOwned + Send + 'static,

@@ -33,9 +33,9 @@ use crate::features::scan::{Extent, Scan};
 use crate::features::{dataset, dead_letters, load, nearest, profile};
 use crate::rows::TableRows;
 
-/// The largest message: a push with many rows.
+/// The maximum message size, which allows for large pushes.
 pub(super) const REQUEST_BYTES_MAX: usize = 64 << 20;
-/// Limit of progress messages of a build that the caller has not read yet.
+/// The maximum number of build progress messages buffered for the caller.
 const PROGRESS_MAX: usize = 16;
 
 /// The implementation of the service.
@@ -45,7 +45,7 @@ pub(crate) struct FeaturesApi {
 }
 
 impl FeaturesApi {
-    /// Turns a table that came as Arrow into columns.
+    /// Converts an Arrow table to columns.
     fn unpack(&self, caller: &Caller, field: &str, table: &mut Option<v1::Table>) -> Result<Form, Failure> {
         arrow_table::unpack((&self.ctx.memory.requests, caller), field, table)
     }
@@ -205,7 +205,7 @@ impl Features for FeaturesApi {
         request
             .entity
             .take_if(|entity| form == Form::Arrow && entity.columns.is_empty());
-        // Who is near to whom tells as much as the vectors.
+        // Nearest neighbors reveal as much as the vectors themselves.
         if sight.hides_column(Some(&request.view), &request.column) {
             let reason = format!(
                 "column `{}` has personal data, which you may not see",
@@ -251,7 +251,7 @@ impl Features for FeaturesApi {
         let ctx = self.ctx.clone();
         let building = async move {
             let last = build(&ctx, &caller, (spec, &sight), &sender).await;
-            // An error means that the caller has closed the stream and needs no answer.
+            // An error means that the caller has closed the stream and needs no response.
             let _ = sender.send(last.map_err(Status::from)).await;
         };
         tokio::spawn(building.in_current_span());
@@ -306,7 +306,7 @@ impl Features for FeaturesApi {
     }
 }
 
-/// Begins to read the rows of a view, without the personal data that the caller may not see.
+/// Starts a scan of a view, masking PII that the caller may not read.
 pub(super) async fn scan(
     ctx: &Context,
     caller: &Caller,

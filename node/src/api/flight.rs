@@ -1,4 +1,4 @@
-//! Arrow Flight: the rows of views go out and come in as record batches. Behind the door they are a scan and pushes like any other.
+//! Arrow Flight: reads and writes view rows as record batches, using ordinary scans and pushes.
 
 mod messages;
 
@@ -26,10 +26,10 @@ use crate::error::Failure;
 use crate::features::push::{self, Pushed};
 use crate::features::{catalog, scan::columns, schema};
 
-/// The type of a descriptor that is a path.
+/// The descriptor type for paths.
 const PATH: i32 = 1;
 const HISTORY: &str = "history";
-/// The refused rows that the result of a put names; all of them are dead letters.
+/// The maximum number of rejected rows listed in a put result. All rejected rows become dead letters.
 const REFUSED_MAX: usize = 100;
 
 type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -50,7 +50,7 @@ impl FlightApi {
             [view] => (view, false),
             [view, extent] if extent == HISTORY => (view, true),
             other => {
-                let reason = format!("{other:?} is neither the name of a view, nor that and `{HISTORY}`");
+                let reason = format!("{other:?} must be a view name, optionally followed by `{HISTORY}`");
                 return Err(Failure::invalid("path", reason));
             }
         };
@@ -169,7 +169,7 @@ impl FlightService for FlightApi {
     }
 }
 
-/// A table as a stream of Arrow.
+/// Encodes a table as an Arrow stream.
 fn packed(columns: &[(String, DataType)], table: Vec<Vec<Value>>) -> Result<Bytes, Failure> {
     let typed = columns.iter().cloned().zip(table);
     let typed = typed.map(|((name, data_type), values)| (name, Some(data_type), values));

@@ -1,5 +1,5 @@
-//! The first stage of every request: it finds out who sends it and whether it may be made, sets the deadline and the span, reserves
-//! memory for the request, and counts it.
+//! Admission middleware for every request: authenticates and authorizes it, sets its deadline and span, reserves memory, and
+//! records metrics.
 
 mod call;
 mod connect;
@@ -46,18 +46,18 @@ use place::Places;
 /// The longest deadline that a request may have.
 const DEADLINE_MAX: Duration = Duration::from_secs(6 * 3600);
 
-/// How much earlier than the caller's timeout the node answers at most, so that the answer still arrives: the node's error
-/// message says more about the delay than a timeout in the client.
+/// The maximum margin by which the node responds before the caller's timeout. The node's error explains the delay better than a
+/// client-side timeout.
 const ANSWER_EARLIER_MAX: Duration = Duration::from_millis(100);
 
-/// The memory for messages that have to be read before they are judged although the limits for clients do not apply: those of
-/// operators and probes, which are small.
+/// The memory budget for operator and probe messages, which are small and exempt from client limits but must be read for
+/// authorization.
 const OPERATED_BYTES: u64 = 8 << 20;
 
 /// The header with the compression of gRPC messages.
 const ENCODING: &str = "grpc-encoding";
 
-/// How much of a refused request's body is read, and for how long.
+/// How much of a rejected request's body is read, and for how long.
 const DISCARDED_MAX: usize = 1 << 20;
 const DISCARD_WITHIN: Duration = Duration::from_millis(100);
 
@@ -70,14 +70,14 @@ const ALARMING_CODES: [&str; 5] = [
     "Unavailable",
 ];
 
-/// What the first stage needs from the node.
+/// The state of the admission middleware.
 #[derive(Clone)]
 pub struct Gate {
     /// The parts of the running node.
     pub(super) context: Context,
-    /// Knows whether this node still belongs to the cluster.
+    /// Tracks whether this node still belongs to the cluster.
     pub(super) membership: Membership,
-    /// Knows who may do what.
+    /// Authenticates and authorizes requests.
     pub(super) door: Door,
     entrance: Entrance,
     places: Places,
@@ -87,9 +87,9 @@ pub struct Gate {
 }
 
 impl Gate {
-    /// The gate of a node's port for clients, with all slots free.
+    /// Creates the admission control for a node's client port, with all slots free.
     pub fn new(context: Context, membership: Membership, door: Door) -> Self {
-        // Creates all counters at once: a rate cannot show the first event of a counter that appears with the value one.
+        // Initialize the counters, because `rate()` misses the first event of a series that starts at one.
         for method in METHODS.keys() {
             for code in ALARMING_CODES {
                 context
@@ -110,12 +110,12 @@ impl Gate {
         }
     }
 
-    /// Who may do what.
+    /// The node's authorizer.
     pub fn door(&self) -> &Door {
         &self.door
     }
 
-    /// The same gate at the port for peers.
+    /// Adapts this admission control to the peer port.
     #[must_use]
     pub fn for_peers(self) -> Self {
         let entrance = Entrance::Peers;
@@ -145,7 +145,7 @@ pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Ne
         .headers()
         .get(PARENT)
         .and_then(|value| value.to_str().ok());
-    // What nodes ask each other by themselves begins no trace.
+    // Background peer requests do not start traces.
     let may_trace = parent.is_some() || gate.entrance == Entrance::Clients;
     let (hop, trace) = may_trace
         .then(|| gate.tracer.arrive(method, id, parent))
@@ -190,11 +190,11 @@ pub async fn admit(State(gate): State<Arc<Gate>>, mut request: Request, next: Ne
     if let Some(hop) = hop {
         hop.end(&code);
     }
-    tracing::debug!(parent: &span, %code, seconds, "request answered");
+    tracing::debug!(parent: &span, %code, seconds, "request completed");
     response
 }
 
-/// Receives the body of a client request, if there is free memory for it and the sender may make it, and calls the service.
+/// Receives a request body, subject to the memory budget and authorization, and calls the service.
 async fn answer(
     gate: &Gate,
     caller: &Caller,
@@ -240,18 +240,18 @@ async fn answer(
     response
 }
 
-/// What the client of a call may send.
+/// The limits on a call's request body.
 fn bounds(call: &Call) -> Bounds {
     let Bounds { silence, bytes } = Bounds::default();
     Bounds {
-        // A client that asks one question after the other takes its time.
+        // A bidirectional stream may be idle between requests.
         silence: silence.filter(|_| !(call.streams.request && call.streams.reply)),
         bytes: if call.is_open() { UNPROVED_BYTES_MAX } else { bytes },
     }
 }
 
-/// The compression of the messages. Its header is removed, because the service gets them without compression. An unknown one stays,
-/// and the service refuses it.
+/// The message compression. Removes the header, because the service receives decompressed messages. An unknown encoding is left
+/// for the service to reject.
 fn encoding_of(headers: &mut HeaderMap) -> Option<Encoding> {
     let name = headers.get(ENCODING)?.to_str().ok()?;
     let encoding = Encoding::named(name).ok()??;
@@ -259,8 +259,8 @@ fn encoding_of(headers: &mut HeaderMap) -> Option<Encoding> {
     Some(encoding)
 }
 
-/// Reads and discards the body of a refused request, up to a limit. A longer body resets the HTTP/2 stream, and HTTP/2 allows
-/// only few resets before it closes the connection together with its accepted requests.
+/// Reads and discards the body of a rejected request, up to a limit. A longer body resets the HTTP/2 stream, and HTTP/2 allows
+/// only a few resets before it closes the connection together with its accepted requests.
 async fn discard(body: Body) {
     let mut parts = body.into_data_stream();
     let reading = async {
@@ -283,7 +283,7 @@ fn request_id_of(headers: &HeaderMap) -> Result<Uuid, Failure> {
     };
     let id = given.to_str().ok().and_then(|id| Uuid::try_parse(id).ok());
     id.ok_or_else(|| {
-        let reason = format!("{given:?} is no UUID; leave it out, or give each request one of its own");
+        let reason = format!("{given:?} is not a UUID; omit it, or use a unique UUID per request");
         Failure::invalid(REQUEST_ID, reason)
     })
 }

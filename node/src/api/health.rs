@@ -1,6 +1,6 @@
 //! The gRPC health service: it reports the state of the whole node under the empty name, and that of each service under its name.
 //!
-//! Invariant: a stopping node reports that it does not serve before it refuses any request.
+//! Invariant: a stopping node reports `NOT_SERVING` before it rejects any request.
 
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::{Health as HealthService, HealthServer};
@@ -13,7 +13,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// The handle and the gRPC service of a node that serves.
+    /// Creates the handle and the gRPC service in the `SERVING` state.
     pub async fn serving() -> (Self, HealthServer<impl HealthService>) {
         let (reporter, service) = tonic_health::server::health_reporter();
         let health = Self { reporter };
@@ -21,7 +21,7 @@ impl Health {
         (health, service)
     }
 
-    /// Reports from now on that the node does not serve; watching clients are notified.
+    /// Switches to `NOT_SERVING` and notifies watchers.
     pub async fn stop(&self) {
         self.set(ServingStatus::NotServing).await;
     }

@@ -1,4 +1,4 @@
-//! Ends the body of a request if its client sends nothing for too long, or more than the call takes.
+//! Enforces an idle timeout and a size limit on request bodies.
 //!
 //! Only the time in which the node waits for the client counts, not the time in which it processes the data.
 
@@ -16,20 +16,20 @@ use crate::error::{BoxError, Failure};
 
 /// The longest wait for the next part of a request.
 const SILENT_MAX: Duration = Duration::from_secs(60);
-/// The largest request that is read of somebody who has to prove nothing: such calls take a name at most.
+/// The maximum size of an unauthenticated request. Such calls take at most a name.
 pub(super) const UNPROVED_BYTES_MAX: usize = 256 << 10;
 
-/// What a client may send.
+/// Limits on a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Bounds {
-    /// The longest wait for the next part; `None` if the client sends when it likes.
+    /// The longest wait for the next frame, or `None` for no limit.
     pub(super) silence: Option<Duration>,
-    /// The most bytes, of all parts together.
+    /// The maximum total size.
     pub(super) bytes: usize,
 }
 
 impl Default for Bounds {
-    /// Those of most calls, which have limits of their own for what they read.
+    /// The limits for most calls, which enforce their own size limits.
     fn default() -> Self {
         Self {
             silence: Some(SILENT_MAX),
@@ -38,9 +38,9 @@ impl Default for Bounds {
     }
 }
 
-/// Why the rest of a body is not read. Its source is the status for the client: the gRPC library looks for it there.
+/// The error for a body that exceeds a limit. Its source is the client's status, because tonic looks for it there.
 #[derive(Debug, thiserror::Error)]
-#[error("the request was not read to its end")]
+#[error("the request body was not fully read")]
 struct Cut {
     why: Why,
     #[source]
@@ -49,9 +49,9 @@ struct Cut {
 
 #[derive(Debug, Clone, Copy)]
 enum Why {
-    /// Nothing has come for so long.
+    /// No data arrived for this long.
     Silent(Duration),
-    /// There is more than so many bytes.
+    /// The body exceeds this many bytes.
     Large(usize),
 }
 
@@ -74,7 +74,7 @@ impl Why {
     }
 }
 
-/// What the error of a body is to the rest of the node.
+/// Converts a body error to a [`Failure`].
 pub(super) fn broken(error: axum::Error) -> Failure {
     let mut cause: Option<&(dyn StdError + 'static)> = Some(&error);
     while let Some(found) = cause {
@@ -89,7 +89,7 @@ pub(super) fn broken(error: axum::Error) -> Failure {
     }
 }
 
-/// The same body, which fails beyond these bounds.
+/// Wraps a body so that it fails when it exceeds these limits.
 pub(super) fn bounded(body: Body, bounds: Bounds) -> Body {
     Body::new(Bounded {
         body,
@@ -102,9 +102,9 @@ pub(super) fn bounded(body: Body, bounds: Bounds) -> Body {
 struct Bounded {
     body: Body,
     bounds: Bounds,
-    /// The bytes that may still come.
+    /// The remaining byte allowance.
     left: usize,
-    /// Ends when the client has been silent for too long. There is none while something comes.
+    /// The idle timer. `None` while data is arriving.
     silence: Option<Pin<Box<Sleep>>>,
 }
 
@@ -134,7 +134,7 @@ impl HttpBody for Bounded {
         let Some(limit) = this.bounds.silence else {
             return Poll::Pending;
         };
-        // sleep: a client that says nothing sends no event.
+        // sleep: an idle client produces no event.
         let silence = this.silence.get_or_insert_with(|| Box::pin(sleep(limit)));
         ready!(silence.as_mut().poll(context));
         Poll::Ready(Some(Err(Why::Silent(limit).cut())))

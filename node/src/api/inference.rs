@@ -1,7 +1,7 @@
 //! The Open Inference Protocol with the extensions of the Triton Inference Server, over gRPC and HTTP: converts requests and replies
 //! for serving.
 //!
-//! The names of the models are those of the deployments.
+//! Model names are deployment names.
 
 mod explain;
 mod http;

@@ -1,4 +1,4 @@
-//! Decompresses what clients send, with memory that is reserved while the data grows.
+//! Decompresses client data, reserving memory as the output grows.
 
 use std::io::Read;
 
@@ -9,7 +9,7 @@ use crate::error::Failure;
 /// How much is decompressed before the next reservation.
 const STEP_BYTES: usize = 64 << 10;
 
-/// A compression that clients may use.
+/// A supported content encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Encoding {
     Gzip,
@@ -17,7 +17,7 @@ pub(super) enum Encoding {
 }
 
 impl Encoding {
-    /// The compression of that name; `None` if the data is not compressed.
+    /// Parses an encoding name. Returns `None` for uncompressed data.
     pub(super) fn named(name: &str) -> Result<Option<Self>, Failure> {
         match name {
             "" | "identity" => Ok(None),
@@ -30,7 +30,7 @@ impl Encoding {
         }
     }
 
-    /// The original data, which must not be longer than `limit`. `pay` reserves memory for that number of further bytes.
+    /// Decompresses up to `limit` bytes. `pay` reserves additional memory.
     pub(super) fn inflate(
         self,
         data: &[u8],
@@ -52,7 +52,7 @@ fn read(
     let mut original = Vec::new();
     loop {
         let before = original.len();
-        // Twice the bytes, because the list grows by doubling.
+        // Twice the bytes, because the buffer grows by doubling.
         pay(2 * STEP_BYTES as u64)?;
         let step = data.by_ref().take(STEP_BYTES as u64).read_to_end(&mut original);
         step.map_err(|error| Failure::invalid("compressed data", error.to_string()))?;

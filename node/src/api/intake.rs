@@ -1,8 +1,8 @@
-//! Receives request bodies message by message, and reserves memory for each message before it is decoded. Compressed messages are
-//! decompressed here, because only then their weight is known.
+//! Receives request bodies message by message, and reserves memory for each before it is decoded. Compressed messages are
+//! decompressed here, because their size is unknown until then.
 //!
-//! Invariant: no message is decoded without reserved memory, or before it was judged. If there is no free memory, the first message is refused at once.
-//! Later messages of a stream wait, so that flow control stops the client.
+//! Invariant: no message is decoded before it is authorized and its memory is reserved. Without free memory, the first message is
+//! rejected immediately. Later stream messages wait, so that flow control applies backpressure.
 
 mod shapes;
 
@@ -25,14 +25,13 @@ use shapes::{Method, SHAPES};
 const HEADER_BYTES: usize = 5;
 /// The flag of a compressed message.
 const COMPRESSED: u8 = 1;
-/// Longer messages are passed on in parts. No service accepts them, and each one refuses them with its own limit.
+/// Longer messages are passed on in parts. No service accepts them, and each one rejects them with its own limit.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// A request of a single message that is no longer needs no stream, and stays in memory as it was received until it is answered.
+/// A unary request up to this size is passed on as one buffer, which stays in memory until the response.
 const SMALL_BYTES: usize = 4 << 10;
 
-/// The largest memory need of a message of numbers for each byte on the wire: the received bytes, the decoder's buffer, and the
-/// decoded message.
+/// The maximum memory per wire byte of a numeric message: the received bytes, the decoder's buffer and the decoded message.
 const EXPANSION: u64 = 7;
 
 const RECEIVING: Purpose = Purpose {
@@ -41,7 +40,7 @@ const RECEIVING: Purpose = Purpose {
 };
 
 /// Receives the first message and reserves memory for it. Returns a body with this message and the following ones. `caller` holds
-/// the reserved memory. A message that the guard refuses is not passed on.
+/// the reserved memory. A message that the guard rejects is not passed on.
 pub(super) async fn receive(
     budget: &Budget,
     (caller, guard): (&Caller, Option<Arc<Guard>>),
@@ -82,7 +81,7 @@ enum Patience {
     UntilDeadline,
 }
 
-/// Whether a message is all that the client sends.
+/// Whether a message is the entire request body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Whole {
     Yes,
@@ -95,7 +94,7 @@ struct Intake {
     caller: Caller,
     guard: Option<Arc<Guard>>,
     method: Method,
-    /// How those messages are compressed that have the flag.
+    /// The encoding of messages that have the compression flag.
     encoding: Option<Encoding>,
     parts: BodyDataStream,
     /// Received bytes after the last complete message.
@@ -174,7 +173,7 @@ impl Intake {
     }
 
     /// Called when the decoder has taken the last message. A single message is the whole request, and stays in memory until it is
-    /// answered. For messages of a stream, the code that processes them reserves its own memory.
+    /// complete. For messages of a stream, the code that processes them reserves its own memory.
     fn is_decoded(&mut self) {
         if let Some((lease, decoded)) = self.decoding.take()
             && !self.method.is_stream
@@ -189,7 +188,7 @@ impl Intake {
     }
 }
 
-/// The same message without compression.
+/// Decompresses a framed message.
 fn plain(encoding: Encoding, message: &[u8], lease: &Lease) -> Result<Bytes, Failure> {
     let pay = |bytes| lease.grow(RECEIVING, bytes);
     let data = message.get(HEADER_BYTES..).unwrap_or_default();
@@ -207,7 +206,7 @@ async fn take(budget: &Budget, caller: &Caller, gathered: u64, patience: Patienc
     match patience {
         Patience::None => budget.take(holder, RECEIVING, gathered),
         Patience::UntilDeadline => {
-            // Waits for the memory that numbers need after decoding, so that the message is not refused after the wait.
+            // Waits for the memory that numbers need after decoding, so that the message is not rejected after the wait.
             let expected = (gathered / 2 * EXPANSION).min(budget.share());
             budget
                 .take_in_turn(holder, RECEIVING, expected.max(gathered), caller.deadline)
@@ -298,7 +297,7 @@ mod tests {
         let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
         gzip.write_all(&plain[HEADER_BYTES..]).unwrap();
         let data = gzip.finish().unwrap();
-        assert!(data.len() < plain.len() / 10, "nulls are small");
+        assert!(data.len() < plain.len() / 10, "nulls compress well");
         let length = u32::try_from(data.len()).unwrap().to_be_bytes();
         let sent = [vec![COMPRESSED], length.to_vec(), data].concat();
         let caller = Caller::internal("test");

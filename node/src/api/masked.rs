@@ -1,4 +1,4 @@
-//! Answers without the personal data that their receiver may not see. What that is, [`Sight`] says.
+//! Masks PII in responses according to the caller's [`Sight`].
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::registry;
 
-/// Features as they were read. A hidden one has neither values nor a status.
+/// Masks online features. A hidden feature has neither values nor a status.
 pub(super) fn online(mut reply: v1::GetOnlineFeaturesReply, sight: &Sight) -> v1::GetOnlineFeaturesReply {
     let hidden = reply
         .features
@@ -29,7 +29,7 @@ pub(super) fn online(mut reply: v1::GetOnlineFeaturesReply, sight: &Sight) -> v1
     reply
 }
 
-/// A prediction with the features that it was made of, and what they add to it.
+/// Masks a prediction's input features and their contributions.
 pub(super) fn prediction(mut reply: v1::PredictReply, sight: &Sight) -> v1::PredictReply {
     if let Some(table) = &mut reply.features {
         empty(table, sight);
@@ -51,7 +51,7 @@ pub(super) fn prediction(mut reply: v1::PredictReply, sight: &Sight) -> v1::Pred
     reply
 }
 
-/// A refused row of a view. Its reason may quote the value that it is about.
+/// Masks a dead letter, whose reason may quote the rejected value.
 pub(super) fn letter(mut letter: v1::DeadLetter, view: &str, sight: &Sight) -> v1::DeadLetter {
     let columns = letter.row.iter_mut().flat_map(|row| &mut row.columns);
     for column in columns.filter(|column| sight.hides_of(view, &column.name)) {
@@ -59,7 +59,7 @@ pub(super) fn letter(mut letter: v1::DeadLetter, view: &str, sight: &Sight) -> v
         let quoted = format!("`{}`", column.name);
         if letter.reason.contains(&quoted) {
             letter.reason =
-                format!("column {quoted} does not fit; why is not shown, because it has personal data");
+                format!("column {quoted} is invalid; the reason is hidden because it has personal data");
         }
     }
     letter
@@ -97,7 +97,7 @@ pub(super) async fn drift(
     Ok(reports)
 }
 
-/// A training set. Whoever may not see all of its columns does not get the hashes by which its file is fetched.
+/// Masks a training set. The hashes that identify its file are omitted unless the caller may read all columns.
 pub(super) fn dataset(manifest: DatasetManifest, sight: &Sight) -> v1::DatasetManifest {
     let personal = sight.hidden_in_dataset(&manifest);
     let reply = v1::DatasetManifest::from(manifest);
@@ -112,8 +112,8 @@ pub(super) fn dataset(manifest: DatasetManifest, sight: &Sight) -> v1::DatasetMa
     }
 }
 
-/// A version of a model. The files of one that was trained here hold categories and bounds of its inputs, so they are given out as
-/// training sets are.
+/// Masks a model version. The files of a model trained here contain input categories and bounds, so they are restricted like
+/// training sets.
 pub(super) fn version(mut version: ModelVersion, hidden: HiddenInModel) -> v1::ModelVersion {
     if hidden.label.is_some() {
         version.spec.classes.clear();
@@ -189,7 +189,7 @@ pub(super) fn job(mut job: v1::Job, hidden: HiddenInJob) -> v1::Job {
     job
 }
 
-/// Refuses a declaration that would show personal data to whoever makes it.
+/// Rejects a declaration that would expose PII to the caller.
 pub(super) fn check_marks(views: &[covey_state::catalog::FeatureView], sight: &Sight) -> Result<(), Failure> {
     for view in views {
         let plain = view.columns.iter().filter(|column| !column.pii);
@@ -200,7 +200,7 @@ pub(super) fn check_marks(views: &[covey_state::catalog::FeatureView], sight: &S
             let (view, column) = (&view.name, &column.name);
             return Err(Failure::Denied {
                 reason: format!(
-                    "column `{column}` of view `{view}` has personal data: only who may read column/{view}__{column} may \
+                    "column `{column}` of view `{view}` has personal data: only users who may read column/{view}__{column} may \
                      declare it without `pii`"
                 ),
             });
@@ -209,7 +209,7 @@ pub(super) fn check_marks(views: &[covey_state::catalog::FeatureView], sight: &S
     Ok(())
 }
 
-/// Refuses a transformation of personal data that whoever declares it may not see: its name would be hidden from others for ever.
+/// Rejects a transformation of PII that the caller may not read, because its name would be hidden from others permanently.
 pub(super) fn check_transformations(services: &[FeatureService], sight: &Sight) -> Result<(), Failure> {
     for transformation in services.iter().flat_map(|service| &service.transformations) {
         let mut inputs = transformation.expression.features().into_iter();

@@ -1,9 +1,9 @@
-//! MLflow's REST API, for its clients as they are: experiments, runs, artifacts and the model registry.
+//! The MLflow REST API, for unmodified clients: experiments, runs, artifacts and the model registry.
 //!
-//! Runs and experiments are those of Covey, and so are registered models, whoever made them. Every write may be repeated. What makes
-//! something answers 429 only if nothing was done, because clients repeat it then.
+//! Runs, experiments and registered models are shared with Covey's own API. Every write is safe to retry. Create calls return 429
+//! only if they had no effect, because clients retry on that status.
 //!
-//! Not here are traces, prompts, evaluation and everything else for language models; see docs/integrations/mlflow.md.
+//! Traces, prompts, evaluation and other LLM features are not supported; see docs/integrations/mlflow.md.
 
 mod asked;
 mod experiments;
@@ -35,10 +35,10 @@ use crate::context::Context;
 use refused::Refused;
 pub(super) use refused::refusal;
 
-/// The release of MLflow whose API this is.
+/// The MLflow release whose API is implemented.
 const RELEASE: &str = "3.17.2";
 
-/// Its routes.
+/// The MLflow routes.
 pub(crate) fn routes(context: Context) -> Router {
     let for_importer = all().layer(Extension(importer::Importing));
     all().nest("/import", for_importer).with_state(context)
@@ -149,11 +149,11 @@ fn registry() -> Router<Context> {
         .route("/model-versions/delete-tag", delete(versions::delete_tag))
 }
 
-/// The answer to calls that there are not. Clients ask for some to find out what a server can do.
+/// Handles unsupported endpoints. Clients probe some of them to detect server capabilities.
 async fn unknown(request: Request) -> Response {
     let (method, path) = (request.method(), request.uri().path());
     Refused::no_endpoint(format!(
-        "Covey has no {method} {path}; docs/integrations/mlflow.md lists what it has"
+        "Covey does not support {method} {path}; see docs/integrations/mlflow.md for supported endpoints"
     ))
     .into_response()
 }

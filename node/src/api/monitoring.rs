@@ -149,7 +149,7 @@ impl Monitoring for MonitoringApi {
         let mut pipeline = Pipeline::try_from(pipeline).map_err(Failure::from)?;
         if let Some(program) = &mut pipeline.run {
             let guard =
-                guard.ok_or_else(|| Failure::invalid("pipeline.run", "nobody is known to send it"))?;
+                guard.ok_or_else(|| Failure::invalid("pipeline.run", "the caller is unknown"))?;
             programs::admit(
                 &self.context,
                 &guard.visitor().principal,
@@ -206,12 +206,12 @@ impl Monitoring for MonitoringApi {
     }
 }
 
-/// The request id in the message; the one of the caller if the message has none.
+/// The request id in the message, or the caller's if the message has none.
 fn request_id_of(bytes: &[u8], caller: &Caller) -> Result<u128, Failure> {
     if bytes.is_empty() {
         return Ok(caller.request_id);
     }
     let id = <[u8; 16]>::try_from(bytes);
-    let id = id.map_err(|_| Failure::invalid("request_id", format!("{} bytes are not 16", bytes.len())))?;
+    let id = id.map_err(|_| Failure::invalid("request_id", format!("expected 16 bytes, got {}", bytes.len())))?;
     Ok(u128::from_be_bytes(id))
 }

@@ -1,7 +1,7 @@
-//! The web page of every node at `/`, and the files that belong to it.
+//! Serves the web UI at `/` and its static assets.
 //!
-//! They are in the binary and hold nothing of the cluster: the page makes the calls of the API in the browser, with the rights of whoever
-//! looks at it. Invariant: a browser runs no script and loads no file but these, whatever the texts are that the calls return.
+//! The assets are embedded in the binary and contain no cluster data: the UI calls the API from the browser with the user's
+//! permissions. Invariant: the browser loads and runs only these assets, whatever strings the API returns.
 
 use std::sync::LazyLock;
 
@@ -14,27 +14,27 @@ use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{IntoResponse, Response};
 use sha2::{Digest as _, Sha256};
 
-/// What browsers allow the page: its own files, and calls of this node.
+/// The content security policy, which allows only the UI's own assets and calls to this node.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
     base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// What a browser is told with each file.
+/// The headers sent with every asset.
 const HEADERS: [(HeaderName, &str); 4] = [
     (CONTENT_SECURITY_POLICY, POLICY),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (REFERRER_POLICY, "no-referrer"),
-    // The next release may have other files: browsers ask each time whether theirs are still right.
+    // Assets may change with each release, so browsers must revalidate them.
     (CACHE_CONTROL, "no-cache"),
 ];
 
 /// The file at `/`.
 const FIRST: &str = "index.html";
 
-/// A file of the page.
+/// A static asset.
 struct File {
     name: &'static str,
     text: &'static str,
-    /// The hash of the text, by which a browser knows its copy.
+    /// The ETag: a hash of the content.
     tag: String,
 }
 
@@ -72,7 +72,7 @@ impl File {
         }
     }
 
-    /// The file, or only the word that the browser's copy is still right.
+    /// Returns the asset, or 304 if the browser's copy is current.
     fn answer(&self, asked: &HeaderMap) -> Response {
         let tag = [(ETAG, self.tag.as_str())];
         let is_known = asked
@@ -85,7 +85,7 @@ impl File {
     }
 }
 
-/// Serves the page, or one word to programs: clients of KServe ask here whether a server is alive.
+/// Serves the UI to browsers, and a liveness status to other clients. KServe clients probe this route.
 pub(super) async fn page(request: Request) -> Response {
     let headers = request.headers();
     match File::named(FIRST) {
@@ -94,7 +94,7 @@ pub(super) async fn page(request: Request) -> Response {
     }
 }
 
-/// Serves a file that belongs to the page.
+/// Serves a static asset.
 pub(super) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Response {
     match File::named(&name) {
         Some(file) => file.answer(&headers),
@@ -102,7 +102,7 @@ pub(super) async fn file(Path(name): Path<String>, headers: HeaderMap) -> Respon
     }
 }
 
-/// Whether the sender accepts something, but no web page in particular.
+/// Whether the request has an `Accept` header that does not list HTML.
 fn is_program(headers: &HeaderMap) -> bool {
     let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok());
     accepted.is_some_and(|accepted| !accepted.contains("text/html"))

@@ -51,7 +51,7 @@ impl RegistryApi {
     }
 }
 
-/// A model in the form of the API.
+/// Converts a model to its API message.
 fn model_reply(model: Model, aliases: BTreeMap<String, u64>) -> v1::Model {
     let mut reply = v1::Model::from(model);
     reply.aliases = aliases.into_iter().collect();

@@ -1,4 +1,4 @@
-//! Connections with TLS, as the HTTP server takes them.
+//! Adapts TLS connections to the HTTP server.
 
 use std::io;
 use std::pin::Pin;
@@ -16,7 +16,7 @@ pub(super) struct Secured {
     arrived: Arrived,
 }
 
-/// The connections of a port.
+/// Accepts TLS connections from a listener.
 pub(super) fn incoming(
     listener: TcpListener,
     identity: Identity,

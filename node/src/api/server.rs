@@ -31,7 +31,7 @@ const METRICS_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The interval of keep-alive pings on an idle connection.
 pub(super) const KEEPALIVE_EVERY: std::time::Duration = std::time::Duration::from_secs(15);
 
-/// Limit for the answer to a ping. It is generous, because a client that is busy for a while is not dead.
+/// The ping timeout. It is generous, so that a busy client is not taken for dead.
 pub(super) const KEEPALIVE_WITHIN: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// The flow-control windows of a client's stream and of its connection. The HTTP/2 library also limits the overhead of small
@@ -84,8 +84,8 @@ async fn listen(address: SocketAddr, whom: &str) -> anyhow::Result<TcpListener> 
         .with_context(|| format!("cannot listen for {whom} on {address}"))
 }
 
-/// Serves `routes` on `listener` until `stopping`, and then finishes the requests in progress. With an identity, the port speaks TLS
-/// only, and that for peers takes nobody but nodes of the cluster.
+/// Serves `routes` on `listener` until `stopping` is cancelled, then drains in-flight requests. With an identity, the port
+/// requires TLS, and the peer port accepts only cluster nodes.
 pub async fn serve(
     (listener, tls): (TcpListener, Option<Identity>),
     audience: Audience,
@@ -130,21 +130,21 @@ pub async fn serve(
     served.with_context(|| format!("serving {address} failed"))
 }
 
-/// Has the system end the connections that it takes from this port when their clients take nothing for too long.
+/// Sets `TCP_USER_TIMEOUT`, so that the OS closes connections whose client stops reading.
 #[cfg(target_os = "linux")]
 fn end_unread(listener: &TcpListener) -> anyhow::Result<()> {
     let limit = u32::try_from(UNREAD_MAX.as_millis()).unwrap_or(u32::MAX);
     rustix::net::sockopt::set_tcp_user_timeout(listener, limit)
-        .context("cannot limit how long clients take nothing")
+        .context("cannot set TCP_USER_TIMEOUT")
 }
 
-/// Other systems have a limit of their own.
+/// Other operating systems use their own timeout.
 #[cfg(not(target_os = "linux"))]
 fn end_unread(_: &TcpListener) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The routes of the client port: `services`, gRPC health and reflection, and the web pages.
+/// The routes of the client port: `services`, gRPC health and reflection, and the web UI.
 pub fn public_routes(services: Routes, gate: Gate) -> anyhow::Result<Routes> {
     let reflection = || {
         tonic_reflection::server::Builder::configure()
@@ -158,7 +158,7 @@ pub fn public_routes(services: Routes, gate: Gate) -> anyhow::Result<Routes> {
     Ok(behind_front(services, gate))
 }
 
-/// Puts the first stage in front of all routes: each request gets a caller, a deadline and a span, and is counted.
+/// Wraps the services in the admission middleware: each request gets a caller, a deadline and a span, and is counted.
 pub fn behind_front(services: Routes, gate: Gate) -> Routes {
     let pages = axum::Router::new()
         .route("/", get(page))
@@ -173,7 +173,7 @@ pub fn behind_front(services: Routes, gate: Gate) -> Routes {
     Routes::from(router.merge(pages))
 }
 
-/// The description of the API, which everybody may see, as with reflection.
+/// The OpenAPI document. Like gRPC reflection, it is public.
 async fn interface_page() -> Response {
     ([(CONTENT_TYPE, "application/json")], openapi::DOCUMENT.clone()).into_response()
 }

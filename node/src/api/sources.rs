@@ -1,4 +1,4 @@
-//! The `Sources` service: places from which the cluster fetches rows. It only converts requests and replies.
+//! The `Sources` service: ingestion sources. It only converts requests and replies.
 
 use covey_proto::convert::required;
 use covey_proto::v1;

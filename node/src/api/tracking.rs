@@ -19,7 +19,7 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::tracking::{self, PAGE_POINTS_MAX};
 
-/// The runs in a page if the request does not say how many.
+/// The default number of runs per page.
 const PAGE_RUNS: usize = 100;
 
 /// The implementation of the service.
@@ -33,14 +33,14 @@ impl TrackingApi {
         Self { context }
     }
 
-    /// A run in the form of the API.
+    /// Loads a run as its API message.
     async fn shown(&self, caller: &Caller, id: &str) -> Result<Response<v1::Run>, Failure> {
         let run = tracking::run(&self.context, caller, id).await?;
         let experiment = tracking::experiment(&self.context, caller, run.run.experiment).await?;
         Ok(Response::new(in_experiment(run, experiment.name)))
     }
 
-    /// Refuses a run of another experiment than the one that the caller has named, and proved to have a right to.
+    /// Rejects a run that is not in the experiment that the caller named and was authorized for.
     async fn check(&self, caller: &Caller, run: &str, experiment: &str) -> Result<(), Failure> {
         if experiment.is_empty() {
             return Ok(());
@@ -71,7 +71,7 @@ fn in_experiment(run: RunContent, experiment: String) -> v1::Run {
     }
 }
 
-/// A batch of a request.
+/// Builds a batch from request fields.
 fn batch(
     params: BTreeMap<String, String>,
     tags: BTreeMap<String, String>,
@@ -92,7 +92,7 @@ fn change_of(change: Option<v1::change_experiment_request::Change>) -> Result<Ex
         Some(Change::RemoveTag(name)) => Ok(ExperimentChange::SetTag(name, None)),
         Some(Change::Deleted(true)) => Ok(ExperimentChange::Delete),
         Some(Change::Deleted(false)) => Ok(ExperimentChange::Restore),
-        None => Err(Failure::invalid("change", "nothing is to be changed")),
+        None => Err(Failure::invalid("change", "no change is specified")),
     }
 }
 
@@ -110,7 +110,7 @@ fn search_of(request: &v1::SearchRunsRequest, experiments: &[Experiment]) -> Res
     })
 }
 
-/// The size of a page: a number of 0 stands for the usual one.
+/// The page size. A limit of 0 selects the default.
 fn page_size(limit: u32, usual: usize) -> usize {
     match limit {
         0 => usual,

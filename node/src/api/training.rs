@@ -21,7 +21,7 @@ use crate::{batch, programs, training};
 /// How often the state of a watched job is read.
 const WATCH_EVERY: Duration = Duration::from_millis(200);
 
-/// After this many reads the nodes are also asked for the progress of the job.
+/// Job progress is fetched from the nodes once per this many polls.
 const LOOKS_PER_PROGRESS: u32 = 5;
 
 /// The implementation of the service.
@@ -35,7 +35,7 @@ impl TrainingApi {
         Self { context }
     }
 
-    /// Whether a job writes down the rows of a training set that has columns which are hidden from the caller.
+    /// Whether a job outputs rows of a training set with columns that are hidden from the caller.
     async fn hides(&self, caller: &Caller, spec: &JobSpec, sight: &Sight) -> Result<bool, Failure> {
         if sight.is_full() || spec.batch.is_none() || spec.dataset.is_empty() {
             return Ok(false);
@@ -68,7 +68,7 @@ impl TrainingApi {
             return Ok(HiddenInJob::Label);
         }
         match self.hides(caller, &job.spec, sight).await {
-            // The training set is gone, or erased, and nobody can say any more which columns it had.
+            // The training set was removed or erased, so its columns are unknown.
             Err(Failure::NotFound { .. } | Failure::Rejected(_)) | Ok(true) => Ok(HiddenInJob::Files),
             Ok(false) => Ok(HiddenInJob::Nothing),
             Err(failure) => Err(failure),
@@ -102,7 +102,7 @@ impl Training for TrainingApi {
             files.check_inputs(&batch.file).await?;
         }
         let job = if spec.run.is_some() {
-            let guard = guard.ok_or_else(|| Failure::invalid("spec.run", "nobody is known to send it"))?;
+            let guard = guard.ok_or_else(|| Failure::invalid("spec.run", "the caller is unknown"))?;
             programs::submit(&self.context, (&caller, &guard.visitor().principal), &id, spec).await?
         } else if spec.batch.is_some() {
             batch::submit(&self.context, &caller, &id, spec).await?
@@ -165,7 +165,7 @@ impl Training for TrainingApi {
         let (caller, sight) = (Caller::of(&request), Guard::sight(request.extensions()));
         let job = training::cancel(&self.context, &caller, &request.into_inner().id).await?;
         if job.spec.run.is_some() && job.epoch > 0 {
-            // Its node does that, too, unless it has died.
+            // The job's node also revokes them, unless it has died.
             programs::revoke_tokens(&self.context, &job).await?;
         }
         Ok(Response::new(self.shown(&caller, job, &sight).await?))
@@ -174,7 +174,7 @@ impl Training for TrainingApi {
     async fn get_job_log(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::JobLog>, Status> {
         let job = training::job(&self.context, &Caller::of(&request), &request.get_ref().id).await?;
         if job.spec.run.is_none() {
-            let reason = format!("job `{}` runs no program, and so has no log", job.id);
+            let reason = format!("job `{}` is not a custom job, so it has no log", job.id);
             return Err(Failure::invalid("id", reason).into());
         }
         let text = String::from_utf8_lossy(&job.checkpoint).into_owned();
@@ -182,7 +182,7 @@ impl Training for TrainingApi {
     }
 }
 
-/// The job without the chunks of its files, of which a long file has thousands, and without the texts of its program.
+/// Strips a job's chunk lists, which can have thousands of entries, and the contents of its script files.
 fn without_chunks(mut job: v1::Job) -> v1::Job {
     if let Some(program) = job.spec.as_mut().and_then(|spec| spec.run.as_mut()) {
         program.files.values_mut().for_each(String::clear);

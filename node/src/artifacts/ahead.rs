@@ -1,5 +1,4 @@
-//! Fetches the chunks of a file before the reader needs them, several at a time. One after the other, each would cost a round
-//! trip.
+//! Prefetches a file's chunks concurrently, to avoid one sequential round trip per chunk.
 //!
 //! Fetched chunks are stored on disk rather than held in memory, so a client that stops reading takes no memory.
 
@@ -36,7 +35,7 @@ impl Artifacts {
                 chunk.map(drop)
             });
             if let Ok(Err(error)) = brought.await {
-                tracing::debug!(%digest, %error, "an artifact chunk could not be brought here ahead of its reader");
+                tracing::debug!(%digest, %error, "failed to prefetch an artifact chunk");
             }
         }
         digest

@@ -1,4 +1,4 @@
-//! The finished pieces of a batch prediction: files that no record names, but the checkpoint of the job.
+//! The finished partitions of a batch prediction. Only the job's checkpoint references their files.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use minicbor::{Decode, Encode};
 
 use crate::error::Failure;
 
-/// A finished piece.
+/// A finished partition.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Piece {
-    /// Its rows with their answers, as a Parquet file.
+    /// Its rows with their predictions, as a Parquet file.
     #[n(0)]
     pub(crate) file: Artifact,
     /// How many of them have no prediction.
@@ -19,18 +19,18 @@ pub(crate) struct Piece {
     pub(crate) refused: u64,
 }
 
-/// The finished pieces by their numbers. Releases may add fields with new numbers.
+/// The finished partitions by number. Releases may add fields with new indexes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct Finished {
     #[n(0)]
     pub(crate) pieces: BTreeMap<u64, Piece>,
-    /// How many attempts to go on have ended since the last piece was finished.
+    /// The number of failed attempts since the last partition finished.
     #[n(1)]
     pub(crate) fruitless: Option<u32>,
 }
 
 impl Finished {
-    /// Decodes a checkpoint; an empty one is that of a new job.
+    /// Decodes a checkpoint. A new job has an empty one.
     pub(crate) fn read(checkpoint: &[u8]) -> Result<Self, Failure> {
         if checkpoint.is_empty() {
             return Ok(Self::default());
@@ -38,7 +38,7 @@ impl Finished {
         minicbor::decode(checkpoint).map_err(|error| Failure::internal("reading the job's checkpoint", error))
     }
 
-    /// The pieces that only the checkpoint of a job names; none if the job predicts nothing.
+    /// The partition files in a job's checkpoint. Empty unless it is a batch prediction.
     pub(crate) fn of(job: &Job) -> Result<Vec<Artifact>, Failure> {
         if job.spec.batch.is_none() {
             return Ok(Vec::new());
@@ -50,7 +50,7 @@ impl Finished {
     /// Encodes the checkpoint.
     pub(crate) fn write(&self) -> Vec<u8> {
         let mut checkpoint = Vec::new();
-        minicbor::encode(self, &mut checkpoint).expect("a vector takes all bytes");
+        minicbor::encode(self, &mut checkpoint).expect("writing to a Vec cannot fail");
         checkpoint
     }
 
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn the_most_pieces_of_the_longest_file_fit_a_checkpoint() {
-        // Each piece has one chunk more than its share of 16 GiB.
+        // Each partition has one chunk more than its share of 16 GiB.
         let chunks = 16_384 / usize::try_from(PIECES_MAX).unwrap() + 2;
         let pieces = (0..PIECES_MAX).map(|number| (number, piece(chunks)));
         let finished = Finished {

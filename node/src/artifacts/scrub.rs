@@ -1,7 +1,6 @@
-//! Reads every chunk on this node from time to time, and replaces one that has gone bad by the copy of another node. Writes all chunks anew
-//! that are encrypted with an older data key than new files are.
+//! Periodically scrubs local chunks and replaces corrupt ones from other nodes. Also re-encrypts chunks that use an old data key.
 //!
-//! A reader notices a bad copy, too. But a model of last year may have no reader until the copies on the other nodes have gone bad as well.
+//! Reads detect corruption too, but an old model may go unread until its other copies are corrupt as well.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,9 +16,9 @@ use crate::error::chain;
 
 /// How often all chunks are read.
 const PASS_EVERY: Duration = Duration::from_secs(24 * 3_600);
-/// The time for one chunk: at most 32 MiB are read in a second.
+/// The interval between chunks, which limits reads to 32 MiB/s.
 const CHUNK_EVERY: Duration = Duration::from_millis(31);
-/// How often a node asks the others again for chunks that none of them had, and how many times: they may be starting, too.
+/// The retry interval and count for chunks that no peer returned. The peers may still be starting.
 const RETRY_EVERY: Duration = Duration::from_secs(10);
 const RETRIES: u32 = 30;
 
@@ -37,7 +36,7 @@ impl CorruptChunks {
     }
 }
 
-/// Reads all chunks again and again until `stop` is cancelled.
+/// Scrubs all chunks periodically until `stop` is cancelled.
 pub(crate) async fn keep_sound(artifacts: Artifacts, stop: CancellationToken) {
     let mut passes = interval(PASS_EVERY);
     while stop.run_until_cancelled(passes.tick()).await.is_some() {
@@ -58,8 +57,7 @@ impl Artifacts {
         read
     }
 
-    /// Writes every chunk anew that is encrypted with an older data key than new files are. One that cannot be read is left to the next
-    /// check.
+    /// Re-encrypts every chunk that uses an old data key. Unreadable chunks are left to the next scrub.
     pub(crate) async fn renew_keys(&self) {
         let mut pace = interval(CHUNK_EVERY);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -104,7 +102,7 @@ impl Artifacts {
             let mut left = Vec::new();
             for digest in bad {
                 match self.chunk(digest).await {
-                    Ok(_) => tracing::warn!(%digest, "a stored chunk had gone bad and was fetched anew"),
+                    Ok(_) => tracing::warn!(%digest, "replaced a corrupt chunk from a peer"),
                     Err(_) => left.push(digest),
                 }
             }
@@ -114,7 +112,7 @@ impl Artifacts {
             bad = left;
             retries.tick().await;
         }
-        tracing::error!(chunks = ?bad, "stored chunks have gone bad, and no other node has them");
+        tracing::error!(chunks = ?bad, "stored chunks are corrupt, and no other node has them");
     }
 
     /// Whether a chunk can be read, or was removed meanwhile.
@@ -128,7 +126,7 @@ impl Artifacts {
         });
         let damage = checked.await.ok().flatten();
         if let Some(damage) = &damage {
-            tracing::error!(%digest, damage = chain(damage), "a stored chunk has gone bad");
+            tracing::error!(%digest, damage = chain(damage), "a stored chunk is corrupt");
         }
         damage.is_none()
     }

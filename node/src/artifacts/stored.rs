@@ -46,7 +46,7 @@ impl Artifacts {
             let chunk = self.chunk(*digest).await?;
             let expected = left.min(CHUNK_BYTES as u64);
             if chunk.len() as u64 != expected {
-                let reason = format!("a chunk has {} bytes where {expected} are named", chunk.len());
+                let reason = format!("a chunk has {} bytes, expected {expected}", chunk.len());
                 return Err(Failure::invalid("artifact.chunks", reason));
             }
             left -= expected;
@@ -66,7 +66,7 @@ impl Artifacts {
 }
 
 impl Artifacts {
-    /// Fetches all chunks of a file in parts to this node. A chunk is verified when it is read.
+    /// Fetches all chunks of a multipart file to this node. A chunk is verified when it is read.
     pub(crate) async fn in_parts(&self, parts: &[Artifact]) -> Result<Stored, Failure> {
         let (mut bytes, mut chunks) = (0, Vec::new());
         for (position, part) in parts.iter().enumerate() {
@@ -124,7 +124,7 @@ impl Stored {
         let before = position as u64 * CHUNK_BYTES as u64;
         let expected = (self.0.bytes - before).min(CHUNK_BYTES as u64);
         if chunk.len() as u64 != expected {
-            let reason = format!("a chunk has {} bytes where {expected} are named", chunk.len());
+            let reason = format!("a chunk has {} bytes, expected {expected}", chunk.len());
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
         if kept.len() == KEPT_CHUNKS_MAX {
@@ -160,7 +160,7 @@ impl ChunkReader for Stored {
         let left = usize::try_from(self.0.bytes.saturating_sub(start)).unwrap_or(usize::MAX);
         if length > left {
             return Err(ParquetError::EOF(format!(
-                "{length} bytes at {start}, {left} are there"
+                "requested {length} bytes at {start}, but only {left} remain"
             )));
         }
         let mut found = BytesMut::with_capacity(length);
@@ -173,7 +173,7 @@ impl ChunkReader for Stored {
     }
 }
 
-/// The file from a given position on.
+/// Reads the file sequentially from an offset.
 pub(crate) struct Piece {
     file: Stored,
     at: u64,

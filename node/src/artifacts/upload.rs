@@ -45,7 +45,7 @@ impl Upload {
         }
     }
 
-    /// Begins the upload of a file of a run, which may be larger than any other.
+    /// Begins the upload of a run's file, which has a higher size limit.
     pub(crate) fn of_run(artifacts: Artifacts, name: &str) -> Self {
         Self {
             bytes_max: RUN_FILE_BYTES_MAX,

@@ -1,6 +1,6 @@
-//! Hands out the log of a group, by which a copy of it follows, and fences the cluster when such a copy takes over (ADR 0044).
+//! Serves a group's log to mirrors, and fences the cluster on failover (ADR 0044).
 //!
-//! Invariant: only applied entries are handed out, and a page says truly until when nothing acknowledged is missing.
+//! Invariant: only applied entries are served, and each page reports a time up to which no acknowledged write is missing.
 
 use covey_cluster::Consistency;
 use covey_cluster::replay::request_of;
@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::control::ControlState;
 use crate::error::Failure;
 
-/// The bytes of entries from which on a page is full.
+/// The total entry size at which a page is full.
 const PAGE_BYTES: usize = 2 << 20;
 
 /// A page of a group's log from this node, or else from the nearest one that has the group.
@@ -103,7 +103,7 @@ pub(crate) async fn read_here(
     filled.map_err(|error| Failure::internal("reading a log", error))?
 }
 
-/// Fences every group, or lifts the fences. The control group comes first, so that no group is made meanwhile.
+/// Fences every group, or lifts the fences. The control group comes first, so that no group is created meanwhile.
 pub(crate) async fn fence(
     context: &Context,
     caller: &Caller,
@@ -127,11 +127,11 @@ pub(crate) async fn fence(
         .into_iter()
         .filter(|group| *group != GroupId::CONTROL);
     try_join_all(others.map(ask)).await?;
-    tracing::warn!(fenced = request.fenced, by = %caller.by, "the fence of the cluster is set");
+    tracing::warn!(fenced = request.fenced, by = %caller.by, "cluster fence updated");
     Ok(())
 }
 
-/// The groups that have been made, at least those up to this entry of the control group.
+/// The existing groups as of at least this control group index.
 async fn made(context: &Context, caller: &Caller, index: u64) -> Result<Vec<GroupId>, Failure> {
     let has_come = |copy: &ControlState| copy.index >= index;
     Ok(context

@@ -1,5 +1,4 @@
-//! Coordinates the batch predictions of the groups that this node leads: deals out the pieces, commits the finished ones, and joins
-//! them.
+//! Coordinates batch predictions for the groups that this node leads: assigns, checkpoints and merges partitions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,15 +26,15 @@ use crate::training::{Claim, unfinished};
 
 /// How often the groups are checked for unfinished jobs.
 const JOBS_LOOK_EVERY: Duration = Duration::from_millis(200);
-/// How often finished pieces are committed, and nodes without work are looked for.
+/// The interval for checkpointing finished partitions and assigning work to idle nodes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Time limit for a piece. It only has to be longer than any piece takes: a broken connection shows that a node is gone.
+/// The timeout for a partition. It can be generous, because a broken connection reveals a lost node.
 const PIECE_LIMIT: Duration = Duration::from_secs(3600);
-/// An attempt ends after this many failures without a finished piece between them.
+/// An attempt ends after this many consecutive partition failures.
 const FAILURES_MAX: usize = 20;
-/// A job is given up after this many attempts without a finished piece between them, which takes about seven hours.
+/// A job fails after this many attempts without progress, which takes about seven hours.
 const FRUITLESS_MAX: u32 = 50;
-/// The pause after the first of them, which doubles with each further one, and the longest pause.
+/// The bounds of the exponential backoff between attempts.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(600);
 
@@ -76,12 +75,12 @@ async fn coordinate(context: Context, id: String) {
     let claim = match Claim::make(&context, &id).await {
         Ok(claim) => claim,
         Err(error) => {
-            tracing::warn!(job = id, %error, "job not taken over");
+            tracing::warn!(job = id, %error, "failed to claim job");
             return;
         }
     };
     let batch = claim.job.spec.batch.clone();
-    let batch = batch.ok_or_else(|| Failure::invalid("job", "it predicts nothing"));
+    let batch = batch.ok_or_else(|| Failure::invalid("job", "it is not a batch prediction"));
     let finished = Finished::read(&claim.job.checkpoint);
     let (batch, finished) = match batch.and_then(|batch| Ok((batch, finished?))) {
         Ok(begun) => begun,
@@ -104,11 +103,11 @@ struct Coordinated {
     claim: Claim,
     batch: BatchPrediction,
     finished: Finished,
-    /// Whether all finished pieces are in the job's record.
+    /// Whether all finished partitions are in the job's record.
     is_committed: bool,
 }
 
-/// The answer of a node for a piece.
+/// A node's result for a partition.
 type Answer = (NodeId, u64, Result<Piece, Failure>);
 
 impl Coordinated {
@@ -124,7 +123,7 @@ impl Coordinated {
         );
         let doing = self.claim.context.jobs.begin(&job.id, self.progress());
         tokio::select! {
-            // sleep: what has failed before needs time to pass.
+            // sleep: backs off after failed attempts.
             () = sleep(pause_after(self.finished.fruitless)) => {}
             () = self.claim.taken_away() => return Ok(()),
         }
@@ -145,7 +144,7 @@ impl Coordinated {
         self.finish(written).await
     }
 
-    /// Has the nodes do all missing pieces. Returns false if the job was cancelled, or if another node has it.
+    /// Runs all missing partitions. Returns false if the job was cancelled or claimed by another node.
     async fn predict(&mut self, doing: &Doing) -> Result<bool, Failure> {
         let is_missing = |piece: &u64| !self.finished.pieces.contains_key(piece);
         let mut dealer = Dealer::new((0..self.batch.pieces()).filter(is_missing));
@@ -170,7 +169,7 @@ impl Coordinated {
                     }
                     Err(error) if is_final(&error) => return Err(error),
                     Err(error) => {
-                        tracing::warn!(%node, job = self.claim.job.id, %error, "a piece goes to another node");
+                        tracing::warn!(%node, job = self.claim.job.id, %error, "reassigning a failed partition");
                         dealer.failed(node, Instant::now());
                         failures += 1;
                         if failures >= FAILURES_MAX {
@@ -187,7 +186,7 @@ impl Coordinated {
         Ok(true)
     }
 
-    /// Counts an attempt that has ended for a reason that may pass. After too many of them without any progress, the reason is final.
+    /// Counts an attempt that ended with a transient error. After too many without progress, the error becomes permanent.
     async fn interrupted(&mut self, error: Failure) -> Failure {
         if !error.may_pass() {
             return error;
@@ -195,18 +194,18 @@ impl Coordinated {
         let fruitless = self.finished.fruitless.unwrap_or(0) + 1;
         if fruitless >= FRUITLESS_MAX {
             let last = chain(&error);
-            let what = format!("each of {fruitless} attempts to go on, at last because {last},");
+            let what = format!("each of {fruitless} attempts to resume (last error: {last})");
             return Failure::internal(what, error);
         }
         self.finished.fruitless = Some(fruitless);
         if let Err(second) = self.claim.advance(self.finished.write(), 0.0).await {
-            // The cluster itself is at fault then, and the attempt does not count.
-            tracing::debug!(job = self.claim.job.id, %second, "an attempt is not counted");
+            // The cluster itself is failing, so the attempt does not count.
+            tracing::debug!(job = self.claim.job.id, %second, "failed to record an attempt");
         }
         error
     }
 
-    /// Writes down which pieces are finished, if any are new.
+    /// Checkpoints any newly finished partitions.
     async fn commit(&mut self) -> Result<(), Failure> {
         if !self.is_committed {
             self.claim.advance(self.finished.write(), 0.0).await?;
@@ -244,14 +243,14 @@ impl Coordinated {
     }
 }
 
-/// How long to wait after so many attempts without any progress.
+/// The backoff after this many attempts without progress.
 fn pause_after(fruitless: Option<u32>) -> Duration {
     let doubled =
         |fruitless: u32| PAUSE_MIN.saturating_mul(2_u32.saturating_pow(fruitless.saturating_sub(1)));
     fruitless.map_or(Duration::ZERO, |fruitless| doubled(fruitless).min(PAUSE_MAX))
 }
 
-/// Whether every node would fail in the same way: something is wrong with the rows, or what they need is gone.
+/// Whether every node would fail the same way, because the rows are invalid or a dependency is gone.
 fn is_final(error: &Failure) -> bool {
     let is_of_job = match error {
         Failure::Invalid { .. } | Failure::NotFound { .. } | Failure::Rejected(_) => true,
@@ -304,7 +303,7 @@ async fn ask(context: Context, job: String, node: NodeId, piece: u64) -> Answer 
     };
     let answer = tokio::time::timeout(PIECE_LIMIT, asked).await;
     let late = |_| Failure::DeadlineExceeded {
-        what: format!("a piece on {node}"),
+        what: format!("a partition on {node}"),
     };
     (node, piece, answer.map_err(late).and_then(|answer| answer))
 }

@@ -1,8 +1,8 @@
-//! Decides which node does which piece. Pure.
+//! Assigns partitions to nodes. Pure.
 //!
-//! Each node has one piece at a time. A node that has failed is left out for a while, and its piece goes to another. When all pieces
-//! are with some node, a node without work takes the oldest of them as well, so that a slow node holds nobody up: whichever answer
-//! comes first counts, because all of them are the same.
+//! Each node runs one partition at a time. A failed node is skipped for a while, and its partition is reassigned. Once all
+//! partitions are assigned, idle nodes speculatively rerun the oldest, so that stragglers do not delay the job. All results are
+//! identical, so the first one wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,25 +10,25 @@ use std::time::Duration;
 use covey_state::NodeId;
 use tokio::time::Instant;
 
-/// A node that has failed gets no piece for this long.
+/// A failed node gets no work for this long.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
-/// A piece is given to a second node after this time.
+/// A partition is also assigned to a second node after this long.
 const SLOW_AFTER: Duration = Duration::from_secs(30);
 
-/// The pieces that are not finished.
+/// Tracks and assigns unfinished partitions.
 #[derive(Debug, Default)]
 pub(super) struct Dealer {
-    /// Pieces that no node works on.
+    /// Unassigned partitions.
     waiting: BTreeSet<u64>,
-    /// The piece of each node, and when it got it.
+    /// Each node's partition and its assignment time.
     dealt: BTreeMap<NodeId, (u64, Instant)>,
-    /// Pieces that are finished, although another node may still work on them.
+    /// Finished partitions, which another node may still be running.
     done: BTreeSet<u64>,
     avoided: BTreeMap<NodeId, Instant>,
 }
 
 impl Dealer {
-    /// All of these pieces are to be done.
+    /// Creates a scheduler for these partitions.
     pub(super) fn new(pieces: impl Iterator<Item = u64>) -> Self {
         Self {
             waiting: pieces.collect(),
@@ -36,7 +36,7 @@ impl Dealer {
         }
     }
 
-    /// Gives a piece to one of the nodes, if there is a free one and something to do.
+    /// Assigns a partition to an idle node, if both exist.
     pub(super) fn deal(&mut self, nodes: &[NodeId], now: Instant) -> Option<(NodeId, u64)> {
         self.avoided.retain(|_, until| *until > now);
         let is_free = |node: &&NodeId| !self.dealt.contains_key(*node) && !self.avoided.contains_key(*node);
@@ -46,7 +46,7 @@ impl Dealer {
         Some((node, piece))
     }
 
-    /// The oldest piece that only one node works on, if it has taken long.
+    /// The oldest overdue partition that runs on only one node.
     fn slow(&self, now: Instant) -> Option<u64> {
         let holders = |wanted: u64| self.dealt.values().filter(|(piece, _)| *piece == wanted).count();
         let slow = self
@@ -57,13 +57,13 @@ impl Dealer {
         alone.min_by_key(|(_, since)| *since).map(|(piece, _)| *piece)
     }
 
-    /// A node has finished its piece.
+    /// Records that a node has finished its partition.
     pub(super) fn finished(&mut self, node: NodeId) {
         let piece = self.dealt.remove(&node).map(|(piece, _)| piece);
         self.done.extend(piece);
     }
 
-    /// A node has failed. Its piece goes to another one, unless that has it already or has finished it.
+    /// Records a node's failure. Requeues its partition, unless another node is running it or has finished it.
     pub(super) fn failed(&mut self, node: NodeId, now: Instant) {
         self.avoided.insert(node, now + AVOIDED_FOR);
         let Some((piece, _)) = self.dealt.remove(&node) else {
@@ -103,7 +103,7 @@ mod tests {
         dealer.deal(&nodes, now);
         dealer.failed(node(1), now);
         assert_eq!(dealer.deal(&nodes, now), Some((node(2), 0)));
-        assert_eq!(dealer.deal(&nodes, now), None, "the first node is left out");
+        assert_eq!(dealer.deal(&nodes, now), None, "the first node is in backoff");
         let later = now + AVOIDED_FOR;
         assert_eq!(dealer.deal(&nodes, later), Some((node(1), 1)));
     }

@@ -1,4 +1,4 @@
-//! The columns of the result: those of the file, and the answers beside them.
+//! The output columns: the input file's columns followed by the predictions.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use crate::error::Failure;
 use crate::scorer::Answers;
 use crate::serving::Prediction;
 
-/// The column with the first answer of the model.
+/// The column for the model's primary output.
 const PREDICTION: &str = "prediction";
-/// The column with the number of the version that has answered.
+/// The column for the model version number.
 const VERSION: &str = "model_version";
 /// The column with the reason why a row has no prediction.
 const REASON: &str = "reason";
@@ -21,11 +21,11 @@ const REASON: &str = "reason";
 #[derive(Debug, Clone)]
 pub(super) struct Layout {
     schema: SchemaRef,
-    /// How many further answers there are for each row.
+    /// The number of additional outputs per row.
     width: usize,
 }
 
-/// The answers for some rows. Refused rows have a reason, and their answers do not count.
+/// The predictions for a batch of rows. Rejected rows have a reason, and their values are ignored.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Answered {
     answers: Answers,
@@ -33,7 +33,7 @@ pub(super) struct Answered {
 }
 
 impl Layout {
-    /// The columns for a file with this schema, and a model with these further answers.
+    /// The columns for a file with this schema, and a model with these additional outputs.
     pub(super) fn new(file: &Schema, outputs: &[String]) -> Self {
         let answers = names(outputs);
         let given = file.fields().iter().map(|field| {
@@ -62,16 +62,16 @@ impl Layout {
         Arc::clone(&self.schema)
     }
 
-    /// Refuses a file with a column that cannot be written.
+    /// Rejects a file with a column that cannot be written.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let unwritten = |error| {
-            let reason = format!("a column cannot be written beside the predictions: {error}");
+            let reason = format!("a column cannot be written alongside the predictions: {error}");
             Failure::invalid("batch.file", reason)
         };
         PieceWriter::new(self.schema()).map(drop).map_err(unwritten)
     }
 
-    /// The rows of a file with their answers.
+    /// Appends the predictions to the input rows.
     pub(super) fn batch(
         &self,
         rows: &RecordBatch,
@@ -97,7 +97,7 @@ impl Layout {
     }
 }
 
-/// The names of the columns with answers, each of them once.
+/// The unique names of the prediction columns.
 fn names(outputs: &[String]) -> Vec<String> {
     let fixed = [PREDICTION, VERSION, REASON];
     let further = outputs.iter().map(|name| match fixed.contains(&name.as_str()) {
@@ -109,7 +109,7 @@ fn names(outputs: &[String]) -> Vec<String> {
 }
 
 impl Answered {
-    /// For each row the reason why it cannot be read; an empty text if it can. The answers for the others are added later.
+    /// Starts with each row's parse error, which is empty for valid rows. Their predictions are added later.
     pub(super) fn new(faults: Vec<String>, width: usize) -> Self {
         Self {
             answers: Answers::nothing(faults.len(), width),
@@ -117,7 +117,7 @@ impl Answered {
         }
     }
 
-    /// Adds the answers for the rows with these numbers.
+    /// Adds the predictions for the rows at these indexes.
     pub(super) fn add(&mut self, rows: &[usize], answered: Prediction) {
         self.answers.put(rows, &answered.answers, answered.outputs.len());
         for (reason, to) in answered.reasons.into_iter().zip(rows) {
@@ -189,7 +189,7 @@ mod tests {
         assert!(predictions.value(0) == 0.5 && predictions.is_null(1));
         assert!(
             predictions.is_valid(2) && predictions.value(2).is_nan(),
-            "the model said so"
+            "a NaN prediction is not null"
         );
         let dogs = numbers("dog");
         assert!(dogs.value(0) == 0.25 && dogs.is_null(1) && dogs.value(2) == 1.0);

@@ -1,20 +1,19 @@
-//! Lets online requests go first.
+//! Throttles batch predictions in favor of online requests.
 //!
-//! Invariant: a batch prediction rests while online requests are being answered on its node, and still gets a twentieth of the time
-//! of one processor if there are always some.
+//! Invariant: a batch prediction pauses while its node serves online requests, but still gets 5% of one CPU under constant load.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-/// The rows that are predicted for at once. They take a few milliseconds, for which an online request may have to wait.
+/// Rows per slice. A slice takes a few milliseconds, which may delay an online request.
 pub(super) const SLICE_ROWS: usize = 64;
-/// How often to check whether online requests are still being answered.
+/// How often to check for in-flight online requests.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
-/// The longest rest after some work, in multiples of its duration.
+/// The maximum pause, as a multiple of the preceding work's duration.
 const REST_MAX: u32 = 19;
 
-/// Rests after work that took `worked`, as long as `is_busy` says that there are online requests.
+/// Pauses after work that took `worked`, while `is_busy` reports online requests.
 pub(super) async fn rest(worked: Duration, is_busy: impl Fn() -> bool) {
     let until = Instant::now() + worked * REST_MAX;
     while is_busy() && Instant::now() < until {

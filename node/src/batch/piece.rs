@@ -1,7 +1,6 @@
-//! Predicts for the rows of a piece, in small slices between which online requests go first.
+//! Runs predictions for one partition in small slices, yielding to online requests between them.
 //!
-//! Invariant: the answers for a piece depend only on the job. Memory is needed for one piece with its answers, and for a few of its
-//! rows at a time.
+//! Invariant: a partition's output depends only on the job. Memory use is bounded by one partition's output plus a few rows.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,16 +33,16 @@ use crate::training;
 /// The purpose of the reserved memory, for error messages.
 pub(super) const READING: Purpose = Purpose {
     what: "predicting for the rows of this file",
-    hint: "write it with smaller row groups and shorter texts",
+    hint: "write it with smaller row groups and shorter strings",
 };
-/// How long a piece waits for memory.
+/// How long a partition waits for memory.
 const WAIT: Duration = Duration::from_secs(60);
-/// The texts of the rows that are handled together, in bytes; a single row may have more.
+/// The maximum string bytes per batch of rows. A single row may exceed it.
 const TEXT_BYTES_MAX: u64 = 16 << 20;
-/// The name of the files with finished pieces.
+/// The file name of partition outputs.
 const PIECE_FILE: &str = "piece.parquet";
 
-/// A job on a node that works on it.
+/// A job whose input file and model are loaded on this node.
 pub(super) struct Opened {
     /// The job's id.
     pub(super) job: String,
@@ -61,7 +60,7 @@ impl Opened {
         let caller = Caller::internal(NAME);
         let job = training::job(context, &caller, id).await?;
         let batch = job.spec.batch;
-        let batch = batch.ok_or_else(|| Failure::invalid("job", "it predicts nothing"))?;
+        let batch = batch.ok_or_else(|| Failure::invalid("job", "it is not a batch prediction"))?;
         let version = VersionId {
             model: job.spec.model,
             number: batch.version,
@@ -81,7 +80,7 @@ impl Opened {
         })
     }
 
-    /// Predicts for the rows of a piece, as long as `is_wanted`, and stores them with their answers.
+    /// Runs a partition while `is_wanted` holds, and stores its rows with their predictions.
     pub(super) async fn predict(
         &self,
         context: &Context,
@@ -91,7 +90,7 @@ impl Opened {
         let first = number.saturating_mul(self.batch.piece_rows);
         let rows = first..(first.saturating_add(self.batch.piece_rows)).min(self.batch.rows);
         if rows.is_empty() {
-            return Err(Failure::invalid("piece", format!("there is no piece {number}")));
+            return Err(Failure::invalid("piece", format!("there is no partition {number}")));
         }
         let reading = self.file.weight(&rows);
         let (budget, holder) = (&context.memory.requests, Holder::unnamed(NAME));
@@ -129,8 +128,8 @@ impl Opened {
         Ok(Piece { file, refused })
     }
 
-    /// The answers for some rows. All memory is reserved for the same request as that of the piece, so that what can never fit is
-    /// refused for good.
+    /// Runs predictions for a batch. Memory is reserved under the partition's request id, so a batch that can never fit fails
+    /// permanently.
     async fn answer(
         &self,
         context: &Context,
@@ -146,7 +145,7 @@ impl Opened {
         let mut answers = Answered::new(asked.faults.clone(), self.pinned.outputs().len());
         for first in (0..batch.num_rows()).step_by(pace::SLICE_ROWS) {
             if !is_wanted() {
-                return Err(Failure::unavailable("a coordinator that waits for this piece"));
+                return Err(Failure::unavailable("a coordinator waiting for this partition"));
             }
             let begun = Instant::now();
             let (rows, table, at) = asked.readable(first..(first + pace::SLICE_ROWS).min(batch.num_rows()));
@@ -162,7 +161,7 @@ impl Opened {
         Ok(answers)
     }
 
-    /// The consistency with which features are read: everything that was written before. The leaders are asked once for a piece.
+    /// The read consistency for features, which includes all earlier writes. Queries the leaders once per partition.
     async fn freshness(&self, context: &Context) -> Result<Freshness, Failure> {
         let service = self.pinned.version().spec.service.as_ref();
         let Some(service) = service.filter(|_| !self.batch.raw) else {
@@ -181,7 +180,7 @@ impl Opened {
     }
 }
 
-/// Cuts a batch in halves until the texts of each part are within the limit. A short file may repeat a long text in every row.
+/// Halves a batch until each part's strings fit the limit. A small file may repeat a long string in every row.
 fn split(batch: RecordBatch) -> Vec<RecordBatch> {
     let texts: u64 = batch.columns().iter().map(|column| text_bytes(column)).sum();
     let rows = batch.num_rows();

@@ -1,6 +1,6 @@
-//! Turns the rows of a file into questions to a model: the columns that it needs, typed, and the moment of each row.
+//! Converts file rows to model inputs: the required columns with their types, and each row's timestamp.
 //!
-//! Invariant: a value that cannot be read costs only its own row, which gets the reason.
+//! Invariant: an invalid value fails only its own row, which records the reason.
 
 use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::cast;
@@ -18,7 +18,7 @@ use crate::rows::{TableRows, quoted};
 #[derive(Debug, Clone)]
 pub(super) struct Questions {
     columns: Vec<Column>,
-    /// The column with the moment of each row, or the moment of all rows.
+    /// The timestamp column, or one timestamp for all rows.
     time: Result<Column, Timestamp>,
 }
 
@@ -32,19 +32,19 @@ struct Column {
     position: usize,
 }
 
-/// Some rows as questions.
+/// A batch of parsed input rows.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Asked {
     /// The values that the model needs. A value that could not be read is null.
     pub(super) rows: TableRows,
-    /// For each row its moment, or one for all rows.
+    /// One timestamp per row, or one for all rows.
     pub(super) at: Vec<Timestamp>,
-    /// For each row why it cannot be read; an empty text if it can.
+    /// Each row's parse error, which is empty for valid rows.
     pub(super) faults: Vec<String>,
 }
 
 impl Questions {
-    /// Finds the columns in a file. `submitted` is the moment of rows that have none.
+    /// Finds the columns in a file. `submitted` is the default timestamp.
     pub(super) fn new(
         types: &Types,
         batch: &BatchPrediction,
@@ -93,14 +93,14 @@ impl Questions {
         )
     }
 
-    /// The memory of the texts in the needed columns, once they are copied.
+    /// The memory of the strings in the needed columns, once they are copied.
     pub(super) fn weight(&self, batch: &RecordBatch) -> u64 {
         let columns = self.columns.iter().chain(self.time.as_ref().ok());
         let arrays = columns.map(|column| batch.column(column.position));
         arrays.map(|array| TEXT_COPIES * text_bytes(array)).sum()
     }
 
-    /// The rows of a batch that has all columns of the file.
+    /// Parses a batch that has all columns of the file.
     pub(super) fn ask(&self, batch: &RecordBatch) -> Result<Asked, Failure> {
         let mut faults = vec![String::new(); batch.num_rows()];
         let mut columns = Vec::with_capacity(self.columns.len());
@@ -115,7 +115,7 @@ impl Questions {
                     Value::Timestamp(at) => at,
                     _ => {
                         if fault.is_empty() {
-                            *fault = format!("column `{}`: it is empty; say as of when", column.name);
+                            *fault = format!("column `{}`: it is empty; a timestamp is required", column.name);
                         }
                         Timestamp::default()
                     }
@@ -133,7 +133,7 @@ impl Questions {
 }
 
 impl Asked {
-    /// The readable rows of a range as a question, with their moments.
+    /// The indexes, values and timestamps of the valid rows in a range.
     pub(super) fn readable(&self, range: std::ops::Range<usize>) -> (Vec<usize>, TableRows, Vec<Timestamp>) {
         let rows: Vec<usize> = range.filter(|row| self.faults[*row].is_empty()).collect();
         let at = match self.at.as_slice() {
@@ -188,7 +188,7 @@ fn find(types: &Types, schema: &Schema) -> Result<Vec<Column>, Failure> {
     Ok(columns)
 }
 
-/// The total length of the texts in an array, which may share their bytes.
+/// The total length of the strings in an array, which may share their bytes.
 pub(super) fn text_bytes(array: &dyn Array) -> u64 {
     if own_type(array.data_type()) != Some(DataType::String) {
         return 0;
@@ -198,7 +198,7 @@ pub(super) fn text_bytes(array: &dyn Array) -> u64 {
             let lengths = texts.as_string_view().lengths();
             lengths.map(u64::from).sum()
         }
-        // Whoever reads the column reports the error.
+        // The error is reported when the column is read.
         Err(_) => 0,
     }
 }

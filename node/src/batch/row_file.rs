@@ -1,4 +1,4 @@
-//! The file of a batch prediction, of which a node reads one piece at a time.
+//! The input file of a batch prediction, read one partition at a time.
 
 use std::ops::Range;
 
@@ -11,17 +11,17 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::features::batches::Batches;
 
-/// The rows of a piece, unless they are long or the file is short. A node that dies loses the work on one piece.
+/// The maximum rows per partition. A node failure loses one partition's work.
 const PIECE_ROWS_MAX: u64 = 65_536;
-/// A short file has this many pieces, so that all nodes have something to do.
+/// The target partition count for a small file, so that all nodes get work.
 const PIECES: u64 = 64;
-/// The rows of the smallest piece, unless they are long.
+/// The minimum rows per partition, unless the rows are large.
 const PIECE_ROWS_MIN: u64 = 1_024;
-/// The bytes of a piece, unpacked.
+/// The uncompressed size limit of a partition.
 const PIECE_BYTES: u64 = 16 << 20;
-/// The rows that are read and written in one step, unless they are long.
+/// The maximum rows read and written in one step.
 const STEP_ROWS_MAX: u64 = 1_024;
-/// The bytes of a step, unpacked.
+/// The uncompressed size limit of a step.
 const STEP_BYTES: u64 = 4 << 20;
 
 /// The file. Clones share it.
@@ -32,7 +32,7 @@ pub(super) struct RowFile {
 }
 
 impl RowFile {
-    /// Fetches a file in parts to this node.
+    /// Fetches a multipart file to this node.
     pub(super) async fn open(context: &Context, parts: &[Artifact]) -> Result<Self, Failure> {
         if parts.is_empty() {
             let reason = "name a training set, or upload a file of rows";
@@ -50,12 +50,12 @@ impl RowFile {
         u64::try_from(rows).unwrap_or(0)
     }
 
-    /// The columns with the types as which they are read.
+    /// The schema that the file is read with.
     pub(super) fn schema(&self) -> &SchemaRef {
         self.head.schema()
     }
 
-    /// The number of rows in a piece.
+    /// The number of rows in a partition.
     pub(super) fn piece_rows(&self) -> u64 {
         piece_rows(self.rows(), self.bytes())
     }
@@ -81,8 +81,7 @@ impl RowFile {
         Ok(Batches::new(reader.map_err(|error| unreadable(&error))?))
     }
 
-    /// The memory that reading a range may need: the largest of its row groups, because the file does not tell the size of its
-    /// pages.
+    /// The memory needed to read a range. Uses its largest row group, because the metadata has no page sizes.
     pub(super) fn weight(&self, range: &Range<u64>) -> u64 {
         let (groups, _) = groups_of(&self.groups(), range);
         let groups = groups
@@ -92,7 +91,7 @@ impl RowFile {
         bytes.max().unwrap_or(0) + KEPT_BYTES
     }
 
-    /// The unpacked size of all rows in bytes.
+    /// The uncompressed size of all rows in bytes.
     fn bytes(&self) -> u64 {
         let groups = self.head.metadata().row_groups().iter();
         groups
@@ -113,7 +112,7 @@ pub(super) fn unreadable(error: &dyn std::error::Error) -> Failure {
     Failure::invalid("batch.file", format!("not a readable Parquet file: {error}"))
 }
 
-/// The number of rows in a piece of a file with this number of rows and bytes.
+/// The number of rows in a partition of a file with this number of rows and bytes.
 fn piece_rows(rows: u64, bytes: u64) -> u64 {
     let even = rows.div_ceil(PIECES).clamp(PIECE_ROWS_MIN, PIECE_ROWS_MAX);
     even.min(rows_within(PIECE_BYTES, rows, bytes))
@@ -125,7 +124,7 @@ fn rows_within(limit: u64, rows: u64, bytes: u64) -> u64 {
     (limit / row).max(1)
 }
 
-/// The row groups that have rows of the range, and the number of rows in them before its first one.
+/// The row groups that overlap the range, and the range's offset into them.
 fn groups_of(sizes: &[u64], range: &Range<u64>) -> (Vec<usize>, usize) {
     let (mut start, mut first) = (0, None);
     let mut groups = Vec::new();

@@ -1,6 +1,6 @@
-//! Joins the finished pieces of a job to one file, without decoding their rows.
+//! Merges a job's finished partitions into one file without decoding their rows.
 //!
-//! Invariant: memory is needed for one piece, whatever the size of the whole.
+//! Invariant: memory use is bounded by one partition, regardless of the total size.
 
 use bytes::Bytes;
 use covey_files::pieces::Joined;
@@ -29,13 +29,13 @@ pub(super) async fn write(
     parts.finish().await
 }
 
-/// A file that is stored in parts, all of which but the last one are as large as possible.
+/// A multipart upload. Every part except the last has the maximum size.
 struct Parts<'a> {
     context: &'a Context,
     job: &'a str,
     finished: Vec<Artifact>,
     upload: Upload,
-    /// How many bytes the present part can still take.
+    /// The remaining capacity of the current part.
     left: usize,
 }
 

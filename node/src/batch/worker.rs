@@ -1,4 +1,4 @@
-//! The worker of a node: an actor that does one piece after the other, for coordinators on any node.
+//! A node's batch worker: an actor that runs partitions sequentially for coordinators on any node.
 //!
 //! Invariant: batch predictions take at most one slot of the compute pool at a time, whatever their number.
 
@@ -14,7 +14,7 @@ use crate::artifacts::Piece;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// Limit of jobs whose file and model are kept ready.
+/// The maximum number of jobs whose file and model stay loaded.
 const OPENED_MAX: usize = 3;
 /// They are dropped when there was no work for this long.
 const IDLE: Duration = Duration::from_secs(60);
@@ -24,13 +24,13 @@ pub(super) struct Worker;
 
 /// The messages to the actor.
 pub(super) enum Message {
-    /// Does a piece.
+    /// Runs a partition.
     Work(Work),
     /// Drops files and models that are no longer needed.
     Tidy,
 }
 
-/// A request for a piece.
+/// A request for a partition.
 pub(super) struct Work {
     job: String,
     piece: u64,
@@ -42,7 +42,7 @@ pub(super) struct Work {
 /// The state of the actor.
 pub(super) struct Kept {
     context: Context,
-    /// The jobs that were worked on; the last one is the newest.
+    /// The loaded jobs, most recently used last.
     opened: Vec<Arc<Opened>>,
     worked_at: Instant,
 }
@@ -115,7 +115,7 @@ pub(super) fn name(context: &Context) -> String {
     format!("{}-batch-worker", context.groups.node())
 }
 
-/// Has the worker of this node do a piece. Dropping this future stops the work at the next slice.
+/// Runs a partition on this node's worker. Dropping this future stops the work at the next slice.
 pub(super) async fn ask(context: &Context, job: &str, piece: u64) -> Result<Piece, Failure> {
     let gone = || Failure::unavailable(format!("the batch worker of {}", context.groups.node()));
     let worker: ActorRef<Message> = ActorRef::where_is(name(context)).ok_or_else(gone)?;

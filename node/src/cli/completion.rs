@@ -1,4 +1,4 @@
-//! `covey completion`: prints a shell script that completes verbs and options.
+//! `covey completion`: prints a shell script that completes subcommands and options.
 
 use clap::CommandFactory;
 use clap_complete::Shell;
@@ -18,7 +18,7 @@ pub(super) struct Completion {
 }
 
 impl Completion {
-    #[allow(clippy::unnecessary_wraps)] // Every verb answers alike.
+    #[allow(clippy::unnecessary_wraps)] // All commands share this signature.
     pub(super) fn run(self) -> Result<(), CliError> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), "covey", &mut script);

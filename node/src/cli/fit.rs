@@ -4,7 +4,7 @@
 use crate::training;
 use covey_cli::error::CliError;
 
-/// `covey fit` has no options: what to fit comes by its standard input.
+/// `covey fit` has no options: it reads its task from standard input.
 #[derive(Debug, clap::Args)]
 pub(super) struct Fit {}
 

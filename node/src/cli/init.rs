@@ -42,7 +42,7 @@ impl Init {
         let identity = run::init(&self.data_dir, new).map_err(|error| {
             CliError::refused(
                 format!("{error:#}"),
-                "run the node that is there with `covey start`, or choose another --data-dir",
+                "run the existing node with `covey start`, or choose another --data-dir",
             )
         })?;
         Card::default()

@@ -1,4 +1,4 @@
-//! `covey mirror`: follows a cluster from elsewhere, and takes over from it.
+//! `covey mirror`: replicates a cluster to another site, and fails over to it.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::config::{Config, Options};
 use crate::run::mirror::{Mirror, Standing};
 
-/// Verbs of `covey mirror`.
+/// Subcommands of `covey mirror`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum MirrorVerb {
     /// Continuously replicate a cluster to a data directory, typically with a lag of one to two seconds
@@ -67,7 +67,7 @@ impl MirrorVerb {
                     .set_fence(v1::SetFenceRequest { fenced, cluster_id })
                     .await?;
                 remark(if lift {
-                    "the cluster takes writes"
+                    "the cluster accepts writes"
                 } else {
                     "the cluster is fenced"
                 });
@@ -89,8 +89,8 @@ async fn follow(config: Config, access: &Access) -> Result<(), CliError> {
 
 fn standing(data_dir: &Path) -> Result<Standing, CliError> {
     Standing::read(data_dir).map_err(failed)?.ok_or_else(|| {
-        let what = format!("`{}` is no mirror", data_dir.display());
-        CliError::refused(what, "name the --data-dir of `covey mirror follow`")
+        let what = format!("`{}` is not a mirror", data_dir.display());
+        CliError::refused(what, "pass the --data-dir of `covey mirror follow`")
     })
 }
 
@@ -122,13 +122,13 @@ async fn promote(config: Config, access: &Access, accept_loss: bool) -> Result<(
         Ok(()) => true,
         Err(error) if accept_loss => {
             remark(&format!(
-                "{}; should that cluster come back, run `covey mirror fence` with it at once",
+                "{}; if that cluster comes back, run `covey mirror fence` against it immediately",
                 error.what()
             ));
             false
         }
         Err(error) => {
-            let next = "repeat the command; if the cluster is lost, add --accept-loss, which gives up the lag of `covey mirror status`";
+            let next = "repeat the command; if the cluster is lost, add --accept-loss to discard unmirrored writes (see `covey mirror status`)";
             return Err(error.and_next(next));
         }
     };
@@ -148,6 +148,6 @@ async fn promote(config: Config, access: &Access, accept_loss: bool) -> Result<(
 fn failed(error: anyhow::Error) -> CliError {
     CliError::refused(
         format!("{error:#}"),
-        "mend what the error names, and repeat the command",
+        "fix the error and repeat the command",
     )
 }

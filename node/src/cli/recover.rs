@@ -1,4 +1,4 @@
-//! `covey recover`: makes a cluster of one node that is left.
+//! `covey recover`: creates a cluster from one surviving node.
 
 use covey_cli::error::CliError;
 use covey_cli::output::{Card, Output, remark, say, say_json};
@@ -32,7 +32,7 @@ impl Recover {
         let refused = |error: anyhow::Error| {
             CliError::refused(
                 format!("{error:#}"),
-                "do what the error says, and repeat the command",
+                "fix the error and repeat the command",
             )
         };
         if !self.accept_loss {
@@ -60,23 +60,23 @@ fn show(survey: &Survey, output: Output) {
     for (found, at) in &survey.groups {
         let unsure = found.last - found.committed.unwrap_or(0).min(found.last);
         say(&format!(
-            "{}: up to entry {}, of {}; {unsure} at its end may never have been acknowledged",
+            "{}: up to entry {}, written {}; the last {unsure} may never have been acknowledged",
             found.group,
             found.last,
             moment_text(at.micros())
         ));
     }
     for group in &survey.missing {
-        say(&format!("{group}: not here"));
+        say(&format!("{group}: not on this node"));
     }
     if survey.files_missing > 0 {
         say(&format!(
-            "{} files of models, datasets and runs are not whole here",
+            "{} model, dataset and run files are incomplete on this node",
             survey.files_missing
         ));
     }
     remark(
-        "nothing has changed. What was acknowledged after these entries may be missing. Compare the other nodes that are left, copy the \
+        "nothing has changed. Writes acknowledged after these entries may be missing. Compare the surviving nodes, copy the \
          directory of the best one, then repeat the command there with --accept-loss",
     );
 }

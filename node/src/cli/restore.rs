@@ -1,4 +1,4 @@
-//! `covey restore`: makes a new cluster from a backup.
+//! `covey restore`: creates a new cluster from a backup.
 
 use std::path::PathBuf;
 
@@ -44,7 +44,7 @@ impl Restore {
         let identity = run::restore(&config, &moment).await.map_err(|error| {
             CliError::refused(
                 format!("{error:#}"),
-                "mend what the error names and repeat the command, or choose another --data-dir",
+                "fix the error and repeat the command, or choose another --data-dir",
             )
         })?;
         Card::default()

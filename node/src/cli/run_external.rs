@@ -1,4 +1,4 @@
-//! `covey run-external`: stands between the node and the process of an external model. Users do not run it, so it is hidden.
+//! `covey run-external`: supervises an external model's process for the node. Users do not run it, so it is hidden.
 
 use crate::external;
 use covey_cli::error::CliError;
@@ -22,7 +22,7 @@ pub(super) struct RunExternal {
 }
 
 impl RunExternal {
-    /// Runs the program, and writes how it has ended by itself, or why it cannot be run, to standard error, which the node reads.
+    /// Runs the command, and reports its own exit or its launch error on standard error, which the node reads.
     pub(super) async fn run(self) -> Result<(), CliError> {
         let ended = external::guard(
             self.memory,

@@ -27,7 +27,7 @@ pub(super) struct Start {
 }
 
 impl Start {
-    /// `token` is what the cluster to join asks for: an API token, or an invitation, for which it gives the node a certificate.
+    /// `token` authorizes the join: an API token, or an invitation that the cluster exchanges for a certificate.
     pub(super) async fn run(self, mut token: Option<String>) -> Result<(), CliError> {
         let invitation = token.take_if(|token| Invitation::is_one(token));
         if let Some((addresses, invitation)) = self.join.as_ref().zip(invitation) {
@@ -47,6 +47,6 @@ impl Start {
 fn not_started(error: anyhow::Error) -> CliError {
     CliError::refused(
         format!("{error:#}"),
-        "mend what the error names, and start the node again",
+        "fix the error and start the node again",
     )
 }

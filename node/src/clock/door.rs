@@ -7,7 +7,7 @@ use covey_storage::{Error, GroupBatch};
 
 use super::Clock;
 
-/// Applies entries like [`PlanMachine`], and refuses entries from the future before they enter the log.
+/// Applies entries like [`PlanMachine`], and rejects entries from the future before they enter the log.
 #[derive(Debug, Clone)]
 pub struct TimedMachine {
     clock: Clock,

@@ -1,8 +1,8 @@
 //! Decides whether a clock can be trusted, from its offsets to the clocks of the other nodes. Pure.
 //!
-//! Required properties, in this order. A clock is doubted unless it agrees with more than half of all clocks, including itself;
-//! if two clocks differ, both are doubted. A difference that network latency could explain does not count. If more than half of
-//! the clocks are right, every node can compute the right time, even one whose own clock is wrong.
+//! Required properties, in order: a clock is suspect unless it agrees with a majority of all clocks, including itself, so in a
+//! pair that differs both are suspect. A difference that network latency could explain is ignored. If a majority of clocks is
+//! correct, every node can compute the correct time, even if its own clock is wrong.
 
 /// The offset of a clock from another one, with its error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -13,10 +13,10 @@ pub struct Offset {
     pub uncertain_micros: i64,
 }
 
-/// The judgement on a clock.
+/// How a clock compares with its peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Judgement {
-    /// The number of other clocks with a recent answer.
+    /// The number of other clocks with a recent sample.
     pub heard: usize,
     /// How many of them certainly differ by more than the limit.
     pub differing: usize,
@@ -26,13 +26,13 @@ pub struct Judgement {
 }
 
 impl Judgement {
-    /// Judges a clock by its offsets from the others.
+    /// Assesses a clock by its offsets from the others.
     pub fn of(offsets: &[Offset], limit_micros: i64) -> Self {
         let surely = |offset: &Offset| offset.ahead_micros.saturating_abs() - offset.uncertain_micros;
         let differing = offsets.iter().filter(|offset| surely(offset) > limit_micros);
         let mut ahead: Vec<i64> = offsets.iter().map(|offset| offset.ahead_micros).collect();
         ahead.push(0);
-        // The further this clock is ahead of another one, the earlier is the time of that one.
+        // The further this clock is ahead of a peer, the earlier that peer's time.
         ahead.sort_unstable_by_key(|ahead| std::cmp::Reverse(*ahead));
         Self {
             heard: offsets.len(),
@@ -58,7 +58,7 @@ mod tests {
     const DAY: i64 = 86_400 * SECOND;
     const LIMIT: i64 = 10 * SECOND;
 
-    /// The judgement on the clock at `position`, among clocks with these errors.
+    /// Assesses the clock at `position`, among clocks with these errors.
     fn judged(wrong: &[i64], position: usize) -> Judgement {
         let others = wrong.iter().enumerate().filter(|(other, _)| *other != position);
         let offset = |(_, other): (usize, &i64)| Offset {
@@ -94,8 +94,7 @@ mod tests {
         assert!(Judgement::of(&[offset(SECOND)], LIMIT).is_doubted());
     }
 
-    /// Clocks of which more than half are right to within half of the limit. The right ones come first, and their number is
-    /// returned as well.
+    /// Clocks with a majority correct to within half the limit. Returns the number of correct clocks, which come first.
     fn mostly_right() -> impl Strategy<Value = (usize, Vec<i64>)> {
         (0_usize..5).prop_flat_map(|wrong| {
             let right = prop::collection::vec(-LIMIT / 2..=LIMIT / 2, wrong + 1..10);
@@ -122,7 +121,7 @@ mod tests {
         fn where_most_are_right_everybody_knows_the_time((_, clocks) in mostly_right()) {
             for (position, clock) in clocks.iter().enumerate() {
                 let time = clock - judged(&clocks, position).ahead_micros;
-                prop_assert!(time.abs() <= LIMIT / 2, "{position} of {clocks:?} takes {time} for right");
+                prop_assert!(time.abs() <= LIMIT / 2, "{position} of {clocks:?} computes {time}");
             }
         }
 

@@ -1,4 +1,4 @@
-//! The errors for writes that are refused because the clocks of the cluster differ.
+//! The errors for writes that are rejected because the clocks of the cluster differ.
 
 use std::time::Duration;
 
@@ -11,19 +11,19 @@ use super::judgement::Judgement;
 pub enum Skew {
     /// The other nodes' clocks differ from this node's.
     #[error(
-        "the clock of node {node} is {}, and those of {} of the {} other nodes heard of differ from it by more than \
-         {:.1} s: it writes nothing until they agree; check the time synchronisation (NTP) of the nodes, or ask another one",
+        "the clock of node {node} is {}, and {} of the {} reachable peers differ from it by more than \
+         {:.1} s: it rejects writes until they agree; check time synchronization (NTP), or use another node",
         ahead_text(.judgement.ahead_micros), .judgement.differing, .judgement.heard, .limit.as_secs_f64()
     )]
     Doubted {
         /// The id of this node.
         node: NodeId,
-        /// The judgement on this node's clock.
+        /// The assessment of this node's clock.
         judgement: Judgement,
         /// The allowed difference.
         limit: Duration,
     },
-    /// The leader of the group refused the time of the request.
+    /// The leader of the group rejected the request's timestamp.
     #[error(transparent)]
     Refused(covey_cluster::Error),
 }

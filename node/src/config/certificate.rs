@@ -1,4 +1,4 @@
-//! The node's certificate: three files that belong together.
+//! The node's TLS files: CA, certificate and key.
 
 use std::path::{Path, PathBuf};
 
@@ -6,22 +6,22 @@ use covey_tls::{Files, Holder, Identity, Oldest, Subject};
 
 use crate::error::{Failure, chain};
 
-/// Where a node keeps the authority, the certificate and the key that it has got from the cluster.
+/// The paths of the CA, certificate and key that the cluster issued to a node.
 pub fn received_files(data_dir: &Path) -> [PathBuf; 3] {
     ["ca.crt", "node.crt", "node.key"].map(|name| data_dir.join("tls").join(name))
 }
 
-/// Reads the files of authority, certificate and key; `None` if none is named. `oldest` is for clients.
+/// Loads the CA, certificate and key, if configured. `oldest` is the minimum TLS version for clients.
 pub(super) fn open(files: [Option<PathBuf>; 3], oldest: Oldest) -> Result<Option<Identity>, Failure> {
     let (ca, own) = match files {
         [None, None, None] if oldest == Oldest::Tls12 => {
-            let reason = "the node has no certificate, so its clients speak no TLS at all; give --tls-ca, --tls-cert and --tls-key";
+            let reason = "the node has no certificate, so TLS is off; set --tls-ca, --tls-cert and --tls-key";
             return Err(Failure::invalid("allow-tls12", reason));
         }
         [None, None, None] => return Ok(None),
         [Some(ca), Some(certificate), Some(key)] => (ca, Some((certificate, key))),
         _ => {
-            let reason = "--tls-ca, --tls-cert and --tls-key belong together; give all three, or none";
+            let reason = "--tls-ca, --tls-cert and --tls-key must be used together; set all three, or none";
             return Err(Failure::invalid("tls-cert", reason));
         }
     };
@@ -34,13 +34,13 @@ pub(super) fn open(files: [Option<PathBuf>; 3], oldest: Oldest) -> Result<Option
         }) => Ok(Some(identity)),
         other => {
             let whose = other.map_or_else(String::new, |subject| subject.to_string());
-            let reason = format!("it is the certificate of {whose}; make one with `covey cert create-node`");
+            let reason = format!("it is the certificate of {whose}; create one with `covey cert create-node`");
             Err(Failure::invalid("tls-cert", reason))
         }
     }
 }
 
-/// Refuses a certificate that does not name where others reach the node: nobody would believe it there.
+/// Rejects a certificate that does not cover the advertised host, because verification would fail.
 pub(super) fn check_host(identity: &Identity, field: &str, address: &str) -> Result<(), Failure> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     if identity.names(host) {
@@ -49,7 +49,7 @@ pub(super) fn check_host(identity: &Identity, field: &str, address: &str) -> Res
     let name = identity.subject();
     let name = name.as_ref().and_then(Subject::node).unwrap_or("NAME");
     let reason = format!(
-        "it does not name `{host}`, at which others reach this node ({field}); make it with `covey cert create-node {name} --host {host}`"
+        "it does not name `{host}`, at which others reach this node ({field}); reissue it with `covey cert create-node {name} --host {host}`"
     );
     Err(Failure::invalid("tls-cert", reason))
 }
@@ -90,7 +90,7 @@ mod tests {
         let refused = open(paths(["", "", ""]), Oldest::Tls12).unwrap_err().to_string();
         assert!(refused.starts_with("allow-tls12 is invalid"), "{refused}");
         for (files, told) in [
-            (["", "n1.crt", "n1.key"], "belong together"),
+            (["", "n1.crt", "n1.key"], "must be used together"),
             (["ca.crt", "n1.crt", "ada.key"], "do not fit"),
             (["ca.crt", "ada.crt", "ada.key"], "user ada of cluster test"),
             (["ca.crt", "nobody.crt", "n1.key"], "nobody.crt"),

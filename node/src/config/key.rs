@@ -1,4 +1,4 @@
-//! Where the operator's keys for encryption at rest come from.
+//! Sources of the operator's keys for encryption at rest.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -18,18 +18,18 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(60);
 pub enum KeySource {
     /// A file.
     File(PathBuf),
-    /// What a command of the shell writes to its standard output.
+    /// The standard output of a shell command.
     Command(String),
     /// The environment of the process.
     Environment,
 }
 
 impl KeySource {
-    /// The environment variable that may hold the keys. There is no option for that, because everybody on a machine sees the options of
-    /// its programs.
+    /// The environment variable that may hold the keys. There is no flag for this, because process arguments are visible to all
+    /// local users.
     pub(crate) const VARIABLE: &'static str = "COVEY_DISK_KEY";
 
-    /// The one source that the operator has named, if any. A key must not lie with the data that it protects.
+    /// The configured source, if any. A key must not be stored with the data that it protects.
     pub(super) fn choose(
         file: Option<PathBuf>,
         command: Option<String>,
@@ -54,7 +54,7 @@ impl KeySource {
         if named.next().is_some() {
             let variable = Self::VARIABLE;
             let reason =
-                format!("--key-file, --key-command and {variable} exclude each other; give one of them");
+                format!("--key-file, --key-command and {variable} are mutually exclusive; set only one");
             return Err(Failure::invalid("key-file", reason));
         }
         Ok(source)
@@ -66,7 +66,7 @@ impl KeySource {
             Self::File(file) if whole(file).starts_with(whole(data_dir)) => {
                 let shown = file.display();
                 let reason = format!(
-                    "`{shown}` lies in the data directory, and who takes that would have the key too"
+                    "`{shown}` is in the data directory, so anyone who obtains the data would also have the key"
                 );
                 Err(Failure::invalid("key-file", reason))
             }
@@ -74,7 +74,7 @@ impl KeySource {
         }
     }
 
-    /// How often a running node looks for another key. The environment of a process does not change.
+    /// How often a running node checks for a new key. The environment of a process does not change.
     pub fn look_every(&self) -> Option<Duration> {
         fail::fail_point!("keys::look", |_| Some(Duration::from_millis(100)));
         match self {
@@ -84,7 +84,7 @@ impl KeySource {
         }
     }
 
-    /// The keys, the present one first.
+    /// The keys, the current one first.
     pub async fn read(&self) -> Result<Vec<OperatorKey>, Failure> {
         let field = match self {
             Self::File(_) => "key-file",
@@ -104,7 +104,7 @@ impl KeySource {
     }
 }
 
-/// What a command writes to its standard output. What it says to the other one goes to that of the node.
+/// Runs a command and returns its standard output. Standard error is inherited.
 async fn output_of(command: &str) -> Result<String, String> {
     let mut shell = Command::new("sh");
     shell
@@ -120,7 +120,7 @@ async fn output_of(command: &str) -> Result<String, String> {
         Ok(output) => output.map_err(|error| format!("its output cannot be read: {error}"))?,
         Err(_) => {
             return Err(format!(
-                "the command was not done after {} s",
+                "the command timed out after {} s",
                 COMMAND_LIMIT.as_secs()
             ));
         }
@@ -128,7 +128,7 @@ async fn output_of(command: &str) -> Result<String, String> {
     if !output.status.success() {
         return Err(format!("the command ended with {}", output.status));
     }
-    String::from_utf8(output.stdout).map_err(|_| "the command wrote something else than text".to_owned())
+    String::from_utf8(output.stdout).map_err(|_| "the command's output is not valid UTF-8".to_owned())
 }
 
 #[cfg(test)]
@@ -164,7 +164,7 @@ mod tests {
         let both = KeySource::of(Some(file.clone()), Some(command), None)
             .unwrap_err()
             .to_string();
-        assert!(both.contains("exclude each other"), "{both}");
+        assert!(both.contains("mutually exclusive"), "{both}");
         assert_eq!(KeySource::of(None, None, None).unwrap(), None);
         let beside = KeySource::File(file)
             .check_apart_from(folder.path())

@@ -1,6 +1,6 @@
-//! Receivers of alerts that are mailboxes, and the server that takes the mail for them.
+//! Email alert receivers and their SMTP server.
 //!
-//! Invariant: a server on another machine has to prove its name by TLS before it gets a password or a mail.
+//! Invariant: a remote server must be verified by TLS before it receives a password or a message.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -16,12 +16,12 @@ use lettre::{Message, SmtpTransport, Transport as _};
 
 use crate::error::BoxError;
 
-/// Who gets mail from whom, and through which server.
+/// The SMTP server, sender and recipients.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Mail {
     host: String,
     port: u16,
-    /// TLS from the first byte on, and not by STARTTLS.
+    /// Whether to use implicit TLS instead of STARTTLS.
     is_wrapped: bool,
     ca: Option<PathBuf>,
     login: Option<Credentials>,
@@ -30,7 +30,7 @@ pub struct Mail {
 }
 
 impl Mail {
-    /// Checks what an operator has written. The error says what is wrong, without the address of the server or the password.
+    /// Validates the settings. Errors omit the server address and the password.
     pub(super) fn new(
         (url, ca): (&str, Option<PathBuf>),
         login: (Option<String>, Option<String>),
@@ -48,10 +48,10 @@ impl Mail {
         };
         let from = from
             .filter(|_| !to.is_empty())
-            .ok_or("not both `from` and `to`")?;
+            .ok_or("a missing `from` or `to`")?;
         let mailbox = |text: &String| {
             text.parse()
-                .map_err(|_| format!("`{text}`, which is no address,"))
+                .map_err(|_| format!("the invalid email address `{text}`"))
         };
         Ok(Self {
             host: address
@@ -72,7 +72,7 @@ impl Mail {
         })
     }
 
-    /// Hands a plain text to the server, each of whose answers may take so long. It blocks.
+    /// Sends a plain-text email, with a timeout for each server response. Blocks.
     pub fn send(&self, (subject, text): (String, String), patience: Duration) -> Result<(), BoxError> {
         let head = Message::builder().from(self.from.clone()).subject(subject);
         let head = self.to.iter().fold(head, |head, to| head.to(to.clone()));
@@ -117,7 +117,7 @@ mod tests {
 
     use super::*;
 
-    /// Sends a mail to a server on this machine that knows no TLS. Returns whether that has worked, and what the server was told.
+    /// Sends an email to a local server without TLS. Returns whether it succeeded, and the server's transcript.
     fn sent_to(host: &str) -> (bool, String) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("smtp://{host}:{}", listener.local_addr().unwrap().port());

@@ -12,7 +12,7 @@ use crate::error::Failure;
 use crate::issuer::{Issuer, Settings, Source};
 use covey_state::Length;
 
-/// What the operator may choose for a node; every other option may also stand in the file that `--config` names.
+/// Node options. All except `--config` can also be set in the configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Options {
@@ -150,14 +150,14 @@ pub struct Options {
 }
 
 impl Options {
-    /// The directory of everything durable.
+    /// The data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.data_dir
             .clone()
             .unwrap_or_else(|| PathBuf::from("covey-data"))
     }
 
-    /// The files of authority, certificate and key: those that are named, else those that the node has got from the cluster, if any.
+    /// The configured CA, certificate and key, or else those that the cluster issued, if any.
     pub(super) fn certificate_files(&self) -> [Option<PathBuf>; 3] {
         let named = [&self.tls_ca, &self.tls_cert, &self.tls_key].map(Clone::clone);
         let [ca, certificate, key] = received_files(&self.data_dir());
@@ -167,7 +167,7 @@ impl Options {
         }
     }
 
-    /// The identity provider that they name; `None` if they name none.
+    /// The configured identity provider, if any.
     pub(super) fn issuer(&self) -> Result<Option<Issuer>, Failure> {
         let given = (&self.jwt_issuer, &self.jwt_audience, &self.jwt_keys);
         let (Some(issuer), Some(audience), Some(keys)) = given else {
@@ -175,7 +175,7 @@ impl Options {
                 return Ok(None);
             }
             let reason =
-                "--jwt-issuer, --jwt-audience and --jwt-keys belong together; give all three, or none";
+                "--jwt-issuer, --jwt-audience and --jwt-keys must be used together; set all three, or none";
             return Err(Failure::invalid("jwt-issuer", reason));
         };
         Issuer::open(Settings {

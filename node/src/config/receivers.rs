@@ -1,4 +1,4 @@
-//! Who is told of alerts: the receivers that the operator of a node has named, in a file like this one.
+//! Alert receivers, which the node's operator defines in a file:
 //!
 //! ```yaml
 //! oncall:
@@ -9,7 +9,7 @@
 //!   format: alertmanager
 //! ```
 //!
-//! Invariant: a node sends alerts to these addresses only, whatever people declare.
+//! Invariant: a node sends alerts only to these addresses, regardless of the alert rules.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,45 +22,45 @@ use serde::Deserialize;
 use super::mail::Mail;
 use crate::error::{Failure, chain};
 
-/// The shortest secret that signs alerts.
+/// The minimum length of a signing secret.
 const SECRET_BYTES_MIN: usize = 16;
 
 /// The receivers by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Receivers(Arc<BTreeMap<String, Receiver>>);
 
-/// Where alerts go, and how they look there.
+/// An alert destination and its format.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Receiver {
-    /// The address.
+    /// The destination.
     pub way: Way,
-    /// The form of an alert.
+    /// The payload format.
     pub format: AlertFormat,
-    /// What alerts are signed with, if anything.
+    /// The signing secret, if any.
     pub secret: Option<String>,
 }
 
 /// How alerts get to a receiver.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Way {
-    /// As documents over HTTP.
+    /// An HTTP webhook.
     Webhook(Webhook),
-    /// As mail.
+    /// Email.
     Mail(Box<Mail>),
 }
 
-/// The form of an alert.
+/// The payload format of an alert.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AlertFormat {
-    /// A JSON object of Covey, with the headers of Standard Webhooks.
+    /// Covey's JSON format, with Standard Webhooks headers.
     #[default]
     Webhook,
     /// What Prometheus sends to Alertmanager.
     Alertmanager,
-    /// A message for Slack, or for others that take its incoming webhooks.
+    /// A message for Slack-compatible incoming webhooks.
     Slack,
-    /// A mail in plain text.
+    /// A plain-text email.
     Email,
 }
 
@@ -85,7 +85,7 @@ impl fmt::Debug for Receiver {
 }
 
 impl Written {
-    /// The error says what the receiver has that is wrong.
+    /// Validates the receiver. The error describes the invalid setting.
     fn checked(self) -> Result<Receiver, String> {
         let format = self.format;
         if format == AlertFormat::Email {
@@ -108,7 +108,7 @@ impl Written {
             .is_some_and(|secret| secret.len() < SECRET_BYTES_MIN)
         {
             return Err(format!(
-                "a `secret` of less than {SECRET_BYTES_MIN} characters (`openssl rand -hex 32` makes a good one)"
+                "a `secret` of fewer than {SECRET_BYTES_MIN} characters (generate one with `openssl rand -hex 32`)"
             ));
         }
         Ok(Receiver { way, format, secret })
@@ -116,7 +116,7 @@ impl Written {
 }
 
 impl Receivers {
-    /// Reads the file that the operator names; without one there are no receivers.
+    /// Reads the receivers file. Without one there are no receivers.
     pub(super) fn open(path: Option<&Path>) -> Result<Self, Failure> {
         let Some(path) = path else {
             return Ok(Self::default());
@@ -129,9 +129,9 @@ impl Receivers {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        // The message of the parser quotes the text, and there are secrets in it.
+        // The parser's error quotes the input, which contains secrets.
         let written: BTreeMap<String, Written> = serde_saphyr::from_str(text).map_err(|_| {
-            "is not valid: it has names of receivers, and for each `url`, and maybe `format` (webhook, alertmanager, slack or email), \
+            "is not valid: expected receiver names, each with `url` and optionally `format` (webhook, alertmanager, slack or email), \
              `secret` and `ca`; for email also `from`, `to` and `user`"
                 .to_owned()
         })?;
@@ -185,7 +185,7 @@ mod tests {
                 "a:\n  url: smtp://x\n  format: email\n  from: a@x.org\n  to: [b]\n",
                 "`b`",
             ),
-            ("a:\n  uri: http://secret-place\n", "for each `url`"),
+            ("a:\n  uri: http://secret-place\n", "each with `url`"),
         ] {
             let refused = Receivers::parse(text).unwrap_err();
             assert!(

@@ -1,4 +1,4 @@
-//! The effective configuration as it is logged and handed out, without secrets.
+//! Formats the effective configuration without secrets.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Options that are refused, and which of several wins.
+//! Tests for option validation and precedence.
 
 use super::*;
 

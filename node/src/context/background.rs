@@ -1,8 +1,8 @@
-//! Work that may take long and must not slow requests down, above all reading and trying out models. Each piece has a thread of its own
-//! with a low priority, which ends with it.
+//! Long-running work that must not slow down requests, mainly loading and testing models. Each task gets its own low-priority
+//! thread.
 //!
-//! Invariants: the work takes no slot of the compute pool. A panic becomes an error of its caller. What takes longer than its limit
-//! gives its slot to others, and is not begun again while it is going on.
+//! Invariants: tasks use no compute pool slot. A panic becomes an error for the caller. A task that times out releases its slot,
+//! and is not started again while it is still running.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,11 +15,11 @@ use tracing::Span;
 use super::slot::{Overdue, Slot};
 use crate::error::Failure;
 
-/// How much the priority is lowered: such a thread gets a tenth of the time of a thread that answers requests, if both want the same CPU.
+/// The nice increment. On a contended CPU, such a thread gets a tenth of a request thread's time.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 
-/// The threads of this node for such work. Clones share the limit.
+/// Runs background tasks. Clones share the concurrency limit.
 #[derive(Debug, Clone)]
 pub struct Background {
     slots: Arc<Semaphore>,
@@ -27,7 +27,7 @@ pub struct Background {
 }
 
 impl Background {
-    /// At most `slots` pieces of work at one time, and at least one.
+    /// Allows `slots` concurrent tasks, and at least one.
     pub fn new(slots: usize) -> Self {
         Self {
             slots: Arc::new(Semaphore::new(slots.max(1))),
@@ -40,7 +40,7 @@ impl Background {
         Self::new(std::thread::available_parallelism().map_or(1, usize::from) / 2)
     }
 
-    /// Does `work`, which `name` tells from other work, and waits for it at most `limit` from its beginning on.
+    /// Runs `work`, identified by `name`, and waits up to `limit` after it starts.
     pub async fn run<T, F>(&self, name: &str, limit: Duration, work: F) -> Result<T, Failure>
     where
         T: Send + 'static,
@@ -49,7 +49,7 @@ impl Background {
         let permit = Arc::clone(&self.slots).acquire_owned().await;
         let slot = Slot::new(permit.expect("the semaphore is never closed"));
         if self.is_going_on(name) {
-            return Err(Failure::internal(name, "an earlier attempt is still going on"));
+            return Err(Failure::internal(name, "an earlier attempt is still running"));
         }
         let (tell, told) = oneshot::channel();
         let (span, held) = (Span::current(), slot.clone());
@@ -57,7 +57,7 @@ impl Background {
             let _held = held;
             give_way();
             let ended = catch_unwind(AssertUnwindSafe(|| span.in_scope(work)));
-            // An error means that nobody waits any more.
+            // An error means that the caller has stopped waiting.
             let _ = tell.send(ended);
         };
         let thread = std::thread::Builder::new().name("background".to_owned());
@@ -77,8 +77,7 @@ impl Background {
         }
     }
 
-    /// Does work that comes piece by piece, for as long as `work` waits for more. It takes no slot, so the caller limits how many such
-    /// threads there are.
+    /// Spawns a long-lived worker thread. It takes no slot, so the caller must limit the number of such threads.
     pub fn keep(&self, name: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
         let span = Span::current();
         let thread = std::thread::Builder::new().name(name.to_owned());
@@ -103,11 +102,11 @@ impl Background {
     }
 }
 
-/// Lowers the priority of this thread. If that fails, the work is done as fast as any other.
+/// Lowers this thread's priority. On failure it keeps the normal priority.
 pub(super) fn give_way() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::process::nice(NICENESS) {
-        tracing::debug!(%error, "background work has the priority of requests");
+        tracing::debug!(%error, "failed to lower the priority of a background thread");
     }
 }
 
@@ -138,7 +137,7 @@ mod tests {
         let late = chain(&endless.await.unwrap_err());
         assert_eq!(late, "trying x failed: it did not end within 0.02 s");
         let again = background.run("trying x", LONG, || 1).await.unwrap_err();
-        assert!(chain(&again).contains("still going on"), "{again}");
+        assert!(chain(&again).contains("still running"), "{again}");
         assert_eq!(background.run("trying y", LONG, || 1).await.unwrap(), 1);
         release.send(()).unwrap();
         while background.is_going_on("trying x") {

@@ -1,8 +1,8 @@
 //! A bounded pool for work that keeps a CPU or RocksDB busy for more than about a millisecond.
 //!
-//! Invariants: at most as many jobs run concurrently as there are CPUs; others wait in order of arrival. What a request waits for has as
-//! many slots of its own, so that no job holds it up. Only work that nobody waits for any more comes on top. Jobs run in threads of a low
-//! priority, so that a request that wants a CPU gets it.
+//! Invariants: at most one job per CPU runs at a time, and others queue in FIFO order. Request work has the same number of
+//! separate slots, so jobs never block it. Only abandoned work exceeds these limits. Jobs run on low-priority threads, so
+//! requests win CPU contention.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tracing::Span;
 use super::background::give_way;
 use super::slot::{Overdue, Slot};
 
-/// How long a node that stops waits for the work that has begun.
+/// How long shutdown waits for running work.
 const LAST_WORK: Duration = Duration::from_secs(10);
 
 /// The pool. Clones share it.
@@ -28,7 +28,7 @@ pub struct ComputePool {
     job_threads: Arc<JobThreads>,
 }
 
-/// A thread cannot get its priority back, so those of jobs are a pool of their own. Nothing else of this runtime is used.
+/// Jobs need their own threads, because a thread cannot regain its priority. Only this runtime's blocking pool is used.
 #[derive(Debug)]
 struct JobThreads {
     pool: Handle,
@@ -39,7 +39,7 @@ impl JobThreads {
     fn new() -> Self {
         let mut builder = runtime::Builder::new_current_thread();
         let runtime = builder.thread_name("jobs").on_thread_start(give_way).build();
-        let runtime = runtime.expect("a runtime without drivers asks nothing of the system");
+        let runtime = runtime.expect("a runtime without drivers needs no OS resources");
         Self {
             pool: runtime.handle().clone(),
             runtime: Some(runtime),
@@ -49,7 +49,7 @@ impl JobThreads {
 
 impl Drop for JobThreads {
     fn drop(&mut self) {
-        // Work that reads the stores must not go on while the process ends. A runtime cannot be waited for within another one.
+        // Work that reads the stores must finish before the process exits. A runtime cannot be joined from within another.
         if let Some(runtime) = self.runtime.take() {
             std::thread::scope(|scope| drop(scope.spawn(|| runtime.shutdown_timeout(LAST_WORK))));
         }
@@ -57,7 +57,7 @@ impl Drop for JobThreads {
 }
 
 impl ComputePool {
-    /// A pool with so many slots for jobs and as many for requests, and at least one for each.
+    /// A pool with this many slots for jobs and as many for requests, and at least one for each.
     pub fn new(slots: usize) -> Self {
         let slots = slots.max(1);
         Self {
@@ -73,7 +73,7 @@ impl ComputePool {
         Self::new(std::thread::available_parallelism().map_or(1, usize::from))
     }
 
-    /// How many pieces of work of one kind run at a time.
+    /// The concurrency limit for each kind of work.
     pub const fn slots(&self) -> usize {
         self.slots
     }
@@ -87,7 +87,7 @@ impl ComputePool {
         run(&self.job_threads.pool, permit(&self.jobs).await, work).await
     }
 
-    /// The same for work that a request or the cluster waits for.
+    /// Like [`Self::run`], for work that a request or the cluster is waiting for.
     pub async fn run_now<T, F>(&self, work: F) -> T
     where
         T: Send + 'static,
@@ -96,8 +96,8 @@ impl ComputePool {
         run(&Handle::current(), permit(&self.requests).await, work).await
     }
 
-    /// The same until `deadline`, or until `is_over` ends, which begins with the work. Work that has not ended by then cannot be stopped,
-    /// but others get its slot.
+    /// Like [`Self::run_now`], but gives up at `deadline` or when `is_over` completes, which is first polled when the work
+    /// starts. Unfinished work cannot be stopped, but its slot is released.
     pub async fn run_until<T, F>(
         &self,
         (deadline, is_over): (Instant, impl Future<Output = ()>),

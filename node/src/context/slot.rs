@@ -1,6 +1,6 @@
 //! A slot for work that cannot be stopped.
 //!
-//! Invariant: a slot is free again when its work has ended, or as soon as nobody waits for it any more.
+//! Invariant: a slot is released when its work finishes or is abandoned.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -10,7 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 #[derive(Debug, Clone)]
 pub(super) struct Slot(Arc<Mutex<Option<OwnedSemaphorePermit>>>);
 
-/// Work that has taken longer than anybody waited for it, and may be going on.
+/// Work that timed out and may still be running.
 #[derive(Debug)]
 pub struct Overdue(Weak<Mutex<Option<OwnedSemaphorePermit>>>);
 
@@ -19,7 +19,7 @@ impl Slot {
         Self(Arc::new(Mutex::new(Some(permit))))
     }
 
-    /// Gives the slot to others, although the work goes on.
+    /// Releases the slot while the work continues.
     pub(super) fn give_up(self) -> Overdue {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         Overdue(Arc::downgrade(&self.0))
@@ -27,7 +27,7 @@ impl Slot {
 }
 
 impl Overdue {
-    /// Work that was not begun in time.
+    /// Work that did not start in time.
     pub(super) fn not_begun() -> Self {
         Self(Weak::new())
     }

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use covey_state::Digest;
 
-/// The most receipts in one generation. At 1 MiB per chunk, this covers about 100 GiB of uploads.
+/// The maximum number of receipts per generation. At 1 MiB per chunk, this covers about 100 GiB of uploads.
 const GENERATION_MAX: usize = 100_000;
 
 /// The most recent receipts of this node.

@@ -1,4 +1,4 @@
-//! Who may do what, as this node knows it: the settings of authentication, roles, bindings and tokens.
+//! This node's copy of the access control state: authentication settings, roles, bindings and tokens.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -6,14 +6,14 @@ use std::ops::ControlFlow;
 use covey_state::access::{AccessSettings, ApiToken, Rules};
 use covey_state::{Digest, Fault, Key, Record, StateReader};
 
-/// The part of the control group's state that requests are judged by.
+/// The part of the control group's state used to authorize requests.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct AccessState {
-    /// The settings of authentication and audit.
+    /// The authentication and audit settings.
     pub settings: AccessSettings,
     /// Roles and bindings.
     pub rules: Rules,
-    /// Tokens by the digests of their secrets, ended ones included that are still listed.
+    /// Tokens by the digest of their secret, including inactive ones that are still listed.
     pub tokens: HashMap<Digest, ApiToken>,
 }
 

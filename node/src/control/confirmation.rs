@@ -1,5 +1,4 @@
-//! Determines after a start when the copy has caught up: when it includes everything that was acknowledged before the request
-//! below.
+//! Detects when the copy has caught up after startup: when it includes all writes acknowledged before a linearizable read.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -15,14 +15,14 @@ use crate::error::{Failure, chain};
 /// How often to check for a replica of group 0, while this node has none.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// After a read that takes longer than this, the feeder pauses for the same time.
+/// After a read that takes longer than this, the updater pauses for the same time.
 const LONG_COPY: Duration = Duration::from_millis(5);
 
 /// Updates `copies` as long as it has receivers. While the replica is being rebuilt, the last copy stays in place.
 pub async fn feed(host: Host, statedb: StateDb, copies: watch::Sender<Arc<ControlState>>) {
     let mut newest = 0;
     while !copies.is_closed() {
-        // A replica that a fault has stopped is still there, and applies nothing any more.
+        // A replica stopped by a fault still exists, but no longer applies entries.
         let is_running = |applied: &watch::Receiver<u64>| applied.has_changed().is_ok();
         let Some(mut applied) = host.applied(GroupId::CONTROL).filter(is_running) else {
             // sleep: no event reports a new replica.
@@ -55,9 +55,9 @@ async fn feed_once(statedb: &StateDb, index: u64, copies: &watch::Sender<Arc<Con
         Ok(Ok(copy)) => drop(copies.send_replace(Arc::new(copy))),
         Ok(Err(failure)) => {
             let failure = chain(&failure);
-            tracing::error!(failure, "the catalog could not be read; the last copy stays");
+            tracing::error!(failure, "failed to read the catalog; keeping the previous copy");
         }
-        Err(error) => tracing::error!(%error, "the catalog could not be read; the last copy stays"),
+        Err(error) => tracing::error!(%error, "failed to read the catalog; keeping the previous copy"),
     }
 }
 

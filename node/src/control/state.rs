@@ -1,4 +1,4 @@
-//! The content of the copy, which is read in scans over the records of the control group: the catalog, and who may do what.
+//! A snapshot of the control group's records: the catalog and the access control state.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -30,7 +30,7 @@ pub struct ControlState {
     pub views: BTreeMap<String, InstalledView>,
     /// Feature services by name.
     pub services: BTreeMap<String, FeatureService>,
-    /// By the name of a transformation, the features that one of this name was ever computed from.
+    /// The past and present input features of each transformation, by name.
     pub derived: BTreeMap<String, Vec<String>>,
     /// Deployments by name.
     pub deployments: BTreeMap<String, DeploymentRecord>,
@@ -38,14 +38,14 @@ pub struct ControlState {
     pub monitors: BTreeMap<String, Monitor>,
     /// Pipelines by name.
     pub pipelines: BTreeMap<String, Pipeline>,
-    /// Who may do what.
+    /// The access control state.
     pub access: AccessState,
     /// The log index of group 0 that the copy includes; it may include later entries.
     pub index: u64,
 }
 
 impl ControlState {
-    /// The groups that have been made, the control group among them.
+    /// The groups that have been created, including the control group.
     pub fn made(&self) -> impl Iterator<Item = GroupId> {
         let made = self
             .placements
@@ -102,7 +102,7 @@ impl ControlState {
             (Key::Monitor(name), Record::Monitor(monitor)) => drop(self.monitors.insert(name, monitor)),
             (Key::Pipeline(name), Record::Pipeline(pipeline)) => drop(self.pipelines.insert(name, *pipeline)),
             // Only the kinds above have keys between that of the cluster and the first schema.
-            (key, record) => tracing::error!(?key, ?record, "key and record of the catalog do not fit"),
+            (key, record) => tracing::error!(?key, ?record, "catalog key and record do not match"),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Adds up what the nodes have told, by object and by team. Pure.
+//! Aggregates the nodes' cost reports by object and by team. Pure.
 //!
-//! Invariant: every byte that a node has weighed is in one object or in the rest.
+//! Invariant: every measured byte is attributed to one object or to the remainder.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use covey_state::catalog::InstalledView;
 
 use crate::control::ControlState;
 
-/// The kinds of what has files.
+/// The kinds of objects that own files.
 pub(super) const MODEL: &str = "model";
 pub(super) const DATASET: &str = "dataset";
-/// A twelfth of a year, as those who rent out machines count it.
+/// One twelfth of a year, as in cloud billing.
 const MONTH_SECONDS: f64 = 730.0 * 3_600.0;
 
 /// A model or a training set with the files of all its versions.
@@ -24,11 +24,11 @@ pub(super) struct Files {
     pub(super) name: String,
     /// The feature service of its newest version.
     pub(super) service: Option<String>,
-    /// On all replicas together.
+    /// The total across all replicas.
     pub(super) bytes: u64,
 }
 
-/// What is declared, and what each node has told; `None` for one that has not.
+/// The catalog and each node's report, which is `None` if the node did not respond.
 pub(super) struct Bill<'a> {
     catalog: &'a ControlState,
     nodes: &'a [(NodeId, Option<NodeCosts>)],
@@ -77,7 +77,7 @@ impl<'a> Bill<'a> {
         self.nodes.iter().filter_map(|(_, told)| told.as_ref())
     }
 
-    /// What is recorded of a deployment counts for its model.
+    /// A deployment's stored data is attributed to its model.
     fn of_files(&self, files: &Files) -> v1::Cost {
         let service = files.service.as_ref();
         let service = service.and_then(|name| self.catalog.services.get(name));
@@ -142,12 +142,12 @@ impl<'a> Bill<'a> {
         for (name, record) in &self.catalog.deployments {
             let is_asked = self.told().any(|node| node.asked_deployments.contains(name));
             if !is_asked && !record.placement.is_empty() {
-                note("deployment", name, "it has replicas, and has answered no request");
+                note("deployment", name, "it has replicas but has served no requests");
             }
         }
         for model in objects.iter().filter(|object| object.kind == MODEL) {
             if model.counted.unwrap_or_default() == v1::Spent::default() {
-                note(MODEL, &model.name, "it has predicted nothing");
+                note(MODEL, &model.name, "it has made no predictions");
             }
         }
         for name in self.catalog.views.keys() {
@@ -174,7 +174,7 @@ fn nothing(kind: &str, name: &str, team: &str) -> v1::Cost {
     }
 }
 
-/// Adds what a node has counted. Nodes were started at different times, so each has a rate of its own.
+/// Adds a node's usage. Uptimes differ, so each node is extrapolated separately.
 fn count(cost: &mut v1::Cost, node: &NodeCosts, spent: Option<&v1::Spent>) {
     let spent = spent.copied().unwrap_or_default();
     add(&mut cost.counted, spent, 1.0);

@@ -1,4 +1,4 @@
-//! What helps to find a fault on a node, for `covey debug bundle`: nothing secret, and no value of a user.
+//! Node diagnostics for `covey debug bundle`. They contain no secrets or user data.
 
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::recent_log;
 
-/// The evidence of this node.
+/// This node's diagnostics.
 pub(crate) fn evidence_here(context: &Context) -> Result<v1::Evidence, Failure> {
     Ok(v1::Evidence {
         node: context.groups.node().to_string(),
@@ -21,7 +21,7 @@ pub(crate) fn evidence_here(context: &Context) -> Result<v1::Evidence, Failure> 
     })
 }
 
-/// The evidence of the node with this id.
+/// The diagnostics of the node with this id.
 pub(crate) async fn evidence_of(
     context: &Context,
     caller: &Caller,

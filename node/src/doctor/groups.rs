@@ -6,7 +6,7 @@ use super::{Facts, Group, finding, named};
 
 const CLUSTER: (&str, &str) = ("replicas", "cluster");
 
-/// Everything that is found about the groups together, because a node that is away concerns many of them.
+/// Findings are aggregated across groups, because one node outage affects many of them.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
     let found = [
         without_leader(facts),
@@ -33,8 +33,8 @@ fn without_leader(facts: &Facts) -> Option<Finding> {
 
 fn broken(facts: &Facts) -> Option<Finding> {
     let names = those(facts, |group| !group.broken.is_empty())?;
-    let what = format!("a replica is damaged or stopped: {names}");
-    let next = "`covey group list --all-nodes` says why; damaged ones are rebuilt by themselves, stopped ones when their node starts again";
+    let what = format!("a replica is corrupt or stopped: {names}");
+    let next = "`covey group list --all-nodes` shows why; corrupt replicas are rebuilt automatically, stopped ones when their node restarts";
     Some(finding(Severity::Critical, CLUSTER, what, next))
 }
 
@@ -42,8 +42,8 @@ fn behind(facts: &Facts) -> Option<Finding> {
     let names = those(facts, |group| {
         group.members.1.is_some_and(|ready| ready < group.members.0)
     })?;
-    let what = format!("fewer replicas than there should be: {names}");
-    let next = "bring back the nodes that do not answer, or wait: replicas that move or catch up are shown by `covey group list`";
+    let what = format!("fewer replicas than desired: {names}");
+    let next = "bring back unreachable nodes, or wait: `covey group list` shows replicas that are moving or catching up";
     Some(finding(Severity::Warning, CLUSTER, what, next))
 }
 
@@ -57,7 +57,7 @@ fn too_few_nodes(facts: &Facts) -> Option<Finding> {
         return None;
     }
     let what = format!("{active} of {wanted} nodes for full replication");
-    // One node alone is how everybody begins.
+    // Every cluster starts with one node.
     let severity = if active == 1 {
         Severity::Notice
     } else {
@@ -95,7 +95,7 @@ mod tests {
         assert_eq!(examine(&facts((3, Some(3)), &[])), []);
         for (facts, severity, what) in [
             (facts((3, None), &[]), Severity::Critical, "no leader"),
-            (facts((3, Some(3)), &["n1"]), Severity::Critical, "damaged"),
+            (facts((3, Some(3)), &["n1"]), Severity::Critical, "corrupt"),
             (facts((3, Some(2)), &[]), Severity::Warning, "fewer"),
         ] {
             let found = examine(&facts);

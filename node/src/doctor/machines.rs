@@ -1,4 +1,4 @@
-//! Findings about single nodes: whether they answer, their disks, clocks, limits, memory and certificates. Pure.
+//! Per-node findings: reachability, disks, clocks, limits, memory and certificates. Pure.
 
 use covey_files::moment_text;
 use covey_proto::node::v1::Machine;
@@ -9,16 +9,16 @@ use covey_state::window::DAY;
 use super::finding;
 use crate::byte_count::ByteCount;
 
-/// The used share of a disk that is worth a warning, in percent.
+/// The disk usage that triggers a warning, in percent.
 const DISK_TIGHT: f64 = 85.0;
-/// A clock that is kept by NTP differs by less, in milliseconds.
+/// The clock offset that triggers a warning. NTP keeps clocks closer than this.
 const CLOCK_LOOSE_MS: i64 = 1_000;
-/// With fewer files the stores keep closing and opening theirs, and few clients can connect.
+/// With a lower limit, the stores keep reopening files and few clients can connect.
 const OPEN_FILES_WANTED: u64 = 16_384;
-/// How long before its end a certificate is worth a warning, in microseconds.
+/// How long before expiry a certificate triggers a warning, in microseconds.
 const ENDS_SOON: i64 = 30 * DAY;
 
-/// Everything that is found about a node.
+/// All findings for a node.
 pub(super) fn examine(now: Timestamp, node: &Node, machine: Option<&Machine>) -> Vec<Finding> {
     if !node.reachable {
         let severity = if node.dead {
@@ -26,9 +26,9 @@ pub(super) fn examine(now: Timestamp, node: &Node, machine: Option<&Machine>) ->
         } else {
             Severity::Warning
         };
-        let (id, what) = (&node.id, "it does not answer");
+        let (id, what) = (&node.id, "it is unreachable");
         let next = format!(
-            "look at its log and start it again; if it is lost for good: `covey node decommission {id}`"
+            "check its log and restart it; if it is permanently lost: `covey node decommission {id}`"
         );
         return vec![finding(severity, ("node", &subject(node)), what, next)];
     }
@@ -51,11 +51,11 @@ fn disk(node: &Node) -> Option<Finding> {
     let (severity, what) = match node.disk_full {
         true => (
             Severity::Critical,
-            format!("its disk is full, {free} are free: it takes no more data"),
+            format!("its disk is full ({free} free): it rejects new data"),
         ),
         false if used >= DISK_TIGHT => (
             Severity::Warning,
-            format!("{used:.0} % of its disk are used, {free} are free"),
+            format!("its disk is {used:.0} % full ({free} free)"),
         ),
         false => return None,
     };
@@ -67,12 +67,12 @@ fn disk(node: &Node) -> Option<Finding> {
 fn clock(node: &Node) -> Option<Finding> {
     let seconds = node.clock_ahead_ms as f64 / 1_000.0;
     let (severity, consequence) = match node.clock_doubted {
-        true => (Severity::Critical, ": it writes nothing"),
+        true => (Severity::Critical, ": it rejects writes"),
         false if node.clock_ahead_ms.abs() >= CLOCK_LOOSE_MS => (Severity::Warning, ""),
         false => return None,
     };
     let what = format!("its clock differs by {seconds:+.1} s from the others{consequence}");
-    let next = "see that its time is synchronised (NTP), for instance with `timedatectl`";
+    let next = "check its time synchronization (NTP), for example with `timedatectl`";
     Some(finding(severity, ("clock", &subject(node)), what, next))
 }
 
@@ -82,12 +82,12 @@ fn certificate(now: Timestamp, node: &Node) -> Option<Finding> {
         return None;
     }
     let (severity, verb) = match ends_at <= now.micros() {
-        true => (Severity::Critical, "has ended"),
-        false => (Severity::Warning, "ends"),
+        true => (Severity::Critical, "expired"),
+        false => (Severity::Warning, "expires"),
     };
     let what = format!("its certificate {verb} at {}", moment_text(ends_at));
     let next = format!(
-        "make a new one with `covey cert create-node {}`, and replace its files there",
+        "create a new one with `covey cert create-node {}`, and replace the files on the node",
         node.certificate
     );
     Some(finding(severity, ("certificate", &subject(node)), what, next))
@@ -102,7 +102,7 @@ fn open_files(node: &Node, machine: &Machine) -> Option<Finding> {
     };
     let what = format!("it may open {max} files, and has {open} open");
     let next = format!(
-        "raise the limit to at least {OPEN_FILES_WANTED} (`LimitNOFILE` of the systemd unit, `ulimit -n`), and start it again"
+        "raise the limit to at least {OPEN_FILES_WANTED} (`LimitNOFILE` of the systemd unit, `ulimit -n`), and restart it"
     );
     Some(finding(severity, ("limits", &subject(node)), what, next))
 }
@@ -113,11 +113,11 @@ fn memory(node: &Node, machine: &Machine) -> Option<Finding> {
         return None;
     }
     let what = format!(
-        "it may use {} of memory, and there are {}: the system may end it",
+        "its memory budget is {} of {} available: it risks an OOM kill",
         ByteCount(own),
         ByteCount(all)
     );
-    let next = "give it at most three quarters with `--memory`, and start it again";
+    let next = "set `--memory` to at most 75% of the available memory, and restart it";
     Some(finding(Severity::Warning, ("memory", &subject(node)), what, next))
 }
 

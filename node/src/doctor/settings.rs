@@ -7,13 +7,13 @@ use covey_state::ClusterVersion;
 
 use super::{Facts, finding};
 
-/// Everything that is found.
+/// All findings about versions and settings.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
     let found = [versions(facts), unfinished_upgrade(facts), open_door(facts)];
     found.into_iter().flatten().chain(differences(facts)).collect()
 }
 
-/// Which nodes say the same, by what they say.
+/// Groups nodes by the value that they report.
 fn grouped<'a>(said: impl Iterator<Item = (&'a str, &'a str)>) -> BTreeMap<&'a str, Vec<&'a str>> {
     let mut values = BTreeMap::<&str, Vec<&str>>::new();
     for (node, value) in said {
@@ -33,7 +33,7 @@ fn versions(facts: &Facts) -> Option<Finding> {
     let nodes = facts.nodes.iter();
     let values = grouped(nodes.map(|(node, _)| (node.id.as_str(), node.binary.as_str())));
     let what = format!("nodes run different releases: {}", listed(&values));
-    let next = "upgrade the others one by one: `covey node drain`, replace the program, start it, `covey node undrain`";
+    let next = "upgrade the others one by one: `covey node drain`, replace the binary, start it, `covey node undrain`";
     (values.len() > 1).then(|| finding(Severity::Notice, ("version", "cluster"), what, next))
 }
 
@@ -43,10 +43,10 @@ fn unfinished_upgrade(facts: &Facts) -> Option<Finding> {
         .map(|(node, _)| ClusterVersion::of_binary(&node.binary))
         .min()?;
     let what = format!(
-        "every node understands version {understood}, and the cluster is at version {}: newer functions are refused",
+        "every node supports version {understood}, but the cluster is at version {}: newer features are disabled",
         facts.version
     );
-    let next = "`covey upgrade finalize` ends the upgrade; older releases can then take part no more";
+    let next = "run `covey upgrade finalize`; older releases can then no longer participate";
     (understood > facts.version).then(|| finding(Severity::Notice, ("version", "cluster"), what, next))
 }
 
@@ -59,8 +59,8 @@ fn open_door(facts: &Facts) -> Option<Finding> {
         .filter(|_| facts.authentication)
         .find(|(_, machine)| machine.as_ref().is_some_and(is_open))?;
     let subject = format!("node/{}", node.id);
-    let what = "authentication is on, and this node lets everybody do everything";
-    let next = "start it without --without-authentication as soon as there is an admin token again";
+    let what = "authentication is on, but this node allows all requests";
+    let next = "restart it without --without-authentication once you have an admin token again";
     Some(finding(Severity::Critical, ("settings", &subject), what, next))
 }
 
@@ -81,7 +81,7 @@ fn differences(facts: &Facts) -> Vec<Finding> {
         .filter(|(_, values)| values.len() > 1)
         .map(|(name, values)| {
             let what = format!("--{name} differs: {}", listed(&values));
-            let next = "give every node the same value, and start those again that had another one";
+            let next = "set the same value on every node, and restart those that changed";
             finding(Severity::Warning, ("settings", "cluster"), what, next)
         });
     found.collect()

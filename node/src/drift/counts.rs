@@ -1,9 +1,9 @@
-//! Converts between the counters of a profile, which have their bins, and those of the log, which are only lists to add up.
+//! Converts between a profile's binned counters and the flat, summable lists stored in the log.
 //!
-//! A number is written as `[under, bins.., over]`, a category as `[categories.., other, new]`; the predictions come last.
-//! Of new categories only some names are kept; the count beside a name says in how many flushes it was seen.
+//! A numeric feature is stored as `[under, bins.., over]`, a categorical one as `[categories.., other, new]`; predictions come
+//! last. Only some new category names are kept, each with the number of flushes that saw it.
 //!
-//! Invariant: converting there and back gives the same counters, and adding up in either form gives the same result.
+//! Invariant: conversion round-trips, and summing in either form gives the same result.
 
 use covey_ml::ProfileCounts;
 use covey_ml::profile::counts::{CategoricalCounts, FeatureCounts, NEW_EXAMPLES_MAX, NumericCounts};
@@ -12,7 +12,7 @@ use covey_state::monitor::{FeatureCounts as LoggedCounts, WindowCounts};
 
 use crate::error::Failure;
 
-/// The counters in the form of the log.
+/// Converts counters to the log format.
 pub(super) fn to_log(counts: &ProfileCounts) -> WindowCounts {
     let feature = |feature: &FeatureCounts| match feature {
         FeatureCounts::Numeric(counts) => number_to_log(counts),
@@ -26,7 +26,7 @@ pub(super) fn to_log(counts: &ProfileCounts) -> WindowCounts {
     }
 }
 
-/// The counters on the bins of a profile; counters of another profile are refused.
+/// Maps counters onto a profile's bins. Rejects counters from another profile.
 pub(super) fn from_log(profile: &ReferenceProfile, counts: &WindowCounts) -> Result<ProfileCounts, Failure> {
     let Some((prediction, features)) = counts.features.split_last() else {
         return Err(misfit(format!(
@@ -77,7 +77,7 @@ fn number_from_log(counts: &LoggedCounts) -> Result<NumericCounts, Failure> {
             over: *over,
             missing: counts.missing,
         }),
-        bins => Err(misfit(format!("a number has {} counters", bins.len()))),
+        bins => Err(misfit(format!("a numeric feature has {} counters", bins.len()))),
     }
 }
 
@@ -95,7 +95,7 @@ fn category_to_log(counts: &CategoricalCounts) -> LoggedCounts {
 
 fn category_from_log(counts: &LoggedCounts) -> Result<CategoricalCounts, Failure> {
     let [categories @ .., other, new] = counts.bins.as_slice() else {
-        return Err(misfit(format!("a category has {} counters", counts.bins.len())));
+        return Err(misfit(format!("a categorical feature has {} counters", counts.bins.len())));
     };
     Ok(CategoricalCounts {
         categories: categories.to_vec(),
@@ -118,7 +118,7 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A profile over one number and one category.
+    /// A profile with one numeric and one categorical feature.
     pub(in crate::drift) fn profile() -> ReferenceProfile {
         let features = [FeatureSpec::numeric("wind"), FeatureSpec::categorical("origin")];
         let predictions: Vec<f64> = (0..100).map(|row| f64::from(row) / 100.0).collect();

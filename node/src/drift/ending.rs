@@ -1,7 +1,7 @@
-//! Decides when a window of event time is over, so that its verdict is final. Pure.
+//! Decides when an event-time window closes, which makes its verdict final. Pure.
 //!
-//! A window is over by the clock shortly after its end, when all nodes have sent their counters. For a window of the past, which
-//! a replay is filling, there is a second condition: a later window has begun, or no counters have come for a while.
+//! A window closes shortly after its end, once all nodes have flushed. A historical window that a replay is filling also requires
+//! that a later window has begun, or that no counters have arrived for a while.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use covey_state::Timestamp;
 use covey_state::monitor::DriftBook;
 use tokio::time::Instant;
 
-/// How long after its end a window is over at the earliest: nodes send their counters every two seconds.
+/// The minimum delay between a window's end and its close. Nodes flush every two seconds.
 const GRACE: Duration = Duration::from_secs(10);
-/// How long a later window must exist before the earlier ones are over: other nodes may be a little behind.
+/// How long a later window must exist before the earlier ones close: other nodes may be a little behind.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
-/// How long no counters must have come for a deployment before its newest window is over, if that is of the past.
+/// How long a deployment must be idle before its newest window closes, if that window is in the past.
 const SILENCE: Duration = Duration::from_secs(60);
 /// How often open windows are checked.
 const LOOK_AT_OPEN_EVERY: Duration = Duration::from_secs(1);
@@ -21,9 +21,9 @@ const LOOK_AT_OPEN_EVERY: Duration = Duration::from_secs(1);
 /// Which open windows get a verdict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Due {
-    /// All, because of a request: those that are not over get a preliminary one.
+    /// All windows, on request. Those that have not ended get a preliminary verdict.
     Asked,
-    /// Those that are over and begin before this moment.
+    /// Windows that have ended and start before this time.
     Before(Timestamp),
 }
 
@@ -33,7 +33,7 @@ pub(super) fn is_over(start: Timestamp, window_micros: i64, now: Timestamp) -> b
     start.plus_micros(window_micros).plus_micros(grace) <= now
 }
 
-/// What has been observed of the flushes of one deployment.
+/// Tracks one deployment's flushes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Flow {
     /// How many flushes the log has counted.
@@ -78,7 +78,7 @@ impl Flow {
         Some(Due::Before(if is_silent { Timestamp::MAX } else { self.settled }))
     }
 
-    /// Ends the checks until more counters come, because no window is open.
+    /// Suspends checks until more counters arrive, because no window is open.
     pub(super) const fn rest(&mut self) {
         self.look_at = None;
     }
@@ -111,7 +111,7 @@ mod tests {
         let at = |seconds| begin + Duration::from_secs(seconds);
         let before = |micros| Some(Due::Before(Timestamp::from_micros(micros)));
         let mut flow = Flow::new(begin);
-        assert_eq!(flow.next(&book(0, 0), at(0)), None, "nothing has come");
+        assert_eq!(flow.next(&book(0, 0), at(0)), None, "no flush yet");
         assert_eq!(flow.next(&book(1, 10), at(1)), Some(Due::Before(Timestamp::MIN)));
         assert_eq!(flow.next(&book(2, 20), at(3)), Some(Due::Before(Timestamp::MIN)));
         assert_eq!(flow.next(&book(3, 30), at(6)), before(0));
@@ -120,10 +120,10 @@ mod tests {
         assert_eq!(
             flow.next(&book(4, 40), at(72)),
             Some(Due::Before(Timestamp::MAX)),
-            "it is silent"
+            "the deployment is idle"
         );
         flow.rest();
         assert_eq!(flow.next(&book(4, 40), at(90)), None);
-        assert_eq!(flow.next(&book(5, 40), at(91)), before(40), "more has come");
+        assert_eq!(flow.next(&book(5, 40), at(91)), before(40), "a new flush arrived");
     }
 }

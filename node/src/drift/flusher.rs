@@ -1,6 +1,6 @@
-//! An actor that sends this node's counters through the log, in numbered deltas, of which each deployment has one under way.
+//! An actor that writes this node's counters to the log as numbered deltas, with one in flight per deployment.
 //!
-//! Invariant: a delta keeps its number and its content until the log has it, so however often it is sent it counts once.
+//! Invariant: a delta's number and content are fixed until it is committed, so retries count once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,12 +37,12 @@ pub(super) enum Message {
     FlushAndSay(Option<String>, RpcReplyPort<Result<u64, Failure>>),
 }
 
-/// The state of the flusher. It outlives the actor, because no number may be given twice.
+/// The state of the flusher. It outlives the actor, because sequence numbers must not be reused.
 pub(super) struct Flushing {
     context: Context,
     tallies: Tallies,
     source: FlushSource,
-    /// The last number given, per deployment.
+    /// The last sequence number per deployment.
     sequences: BTreeMap<String, u64>,
     /// Numbered deltas that are not yet known to be in the log, per deployment.
     pending: BTreeMap<String, (u64, Delta)>,
@@ -106,7 +106,7 @@ impl Flushing {
         if let Err(error) = self.flush(asked).await {
             tracing::warn!(
                 error = chain(&error),
-                "drift counters not flushed; they are kept and sent again"
+                "drift counters not flushed; retrying"
             );
         }
     }
@@ -167,7 +167,7 @@ impl Flushing {
         }
     }
 
-    /// Sends the pending delta. It stays pending until the log has accepted it or refused it for good.
+    /// Sends the pending delta. It stays pending until the log has accepted it or permanently rejected it.
     async fn send(&mut self, name: &str) -> Result<u64, Failure> {
         let Some((sequence, delta)) = self.pending.get(name) else {
             return Ok(0);
@@ -201,7 +201,7 @@ impl Flushing {
             }
             Err(Failure::Rejected(rejection)) => {
                 self.pending.remove(name);
-                tracing::error!(deployment = name, rows, %rejection, "drift counters refused; they are lost");
+                tracing::error!(deployment = name, rows, %rejection, "drift counters rejected; they are lost");
                 self.context
                     .metrics
                     .serving

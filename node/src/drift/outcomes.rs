@@ -1,4 +1,4 @@
-//! Labels that arrive after the predictions, and the quality of the predictions that they show.
+//! Delayed labels, and the prediction quality computed from them.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::group_client::same_named;
 
-/// Outcomes read at once. All stored outcomes are read; the state machine limits their number.
+/// Outcomes per page. All stored outcomes are read; the state machine limits their number.
 const PAGE: usize = 10_000;
 
-/// Joins labels to logged predictions, and keeps those whose predictions have not come yet; returns how many there were of each.
-/// A repeat of `request_id` joins nothing again and gets the same answer.
+/// Joins labels to logged predictions, and retains those whose predictions have not arrived yet. Returns both counts. A retry
+/// with the same `request_id` has no effect and gets the same response.
 pub(crate) async fn record_labels(
     context: &Context,
     caller: &Caller,
@@ -50,7 +50,7 @@ pub(crate) async fn record_labels(
             repeated,
         } = answered.answer
         else {
-            let found = format!("unexpected answer {:?}", answered.answer);
+            let found = format!("unexpected response {:?}", answered.answer);
             return Err(Failure::internal("recording labels", found));
         };
         all.joined += u64::from(joined);
@@ -61,7 +61,7 @@ pub(crate) async fn record_labels(
     Ok(all)
 }
 
-/// Quality per window and version, oldest first, from every prediction whose label has come.
+/// Quality per window and version, oldest first, from every labeled prediction.
 pub(crate) async fn performance(
     context: &Context,
     caller: &Caller,
@@ -70,7 +70,7 @@ pub(crate) async fn performance(
     performance_since(context, caller, deployment, Timestamp::MIN).await
 }
 
-/// Quality in the newest two windows with labels: the newest one may have only a few yet. Windows are found from `since` on.
+/// Quality in the two newest labeled windows since `since`. The newest may have only a few labels so far.
 pub(crate) async fn newest_performance(
     context: &Context,
     caller: &Caller,
@@ -140,7 +140,7 @@ async fn performance_since(
     Ok(context.compute.run(measured).await)
 }
 
-/// Labels and the scores that were given to them.
+/// Labels and their predicted scores.
 #[derive(Default)]
 struct Rows {
     labels: Vec<f64>,

@@ -3,8 +3,8 @@
 //! A window is scored when it is over ([`super::ending`]), or on request; one that is not over then gets a preliminary verdict,
 //! which has no consequences. Rows that come later open a window again.
 //!
-//! Invariants: an alert starts its pipeline before the verdict is recorded, under a request id that follows from the window, so
-//! neither a crash nor a second leader starts it twice or not at all.
+//! Invariant: an alert starts its pipeline before the verdict is recorded, with a request id derived from the window. The
+//! pipeline thus starts exactly once, despite crashes and leader changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,9 +28,9 @@ use crate::{pipelines, registry};
 
 /// How often the actor checks whether anything has been flushed.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Open windows of one deployment that are read at once.
+/// Open windows per page.
 const PAGE: usize = 100;
-/// Profiles that are kept in memory.
+/// The maximum number of cached profiles.
 const PROFILES_MAX: usize = 32;
 
 /// The actor.
@@ -117,7 +117,7 @@ impl Scoring {
                 tracing::warn!(
                     deployment = name,
                     error = chain(&error),
-                    "drift not scored; it is tried again"
+                    "failed to score drift; retrying"
                 );
             }
         }
@@ -149,8 +149,7 @@ impl Scoring {
         }
     }
 
-    /// A page of the open windows, which have rows that no verdict covers, after `last` and oldest first; and where the next page
-    /// begins.
+    /// A page of windows with unscored rows after `last`, oldest first, and the start of the next page.
     async fn open(&self, name: &str, last: Option<Key>) -> Result<(Vec<Place>, Option<Key>), Failure> {
         let (caller, groups) = (Caller::internal("drift"), &self.context.groups);
         let (group, oldest) = (groups.group_of_name(name), (Timestamp::MIN, VersionId::default()));
@@ -181,7 +180,7 @@ impl Scoring {
         }
         let (monitor, now) = (monitor_of(&catalog, name), self.context.clock.now());
         let window_micros = window_micros_of(&catalog, name);
-        // At version 1 a verdict cannot say that it is preliminary, so a request gets a final one.
+        // Cluster version 1 has no preliminary verdicts, so a request gets a final one.
         let says_so = catalog.version() >= ClusterVersion::V2;
         let (mut scored, mut last) = (Scored::default(), None);
         loop {

@@ -17,9 +17,9 @@ use covey_state::served::ServedRows;
 use super::counts;
 use super::unsent::{Ingredients, Made, Unsent};
 
-/// Windows of one flush; more wait for the next one.
+/// The maximum number of windows per flush. The rest wait for the next.
 pub(super) const WINDOWS_PER_FLUSH_MAX: usize = 100;
-/// Windows that are held while nothing can be flushed; rows of further ones are lost.
+/// The maximum number of buffered windows. Rows for further windows are dropped.
 const WINDOWS_HELD_MAX: usize = 1_000;
 
 /// Rows that were served together.
@@ -31,7 +31,7 @@ pub(crate) struct Served<'a> {
     pub(crate) profile: Option<&'a ReferenceProfile>,
     /// The inputs that it read.
     pub(crate) inputs: &'a Frame,
-    /// Its predictions; a row with NaN was not answered, and is not counted.
+    /// Its predictions; a row with NaN has no prediction, and is not counted.
     pub(crate) predictions: &'a [f64],
     /// The event time of each row, or of all of them.
     pub(crate) at: &'a [Timestamp],
@@ -83,7 +83,7 @@ struct Held {
 }
 
 impl Tally {
-    /// Counts served rows. True when enough has come together that it should be flushed at once.
+    /// Counts served rows. Returns true if the buffer should be flushed immediately.
     pub(crate) fn count(&self, served: &Served<'_>) -> bool {
         let mut held = self.held();
         if let Some(profile) = served.profile {
@@ -94,7 +94,7 @@ impl Tally {
         full && !self.is_full.swap(true, Ordering::Relaxed)
     }
 
-    /// Takes out the contents of one flush; `None` when there is nothing.
+    /// Removes one flush's worth of data, if there is any.
     pub(super) fn take(&self) -> Option<Delta> {
         let mut held = self.held();
         self.is_full.store(false, Ordering::Relaxed);

@@ -12,13 +12,13 @@ use covey_state::value::Content;
 use covey_state::window::DAY;
 use covey_state::{Timestamp, Value};
 
-/// Predictions of one flush; more wait for the next one.
+/// The maximum number of predictions per flush. The rest wait for the next.
 const ROWS_PER_FLUSH_MAX: usize = 2_000;
-/// Bytes of one flush, as they are in memory; a prediction with more is lost.
+/// The maximum in-memory size of a flush. A larger prediction is dropped.
 const BYTES_PER_FLUSH_MAX: usize = 4 << 20;
-/// Predictions that are held while nothing can be flushed; further ones are lost.
+/// The maximum number of buffered predictions. Further ones are dropped.
 const ROWS_HELD_MAX: usize = 50_000;
-/// Bytes of the predictions that are held.
+/// The maximum size of the buffered predictions.
 const BYTES_HELD_MAX: usize = 64 << 20;
 
 /// The keys and features behind a request's predictions, one row for each.
@@ -51,7 +51,7 @@ pub(super) struct Unsent {
 }
 
 impl Unsent {
-    /// Adds a prediction. False if there is no room for it, or if its id is too long for a label.
+    /// Adds a prediction. False if the buffer is full, or if its id is too long for a label.
     pub(super) fn add(&mut self, made: &Made<'_>) -> bool {
         let (of, row) = made.of;
         let bytes = weight(&of.keys, row) + weight(&of.features, row) + made.id.len();
@@ -88,12 +88,12 @@ impl Unsent {
         self.rows >= ROWS_PER_FLUSH_MAX || self.bytes >= BYTES_PER_FLUSH_MAX
     }
 
-    /// Whether no predictions wait.
+    /// Whether the buffer is empty.
     pub(super) const fn is_empty(&self) -> bool {
         self.rows == 0
     }
 
-    /// Takes out the contents of one flush, the oldest days first.
+    /// Removes one flush's worth of predictions, oldest days first.
     pub(super) fn take(&mut self) -> Vec<ServedRows> {
         let (mut taken, mut rows_left, mut bytes_left) =
             (Vec::new(), ROWS_PER_FLUSH_MAX, BYTES_PER_FLUSH_MAX);

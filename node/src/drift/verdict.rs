@@ -1,11 +1,11 @@
-//! Turns a monitor's thresholds into those of the scoring, and the scores of a window into a verdict and an alert. Pure.
+//! Converts a monitor's thresholds for scoring, and a window's scores into a verdict and an alert. Pure.
 
 use covey_ml::{DriftReport as Scored, Thresholds, Verdict};
 use covey_state::Timestamp;
 use covey_state::monitor::{Alert, DriftReport, FeatureScore, Monitor};
 use covey_state::registry::VersionId;
 
-/// The thresholds that a monitor declares; without a monitor, the usual ones.
+/// A monitor's thresholds, or the defaults without a monitor.
 pub(super) fn thresholds(monitor: Option<&Monitor>) -> Thresholds {
     let Some(monitor) = monitor else {
         return Thresholds::default();
@@ -21,7 +21,7 @@ pub(super) fn thresholds(monitor: Option<&Monitor>) -> Thresholds {
     }
 }
 
-/// The verdict in the form of the log: the features in signature order, then the prediction.
+/// The verdict in the log format: the features in signature order, then the prediction.
 pub(super) fn report(scored: &Scored) -> DriftReport {
     let all = scored.features.iter().chain([&scored.prediction]);
     let scores = all.map(|drift| FeatureScore {

@@ -1,4 +1,4 @@
-//! Finds the batch predictions that hold an entity, and erases their files: the rows that they were given, and the result.
+//! Erases the input and output files of batch predictions that contain an entity.
 
 use covey_state::access::ObjectKind;
 use covey_state::erasure::Erasure;
@@ -11,7 +11,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::{Failure, chain};
 
-/// Erases them, and names those that cannot be erased. `sets` says which training sets hold one of the entities.
+/// Erases the files, and reports those that cannot be erased. `sets` says which training sets hold one of the entities.
 pub(super) async fn erase(
     ctx: &Context,
     caller: &Caller,
@@ -34,7 +34,7 @@ pub(super) async fn erase(
                 report.note("batch prediction", &job.id, batch.rows);
                 continue;
             }
-            Ok(Held::Yes) => "which is at work: repeat this when it has ended, or cancel it first".to_owned(),
+            Ok(Held::Yes) => "which is still running: repeat the erasure when it has finished, or cancel it first".to_owned(),
             Ok(Held::Unknown) => "which may hold them, as its training set does".to_owned(),
             Err(failure) => format!("which cannot be read: {}", chain(&failure)),
         };
@@ -44,7 +44,7 @@ pub(super) async fn erase(
     Ok(())
 }
 
-/// Whether a batch prediction was asked for one of the entities. The result has the same rows.
+/// Whether a batch prediction's input contains one of the entities. The output has the same rows.
 async fn holds(
     ctx: &Context,
     (target, sets): (&Target, &Verdicts),

@@ -1,9 +1,9 @@
-//! Removes the chunks on this node that have to go: those of erased files, and the pieces of batch predictions that have ended.
+//! Garbage-collects local chunks of erased files, and of the partitions of finished batch predictions.
 //!
-//! Only chunks that a record names as such can go; one that no record has ever named stays.
+//! Only chunks that a record marks as garbage are removed. A chunk that was never referenced stays.
 //!
-//! Invariants: a chunk stays that the file of any record needs. So does one that was stored again since, because a record may be about to
-//! name it, and one that may be a piece of a batch prediction that goes on. If any record cannot be read, nothing is removed.
+//! Invariants: a chunk is retained if any record needs it, if it was rewritten since (a record may be about to reference it), or
+//! if it may belong to a running batch prediction. If any record is unreadable, nothing is removed.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,15 +19,15 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::group_client::same_kind;
 
-/// A chunk that no record has named for so long is not about to be.
+/// A chunk that is still unreferenced after this long is not about to be referenced.
 const NAMED_WITHIN: Duration = Duration::from_secs(24 * 3_600);
-/// How far the clocks of two nodes may be apart, generously.
+/// A generous bound on clock skew between nodes.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(60);
 
-/// A moment for each chunk: when it was stored last, or before which it has to be stored to go.
+/// A time for each chunk: its last write, or the cutoff for its removal.
 type Moments = BTreeMap<Digest, SystemTime>;
 
-/// Removes the chunks that have to go and that nothing else needs.
+/// Removes garbage chunks that nothing else needs.
 pub(super) async fn remove(ctx: &Context, caller: &Caller) -> Result<(), Failure> {
     let (mut to_go, now) = (Moments::new(), SystemTime::now());
     let with_files_to_go = [Key::Dataset(String::new(), 0), Key::Job(String::new())];
@@ -50,7 +50,7 @@ pub(super) async fn remove(ctx: &Context, caller: &Caller) -> Result<(), Failure
     ctx.artifacts.remove_local(left.into_iter().collect()).await
 }
 
-/// Shows every record of these kinds, as the groups have them now. Each place is the first possible key of a kind.
+/// Visits every current record of these kinds. `places` has the first possible key of each kind.
 async fn see_all(
     ctx: &Context,
     caller: &Caller,
@@ -69,7 +69,7 @@ async fn see_all(
     Ok(())
 }
 
-/// Notes what has to go because of a record.
+/// Adds a record's garbage chunks to the candidates.
 fn note(record: &Record, now: SystemTime, to_go: &mut Moments) -> Result<(), Failure> {
     let mut add = |file: &Artifact, before: SystemTime| {
         for digest in &file.chunks {
@@ -89,7 +89,7 @@ fn note(record: &Record, now: SystemTime, to_go: &mut Moments) -> Result<(), Fai
     Ok(())
 }
 
-/// Takes out the chunks that have to stay for a record.
+/// Removes the chunks that a record needs from the candidates.
 fn keep_needed(record: &Record, left: &mut Moments) {
     for digest in files::named_by(record).into_iter().flat_map(|file| &file.chunks) {
         left.remove(digest);
@@ -98,7 +98,7 @@ fn keep_needed(record: &Record, left: &mut Moments) {
         && job.spec.batch.is_some()
         && !job.state.is_final()
     {
-        // Its pieces are stored before its checkpoint names them, and may be the same as those of an earlier job.
+        // Its partitions are stored before its checkpoint references them, and may equal those of an earlier job.
         let begun = time(job.submitted_at) - CLOCKS_DIFFER;
         left.retain(|_, stored| *stored < begun);
     }
@@ -130,7 +130,7 @@ mod tests {
         }
     }
 
-    /// A batch prediction that was submitted at 1,000 s and has finished one piece.
+    /// A batch prediction that was submitted at 1,000 s and has finished one partition.
     fn job(state: JobState, piece: &str) -> Job {
         let piece = Piece {
             file: file(piece),
@@ -186,7 +186,7 @@ mod tests {
         Job { erased_at, ..job }
     }
 
-    /// What goes of these files two days later, if all of them were stored last at that moment.
+    /// The files that are removed two days later, if all were last written at `stored`.
     fn removed(jobs: &[Job], stored: u64) -> Vec<&'static str> {
         let (mut to_go, now) = (Moments::new(), at(200_000));
         let records: Vec<Record> = jobs.iter().cloned().map(Record::from).collect();
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(removed(&[job(JobState::Running, "piece")], 1_500), [""; 0]);
         let erased = [erased(ended)];
         assert_eq!(removed(&erased, 1_500), ["piece", "result", "rows"]);
-        // Somebody has stored the same rows again, and may be about to name them.
+        // The same rows were uploaded again, and may be about to be referenced.
         assert_eq!(removed(&erased, 190_000), ["piece"]);
     }
 
@@ -220,7 +220,7 @@ mod tests {
         assert_eq!(removed(&[erased.clone(), same_rows], 1_500), ["piece"]);
         let running = job(JobState::Running, "other");
         assert_eq!(removed(&[erased.clone(), running.clone()], 1_500), [""; 0]);
-        assert_eq!(removed(&[erased, running], 900), ["piece"], "it was there before");
+        assert_eq!(removed(&[erased, running], 900), ["piece"], "it predates the running job");
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Removes from the files of a node what the log has erased: entries, replaced files of the state, and chunks of erased files.
+//! Purges erased data from a node's files: log entries, superseded state files and chunks of erased files.
 //!
-//! The clock of each group says which entry was the last to erase something, and the store of each replica how far its files have
-//! followed. So a node that was down, or gets a replica later, finds its work by itself.
+//! Each group's clock records its last erasure entry, and each replica's store records how far it has purged. A node that was
+//! down, or gains a replica later, therefore catches up automatically.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,12 +21,12 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::{Failure, chain};
 
-/// How often a node looks whether its files have to follow.
+/// How often a node checks for files to purge.
 const LOOK_EVERY: Duration = Duration::from_secs(600);
 /// How long one pass may take.
 const PASS_LIMIT: Duration = Duration::from_secs(3_600);
 
-/// Cleans the files of this node again and again, until `stop` is cancelled.
+/// Purges this node's files periodically until `stop` is cancelled.
 pub(crate) async fn keep_clean(ctx: Context, stop: CancellationToken) {
     let mut looks = interval_at(Instant::now() + LOOK_EVERY, LOOK_EVERY);
     while stop.run_until_cancelled(looks.tick()).await.is_some() {
@@ -34,13 +34,13 @@ pub(crate) async fn keep_clean(ctx: Context, stop: CancellationToken) {
         if let Err(failure) = clean(&ctx, &caller, BTreeMap::new()).await {
             tracing::warn!(
                 error = chain(&failure),
-                "files may still hold erased entities; it is tried again"
+                "files may still hold erased entities; retrying"
             );
         }
     }
 }
 
-/// Cleans the files of every node, and tells of each whether it has finished.
+/// Purges every node's files, and reports whether each finished.
 pub(super) async fn clean_everywhere(
     ctx: &Context,
     caller: &Caller,
@@ -56,7 +56,7 @@ pub(super) async fn clean_everywhere(
         let obstacle = match asked.await {
             Ok(Ok(())) => String::new(),
             Ok(Err(failure)) => failure.to_string(),
-            Err(_) => "it has not finished in time".to_owned(),
+            Err(_) => "it timed out".to_owned(),
         };
         v1::CleanedNode {
             node: node.id.to_string(),
@@ -88,7 +88,7 @@ async fn clean_on(
         .map_err(|status| Failure::from_peer(node, status))
 }
 
-/// Cleans the files of this node, once its replicas have come to these positions.
+/// Purges this node's files once its replicas have reached these positions.
 pub(crate) async fn clean(
     ctx: &Context,
     caller: &Caller,
@@ -111,8 +111,8 @@ pub(crate) async fn clean(
             continue;
         }
         match host.scour(group, through, caller.deadline).await {
-            Ok(()) => tracing::info!(%group, through, "files hold nothing of erased entities"),
-            // The others do not wait for this one.
+            Ok(()) => tracing::info!(%group, through, "purged erased entities from files"),
+            // Continue with the other groups.
             Err(error) => scoured = scoured.and(Err(error)),
         }
     }
@@ -121,7 +121,7 @@ pub(crate) async fn clean(
     Ok(scoured?)
 }
 
-/// The groups whose files have not followed yet, each with the entry to follow.
+/// The groups with unpurged erasures, each with the log index to purge through.
 fn behind(statedb: &StateDb) -> Result<Vec<(GroupId, u64)>, Failure> {
     let mut found = Vec::new();
     for group in statedb.groups()? {

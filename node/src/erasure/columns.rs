@@ -13,8 +13,8 @@ use crate::context::Context;
 use crate::error::{BoxError, Failure};
 use crate::features::group::text_of;
 
-/// Whether a file in parts has a row about one of the entities, whose join keys have these names there. `None` if it lacks one of these
-/// columns.
+/// Whether a multipart file has a row for one of the entities, with `names` as the join key columns. `None` if it lacks one of
+/// these columns.
 pub(super) async fn search(
     ctx: &Context,
     (target, names): (&Target, &[String]),
@@ -52,7 +52,7 @@ fn has_any(batch: &RecordBatch, names: &[String], keys: &BTreeSet<Vec<String>>) 
     for name in names {
         let column = batch
             .column_by_name(name)
-            .ok_or("it lacks a column that it names")?;
+            .ok_or("a column in its schema is missing")?;
         columns.push(covey_files::cells(column, None)?);
     }
     let mut rows = 0..batch.num_rows();

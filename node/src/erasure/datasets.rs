@@ -15,10 +15,10 @@ use crate::features::dataset;
 /// The kind under which the report lists training sets.
 pub(super) const KIND: &str = "training set";
 
-/// What is known of each version of a training set.
+/// Whether each training set version contains one of the entities.
 pub(super) type Verdicts = BTreeMap<(String, u64), Held>;
 
-/// Erases the training sets that hold one of the entities. Returns which do, those among them that were erased before.
+/// Erases the training sets that contain one of the entities. Previously erased sets are also returned as matches.
 pub(super) async fn erase(
     ctx: &Context,
     caller: &Caller,
@@ -48,7 +48,7 @@ pub(super) async fn erase(
                 report.note(KIND, &title, manifest.rows);
             }
             Ok(Held::Unknown) => {
-                let why = "the view of its examples keeps them for a time only";
+                let why = "its spine view has limited retention";
                 report
                     .left
                     .push(format!("training set `{title}`, which may hold them: {why}"));
@@ -89,7 +89,7 @@ async fn holds_as(
     (target, names): (&Target, &[String]),
     manifest: &DatasetManifest,
 ) -> Result<Held, Failure> {
-    // A masked column is there without values.
+    // A masked column exists but has no values.
     let is_there = |name: &String| manifest.columns.contains(name) && !manifest.masked.contains(name);
     if !names.iter().all(is_there) {
         return examples::search(ctx, caller, (target, names), manifest).await;

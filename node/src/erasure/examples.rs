@@ -1,5 +1,4 @@
-//! Finds entities among the examples of a training set that are rows of another view: the file has the features of the entities then,
-//! and not their join keys.
+//! Finds entities in training sets whose spine is another view. Such a file has the entities' features but not their join keys.
 
 use covey_state::catalog::InstalledView;
 use covey_state::dataset::{DatasetManifest, Spine};
@@ -88,7 +87,7 @@ pub(super) async fn search(
     })
 }
 
-/// Where each join key is, and the columns to read; `None` if the view has not all of them.
+/// Where each join key is, and the columns to read; `None` if the view lacks one.
 fn sources(view: &InstalledView, names: &[String]) -> Option<(Vec<Source>, Vec<usize>)> {
     let mut columns = Vec::new();
     let source = |name: &String| {
@@ -118,7 +117,7 @@ async fn any(
         let Reply::Spine(found) = reply else {
             return Err(Failure::internal(
                 "reading examples",
-                "a group answered another question",
+                "unexpected response type from a group",
             ));
         };
         if found.rows.iter().any(is_wanted) {

@@ -1,4 +1,4 @@
-//! Names the model versions that were trained on an erased entity.
+//! Reports the model versions that were trained on an erased entity.
 //!
 //! Their files hold categories, ranges and split thresholds from the training set. They are not erased, because versions are immutable
 //! and may be serving.

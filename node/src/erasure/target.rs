@@ -1,4 +1,4 @@
-//! The entities that are erased: from the join keys of a request to the keys of their rows.
+//! Resolves an erasure request's join keys to views and row keys.
 
 use std::collections::BTreeSet;
 
@@ -11,19 +11,19 @@ use crate::error::Failure;
 use crate::features::group::text_of;
 use crate::rows::{TableRows, quoted};
 
-/// The most entities of one request.
+/// The maximum number of entities per request.
 const ENTITIES_MAX: usize = 1_000;
 
-/// What a request wants to be erased.
+/// The entities to erase.
 pub(super) struct Target {
     /// The names of the join keys.
     pub(super) names: Vec<String>,
-    /// The names that the join keys have in predictions and training sets, in the same order: their own, and those that services give them
-    /// which read a view for several entities of a request.
+    /// The join key names used in predictions and training sets, in the same order: the original names, and the aliases from
+    /// services that read a view for several entities.
     pub(super) known_as: BTreeSet<Vec<String>>,
-    /// The join keys of each entity as texts, in the order of the names.
+    /// The join keys of each entity as strings, in the order of the names.
     pub(super) keys: BTreeSet<Vec<String>>,
-    /// The views that are about such entities, with the keys of the rows.
+    /// The entities' views, with the row keys.
     pub(super) views: Vec<(InstalledView, BTreeSet<EntityKey>)>,
 }
 
@@ -80,7 +80,7 @@ impl Target {
         })
     }
 
-    /// What is declared besides and may hold something of the entities under other keys, which nobody has named.
+    /// Describes other entities and views that may hold related data under keys that the request does not name.
     pub(super) fn relatives(&self, catalog: &ControlState) -> Vec<String> {
         let is_named = |name: &String| self.names.contains(name);
         let mut found = Vec::new();
@@ -139,7 +139,7 @@ fn entity_key(join_keys: &[JoinKey], table: &TableRows, row: usize) -> Result<En
             .map_or(&Value::Null, |column| &column[row]);
         let part = value.key_part().filter(|part| part.data_type() == key.data_type);
         part.ok_or_else(|| {
-            let reason = format!("{value} of row {} is no {}", row + 1, key.data_type);
+            let reason = format!("{value} in row {} is not of type {}", row + 1, key.data_type);
             Failure::invalid(format!("entities.{}", key.name), reason)
         })
     };
@@ -248,6 +248,6 @@ mod tests {
             "{unknown}"
         );
         let wrong = refused(&[("origin", Value::Int64(1))]);
-        assert_eq!(wrong, "entities.origin is invalid: 1 of row 1 is no string");
+        assert_eq!(wrong, "entities.origin is invalid: 1 in row 1 is not of type string");
     }
 }

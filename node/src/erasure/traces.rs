@@ -1,4 +1,4 @@
-//! Finds and erases what the groups hold of entities: rows with their windows, dead letters, and predictions with their labels.
+//! Finds and erases entities' records in the groups: rows with their windows, dead letters, and predictions with their labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::features::group::{self, Bounds, Found, Query, Reply, Search};
 
-/// Erases all rows of the entities, and their refused rows.
+/// Erases all rows of the entities, and their dead letters.
 pub(super) async fn erase_rows(
     ctx: &Context,
     caller: &Caller,
@@ -43,7 +43,7 @@ pub(super) async fn erase_rows(
                 .tell(ctx, caller, (group, (ObjectKind::View, name)), erasure)
                 .await
             {
-                // A load may have ended before the group heard of it.
+                // A load may have ended before the group learned of it.
                 Err(Failure::Rejected(Rejection::NotFound { .. })) if id != view.id => {}
                 told => drop(told?),
             }
@@ -70,7 +70,7 @@ pub(super) async fn erase_rows(
     Ok(())
 }
 
-/// The refused rows of the entities in one group. A row without a usable key may be in any group.
+/// The dead letters of the entities in one group. A row without a usable key may be in any group.
 async fn letters_in(
     ctx: &Context,
     caller: &Caller,
@@ -88,7 +88,7 @@ async fn letters_in(
     }
 }
 
-/// Erases what deployments have served for the entities, with the labels.
+/// Erases the entities' logged predictions and their labels.
 pub(super) async fn erase_predictions(
     ctx: &Context,
     caller: &Caller,
@@ -142,7 +142,7 @@ async fn erase_served(
     }
 }
 
-/// Erases the labels of predictions, with the scores that stand beside them.
+/// Erases the predictions' labels and the scores stored with them.
 async fn erase_outcomes(
     ctx: &Context,
     caller: &Caller,
@@ -173,7 +173,7 @@ async fn erase_outcomes(
     }
 }
 
-/// Searches a group, with everything that was committed before.
+/// Searches a group with linearizable consistency.
 async fn find(ctx: &Context, caller: &Caller, group: GroupId, search: Search) -> Result<Found, Failure> {
     let bounds = Bounds::fresh(Consistency::Linearizable);
     // Memory for a page from another node is released after the page has been read.
@@ -185,5 +185,5 @@ async fn find(ctx: &Context, caller: &Caller, group: GroupId, search: Search) ->
 }
 
 fn odd() -> Failure {
-    Failure::internal("looking for an entity", "a group answered another question")
+    Failure::internal("looking for an entity", "unexpected response type from a group")
 }

@@ -18,7 +18,7 @@ impl From<Obstacle> for Failure {
             } => Self::Rejected(Rejection::WrongState {
                 kind: "group".to_owned(),
                 name: group.to_string(),
-                state: format!("left with {intact} intact voters of {voters}, which is no majority"),
+                state: format!("left with {intact} intact voters of {voters}, which is not a majority"),
                 hint: "bring the other nodes back; nothing is erased until then".to_owned(),
             }),
         }
@@ -53,7 +53,7 @@ impl From<covey_cluster::Error> for Failure {
                 limit: limit as u64,
             }),
             Error::Refused { .. } => Self::Unavailable {
-                what: "the change of members".to_owned(),
+                what: "the membership change".to_owned(),
                 source: Some(error.into()),
             },
             Error::UnknownNode { node } | Error::Address { node, .. } => Self::Unavailable {

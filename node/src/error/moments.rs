@@ -1,13 +1,13 @@
 //! Converts timestamps in the messages of the state machine to a readable form.
 //!
-//! The answer of a group is part of its state, so its text never changes; it has timestamps in microseconds since 1970. They are
+//! A group's responses are replicated state, so their text cannot change. It has timestamps in Unix microseconds, which are
 //! converted to RFC 3339 when the text leaves the cluster.
 
 use covey_state::window::window_text;
 
 use covey_files::moment_text;
 
-/// The text before a duration, which is also in microseconds but must not be converted.
+/// The text before a duration, which is also in microseconds but is not a timestamp.
 const LENGTH: &str = "tolerance of ";
 
 /// The same text with its timestamps in RFC 3339.

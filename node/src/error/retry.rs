@@ -1,6 +1,5 @@
-//! Tells gRPC clients when to retry after a refusal as busy: with `google.rpc.RetryInfo` in the details of the status; with
-//! gRPC's own `grpc-retry-pushback-ms`, which clients with a retry policy obey automatically; and with the plain metadata field
-//! `retry-after-ms`.
+//! Retry hints for `busy` errors: `google.rpc.RetryInfo` in the status details, `grpc-retry-pushback-ms` for clients with a gRPC
+//! retry policy, and the plain metadata field `retry-after-ms`.
 
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use covey_proto::details::Detail;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, Status};
 
-/// The metadata field with the pause in milliseconds.
+/// The metadata field with the delay in milliseconds.
 const RETRY_AFTER_MS: &str = "retry-after-ms";
 /// The metadata field for the retry policies of gRPC clients, also in milliseconds.
 const PUSHBACK_MS: &str = "grpc-retry-pushback-ms";
@@ -24,7 +23,7 @@ pub(super) fn busy(message: String, retry_after: Duration) -> Status {
     Status::with_details_and_metadata(Code::ResourceExhausted, message, details, metadata)
 }
 
-/// The pause before a retry, if the status has one.
+/// The delay before a retry, if the status has one.
 pub(super) fn retry_after(status: &Status) -> Option<Duration> {
     let text = status.metadata().get(RETRY_AFTER_MS)?.to_str().ok()?;
     text.parse().ok().map(Duration::from_millis)

@@ -9,7 +9,7 @@ use tonic::metadata::MetadataValue;
 
 use super::{Failure, MissingChunk, chain, readable, retry};
 
-/// The longest text of an error that is sent a second time, with its field: the headers of an answer are limited.
+/// The longest error message that is repeated in the field details, because response headers are limited in size.
 pub(super) const DETAILED_MAX: usize = 1_000;
 
 impl From<Failure> for Status {

@@ -1,8 +1,8 @@
 //! The command that runs a container image with Docker or Podman.
 //!
-//! Invariants: the container has no privileges, and can write only to memory and to the folder of its socket. It has a network only if it
-//! must listen on a port, which nobody but this machine reaches. The guard removes it; what a guard that was killed has left is removed by
-//! the next run, or by the next start of the node.
+//! Invariants: the container is unprivileged, and can write only to memory and its socket directory. It has a network only if it
+//! listens on a port, which is published on loopback. The guard removes it. If the guard is killed, the next run or node startup
+//! does.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,23 +15,23 @@ use super::folder::Folder;
 use super::process::Plan;
 use crate::error::Failure;
 
-/// The programs that run containers; the first one that is there is taken.
+/// The supported container engines, in order of preference.
 const PROGRAMS: [&str; 2] = ["docker", "podman"];
-/// Where a container finds its files, and the folder of its socket.
+/// The mount points of the model files and the socket directory.
 const FILES: &str = "/model";
 const RUN: &str = "/run/covey";
-/// The home of its program, which libraries write to.
+/// A writable home directory for libraries.
 const HOME: &str = "HOME=/tmp";
-/// Processes and threads of a container.
+/// The limit on a container's processes and threads.
 const PROCESSES: &str = "4096";
-/// The file that names the container of a folder and, in the line before, the program that runs it.
+/// The file that records a directory's container engine and container name, one per line.
 const NOTE: &str = "container";
 
 /// A container that is about to run.
 pub(super) struct Container {
     /// Its name, by which it can be removed.
     pub(super) name: String,
-    /// The program that runs it, with all arguments.
+    /// The full engine command line.
     pub(super) command: Vec<String>,
 }
 
@@ -44,7 +44,7 @@ impl Container {
     }
 }
 
-/// Chooses the program and the name for the next container of a folder, and notes them there. `what` stands in errors.
+/// Chooses and records the engine and name for a directory's next container. `what` labels errors.
 pub(super) fn note(home: &Path, what: &str) -> Result<(&'static str, String), Failure> {
     let program = program().ok_or_else(|| {
         let reason = format!("this node has neither {}", PROGRAMS.join(" nor "));
@@ -57,7 +57,7 @@ pub(super) fn note(home: &Path, what: &str) -> Result<(&'static str, String), Fa
     Ok((program, name))
 }
 
-/// The program that runs containers here, if there is one.
+/// The installed container engine, if any.
 pub(super) fn program() -> Option<&'static str> {
     let places = std::env::var_os("PATH").unwrap_or_default();
     let places: Vec<PathBuf> = std::env::split_paths(&places).collect();
@@ -67,8 +67,7 @@ pub(super) fn program() -> Option<&'static str> {
     })
 }
 
-/// Removes the container that the last run in this folder has left, if it had one. A thread waits for that, because the service that runs
-/// containers may not answer.
+/// Removes any container left by the last run in this directory. Uses a thread, because the engine may hang.
 pub(super) fn remove_left(home: &Path) -> Option<JoinHandle<()>> {
     let note = std::fs::read_to_string(home.join(NOTE)).ok()?;
     let (program, name) = note.split_once('\n')?;
@@ -82,11 +81,11 @@ pub(super) fn remove_left(home: &Path) -> Option<JoinHandle<()>> {
     Some(std::thread::spawn(move || drop(remove.status())))
 }
 
-/// The beginning of a command that runs a container without privileges, with so many bytes of memory, in this folder of its own.
+/// The command prefix for an unprivileged container with this memory limit and working directory.
 pub(super) fn confined((program, name): (&str, &str), memory: u64, folder: &str) -> Vec<String> {
     let memory = memory.to_string();
     let (user, group) = (rustix::process::getuid(), rustix::process::getgid());
-    // The socket must belong to the user of the node, whom Podman without privileges maps to another one in the container.
+    // The socket must belong to the node's user, which rootless Podman would map to another user in the container.
     let user = match program == "podman" && !user.is_root() {
         true => ["--userns".to_owned(), "keep-id".to_owned()],
         false => [
@@ -98,7 +97,7 @@ pub(super) fn confined((program, name): (&str, &str), memory: u64, folder: &str)
         "run",
         "--rm",
         "--init",
-        // The node reads what it writes. A copy of that would grow on the disk without a limit.
+        // The node reads the output. The engine's own copy would grow on disk without bound.
         "--log-driver=none",
         "--read-only",
         "--cap-drop=ALL",
@@ -112,7 +111,7 @@ pub(super) fn confined((program, name): (&str, &str), memory: u64, folder: &str)
         name,
         "--memory",
         &memory,
-        // Together with swapped memory, so that it cannot slow the machine down.
+        // The limit includes swap, so that the container cannot slow the machine down.
         "--memory-swap",
         &memory,
         "--env",
@@ -191,7 +190,7 @@ mod tests {
         }
         assert!(command.ends_with(&["scores:1", "serve", "unix:/run/covey/model.sock"].map(str::to_owned)));
         let home = |value: &str| command.iter().rposition(|part| part == value);
-        assert!(home("HOME=/model") > home(HOME), "the last one counts");
+        assert!(home("HOME=/model") > home(HOME), "the last one wins");
 
         let command = command_with("0.0.0.0:{port}", Some(4321)).await;
         assert!(
@@ -205,7 +204,7 @@ mod tests {
     fn a_container_that_was_left_is_removed() {
         let home = tempfile::tempdir().unwrap();
         assert!(remove_left(home.path()).is_none(), "there was none");
-        // It stands for the program that runs containers, and writes down how it was called.
+        // A fake container engine that records its arguments.
         let program = home.path().join("program");
         std::fs::write(&program, "#!/bin/sh\necho \"$@\" > \"$0.called\"\n").unwrap();
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();

@@ -1,4 +1,4 @@
-//! The description of an external model, as YAML or JSON: what to run, what it reads, and what its answers mean.
+//! The description of an external model, as YAML or JSON: what to run, its inputs and its outputs.
 //!
 //! Invariant: a description is valid, so that only the process itself can fail later.
 
@@ -13,44 +13,44 @@ use serde::Deserialize;
 use crate::byte_count::ByteCount;
 use crate::error::Failure;
 
-/// The largest description.
+/// The maximum size of a description.
 const BYTES_MAX: usize = 64 << 10;
-/// How long a process may take until it is ready, by default and at most.
+/// The default and maximum startup timeouts.
 const START_WITHIN: Duration = Duration::from_secs(60);
 const START_WITHIN_MAX: Duration = Duration::from_secs(600);
-/// The memory of a process by default, and the least that can be chosen.
+/// The default and minimum memory limits.
 const MEMORY: ByteCount = ByteCount(2 << 30);
 const MEMORY_MIN: ByteCount = ByteCount(64 << 20);
 
-/// Stands for the port on which the process must listen.
+/// Placeholder for the port on which the process must listen.
 pub(super) const PORT: &str = "{port}";
-/// Stands for the path of the Unix socket on which the process must listen.
+/// Placeholder for the path of the Unix socket on which the process must listen.
 pub(super) const SOCKET: &str = "{socket}";
 
-/// What is known of an external model without running it.
+/// The static description of an external model.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Description {
-    /// The program with its arguments; for an image the arguments of the container.
+    /// The command and its arguments, or the container's arguments for an image.
     #[serde(default)]
     pub(super) command: Vec<String>,
     /// The container image.
     pub(super) image: Option<String>,
     /// The inputs, in the order in which they are sent.
     pub(super) inputs: Vec<Input>,
-    /// What the answers mean.
+    /// The kind of output.
     #[serde(default)]
     answer: Answer,
-    /// The names of the answers of a row: classes or targets.
+    /// The output names: classes or targets.
     #[serde(default = "one_answer")]
     pub(super) outputs: Vec<String>,
     /// The name of the model in the process; by default the name in the registry.
     pub(super) model: Option<String>,
     /// The tensor that has all inputs as its columns; by default there is a tensor for each input.
     pub(super) tensor: Option<String>,
-    /// The output tensor with the answers; by default all of them.
+    /// The output tensor with the predictions; by default all of them.
     pub(super) output: Option<String>,
-    /// Variables of the process.
+    /// Environment variables.
     #[serde(default)]
     pub(super) environment: BTreeMap<String, String>,
     start_within: Option<Length>,
@@ -88,7 +88,7 @@ fn one_answer() -> Vec<String> {
 }
 
 impl Description {
-    /// Whether a file that is no model of a known format is meant to be a description.
+    /// Whether a file that is not in a known model format looks like a description.
     pub(crate) fn is_it(bytes: &[u8]) -> bool {
         let text = std::str::from_utf8(bytes)
             .ok()
@@ -116,21 +116,21 @@ impl Description {
         }
     }
 
-    /// The first field that is wrong, and why.
+    /// The first invalid field, and the reason.
     fn fault(&self) -> Option<(&'static str, String)> {
         if self.command.is_empty() && self.image.is_none() {
             return Some(("command", "either a command or an image is needed".to_owned()));
         }
         let mut image = self.image.iter();
         if let Some(image) = image.find(|image| image.is_empty() || image.starts_with('-')) {
-            return Some(("image", format!("`{image}` is no name of an image")));
+            return Some(("image", format!("`{image}` is not a valid image name")));
         }
         let variable = |name: &&String| {
             let is_letter = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
             name.is_empty() || !name.chars().all(is_letter)
         };
         if let Some(name) = self.environment.keys().find(variable) {
-            return Some(("environment", format!("`{name}` is no name of a variable")));
+            return Some(("environment", format!("`{name}` is not a valid variable name")));
         }
         let texts = || self.command.iter().chain(self.environment.values());
         if texts().any(|text| text.contains('\0')) {
@@ -141,7 +141,7 @@ impl Description {
             (true, false) | (false, true) => {}
             (true, true) | (false, false) => {
                 let reason = format!(
-                    "the process must learn where to listen: write {PORT} or {SOCKET}, not both, in an argument or a variable"
+                    "the process needs a listen address: use {PORT} or {SOCKET}, not both, in an argument or a variable"
                 );
                 return Some(("command", reason));
             }
@@ -163,7 +163,7 @@ impl Description {
         if self.tensor.is_some()
             && let Some(text) = self.inputs.iter().find(|input| input.kind == Kind::Text)
         {
-            let reason = format!("`{}` is a text, and a single tensor has only numbers", text.name);
+            let reason = format!("`{}` is a text input, but a single tensor can hold only numbers", text.name);
             return Some(("tensor", reason));
         }
         let (count, fits) = match (self.answer, self.outputs.len()) {
@@ -182,7 +182,7 @@ impl Description {
         let limit = self.start_within();
         if limit.is_zero() || limit > START_WITHIN_MAX {
             let (given, most) = (limit.as_secs_f64(), START_WITHIN_MAX.as_secs());
-            let reason = format!("{given} s is not more than nothing and at most {most} s");
+            let reason = format!("{given} s is out of range; it must be above 0 and at most {most} s");
             return Some(("start_within", reason));
         }
         (self.memory() < MEMORY_MIN).then(|| {
@@ -201,7 +201,7 @@ impl Description {
         inputs.map(move |input| (input.name.as_str(), kind(input.kind)))
     }
 
-    /// What the answers mean, and the name of each.
+    /// The kind and names of the outputs.
     pub(crate) fn answers(&self) -> (Meaning, &[String]) {
         let meaning = match self.answer {
             Answer::Number => Meaning::Numbers,
@@ -211,20 +211,20 @@ impl Description {
         (meaning, self.outputs.as_slice())
     }
 
-    /// Why so many numbers for a row are not its answers.
+    /// An error if `width` differs from the declared number of outputs.
     pub(super) fn fault_of_width(&self, width: usize) -> Option<String> {
         let expected = self.outputs.len();
         (width != expected).then(|| {
-            format!("the process gives {width} numbers for each row, and the description names {expected}")
+            format!("the process returns {width} numbers for each row, but the description names {expected}")
         })
     }
 
-    /// How long the process may take until it is ready.
+    /// The startup timeout.
     pub(super) fn start_within(&self) -> Duration {
         self.start_within.map_or(START_WITHIN, Length::duration)
     }
 
-    /// The memory that the process may take.
+    /// The memory limit.
     pub(super) fn memory(&self) -> ByteCount {
         self.memory.unwrap_or(MEMORY)
     }
@@ -236,13 +236,13 @@ impl Description {
     }
 }
 
-/// Why these cannot be the names of inputs or outputs.
+/// An error if an input or output name is empty or duplicated.
 fn fault_of_names<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<String> {
     let mut known = BTreeSet::new();
     let wrong = names.find(|name| name.is_empty() || !known.insert(*name))?;
     Some(match wrong.is_empty() {
-        true => "one has no name".to_owned(),
-        false => format!("`{wrong}` is there twice"),
+        true => "a name is empty".to_owned(),
+        false => format!("`{wrong}` appears twice"),
     })
 }
 
@@ -302,7 +302,7 @@ mod tests {
             ),
             (
                 format!("command: ['{{port}}']\nanswer: classes\noutputs: [late, late]\n{inputs}"),
-                "`late` is there twice",
+                "`late` appears twice",
             ),
             (
                 "command: ['{port}']\ninputs: [{name: ''}]".to_owned(),

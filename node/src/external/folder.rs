@@ -1,6 +1,6 @@
-//! The folders of an external model: its files, among which it runs, and the Unix socket on which it may listen.
+//! An external model's directories: the working directory with its files, and one for its Unix socket.
 //!
-//! Invariant: both belong to this model alone, can be entered only by the user who runs the node, and are removed with it.
+//! Invariant: both are exclusive to the model, accessible only to the node's user, and removed with the model.
 
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -14,26 +14,26 @@ use crate::error::Failure;
 
 /// The file name of the socket.
 const SOCKET: &str = "model.sock";
-/// The folder of the files, beside which the node keeps notes of its own.
+/// The subdirectory for the model's files. The node keeps its own records alongside it.
 const FILES: &str = "files";
-/// The link to the folder of the socket, for [`clean`].
+/// A symlink to the socket directory, for [`clean`].
 const LINK: &str = "socket";
-/// Every file may be a program.
+/// Any file may be an executable.
 const MODE: u32 = 0o755;
 
-/// The folders, which are removed when this is dropped.
+/// The directories, which are removed on drop.
 #[derive(Debug)]
 pub(crate) struct Folder {
     home: TempDir,
     files: PathBuf,
-    /// Not in the data folder, because the path of a socket may have only about 100 bytes.
+    /// Outside the data directory, because socket paths are limited to about 100 bytes.
     socket: TempDir,
 }
 
 impl Folder {
-    /// New folders, that of the files below `parent`.
+    /// Creates the directories, with the working directory under `parent`.
     pub(crate) async fn new(parent: &Path) -> Result<Self, Failure> {
-        let failed = |error: io::Error| Failure::internal("making a folder for an external model", error);
+        let failed = |error: io::Error| Failure::internal("creating a directory for an external model", error);
         tokio::fs::create_dir_all(parent).await.map_err(failed)?;
         let home = TempDir::with_prefix_in("model-", parent).map_err(failed)?;
         let files = home.path().join(FILES);
@@ -44,12 +44,12 @@ impl Folder {
         Ok(Self { home, files, socket })
     }
 
-    /// Puts a file into the folder. Its name must not lead out of it.
+    /// Writes a file to the working directory. Its name must not escape it.
     pub(crate) async fn add(&self, name: &str, content: &Bytes) -> Result<(), Failure> {
         if Path::new(name).file_name() != Some(name.as_ref()) {
             return Err(Failure::invalid(
                 "files",
-                format!("`{name}` is no plain file name"),
+                format!("`{name}` is not a plain file name"),
             ));
         }
         let failed = |error: io::Error| Failure::internal(format!("writing `{name}` for its model"), error);
@@ -59,28 +59,28 @@ impl Folder {
         tokio::fs::set_permissions(&path, mode).await.map_err(failed)
     }
 
-    /// Where the node notes what it must remove if it is killed.
+    /// The directory where the node records what to clean up after a crash.
     pub(super) fn home(&self) -> &Path {
         self.home.path()
     }
 
-    /// The folder in which the process runs.
+    /// The process's working directory.
     pub(super) fn files(&self) -> &Path {
         &self.files
     }
 
-    /// The folder of the socket.
+    /// The socket directory.
     pub(super) fn of_socket(&self) -> &Path {
         self.socket.path()
     }
 
-    /// The path of the socket in its folder, or where a container sees this.
+    /// The socket path within a host or container directory.
     pub(super) fn socket_in(folder: &Path) -> PathBuf {
         folder.join(SOCKET)
     }
 }
 
-/// Removes what an earlier process of this node could not remove.
+/// Removes the leftovers of this node's previous process.
 pub(crate) fn clean(parent: &Path) -> io::Result<()> {
     let folders = match std::fs::read_dir(parent) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -90,7 +90,7 @@ pub(crate) fn clean(parent: &Path) -> io::Result<()> {
         let home = folder?.path();
         container::remove_left(&home);
         if let Ok(folder) = std::fs::read_link(home.join(LINK)) {
-            // What is not there any more needs no removal.
+            // They may already be gone.
             let _ = std::fs::remove_file(Folder::socket_in(&folder));
             let _ = std::fs::remove_dir(folder);
         }
@@ -125,7 +125,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let left = parent.path().join("external");
         clean(&left).unwrap();
-        // It never gets to removing anything itself.
+        // Simulate a crash by skipping the destructor.
         let folder = ManuallyDrop::new(Folder::new(&left).await.unwrap());
         let socket = folder.of_socket().to_owned();
         std::fs::write(Folder::socket_in(&socket), "").unwrap();

@@ -1,8 +1,8 @@
-//! The process between a node and an external model. It runs the program as its child, in a process group of its own, and ends it with
-//! everything that it has started when the node closes its input or is gone.
+//! The wrapper process between a node and an external model. It runs the command in its own process group, and kills the group
+//! when the node closes its standard input or exits.
 //!
-//! Invariant: when the guard has ended, so has its program. If the guard is killed, the kernel ends the program, on Linux; what that has
-//! started, or a container, is then left.
+//! Invariant: the command never outlives the guard. If the guard is killed, Linux kills the command, but its descendants or
+//! container remain.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,18 +15,18 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// The verb of the guard.
+/// The guard's subcommand.
 pub(super) const VERB: &str = "run-external";
 
-/// Exit codes of the programs that run containers: the kernel has killed it, and there never was one.
+/// Container engine exit codes: killed by the kernel, and failed to start.
 const KILLED: i32 = 137;
 const NOT_RUN: i32 = 125;
 
-/// How long a program may take to end by itself.
+/// The grace period between SIGTERM and SIGKILL.
 const END_WITHIN: Duration = Duration::from_secs(3);
 
-/// Runs a program until it ends, or the input is closed. Returns how it has ended by itself. `processors` are those of a job,
-/// whose program writes everything to standard output, so that standard error has only what the guard says.
+/// Runs a command until it exits or standard input closes. Returns its status if it exited on its own. `processors` is set for
+/// jobs, whose output all goes to standard output, so that standard error has only the guard's messages.
 pub(crate) async fn guard(
     memory: u64,
     processors: Option<usize>,
@@ -34,19 +34,19 @@ pub(crate) async fn guard(
     command: &[String],
 ) -> io::Result<Option<String>> {
     let [program, arguments @ ..] = command else {
-        return Err(io::Error::other("there is no program"));
+        return Err(io::Error::other("the command is empty"));
     };
     let mut terminated = signal(SignalKind::terminate())?;
     let mut begin = Command::new(program);
     begin.args(arguments).stdin(Stdio::null());
     begin.process_group(0).kill_on_drop(true);
-    // The program of a container only speaks to a service, which has the limit.
+    // For a container, the command is only a client of the engine, which enforces the limit.
     hold(&mut begin, container.is_none().then_some(memory));
     if let Some(processors) = processors {
         begin.stderr(io::stdout());
         if container.is_none() {
             let held = step_back(processors);
-            held.map_err(|error| io::Error::other(format!("its processors cannot be limited: {error}")))?;
+            held.map_err(|error| io::Error::other(format!("its CPUs cannot be limited: {error}")))?;
         }
     }
     let begun = begin.spawn();
@@ -62,7 +62,7 @@ pub(crate) async fn guard(
     if let Some(name) = container {
         let mut remove = Command::new(program);
         remove.args(["rm", "--force", name]).stdin(Stdio::null());
-        // It is gone already if its program has ended by itself.
+        // It is already gone if its command exited on its own.
         let _ = remove.stdout(Stdio::null()).stderr(Stdio::null()).status().await;
     }
     stopped.map(|()| ended.map(|status| explained(status, container.is_some())))
@@ -72,9 +72,9 @@ pub(crate) async fn guard(
 fn explained(status: ExitStatus, is_container: bool) -> String {
     match status.code() {
         Some(KILLED) if is_container => {
-            format!("{status}: it was killed, as a container is that needs more than its `memory`")
+            format!("{status}: it was killed, possibly for exceeding its `memory`")
         }
-        Some(NOT_RUN) if is_container => format!("{status}: there was no container"),
+        Some(NOT_RUN) if is_container => format!("{status}: the container did not start"),
         _ => status.to_string(),
     }
 }
@@ -84,13 +84,13 @@ fn node_is_gone() -> oneshot::Receiver<()> {
     let (tell, told) = oneshot::channel();
     std::thread::spawn(move || {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
-        // An error means that the program has ended before.
+        // An error means that the command has already exited.
         let _ = tell.send(());
     });
     told
 }
 
-/// Ends what is left of the group. `ended` is the status of a program that has ended by itself.
+/// Kills the rest of the process group. `ended` is the command's status if it has already exited.
 async fn end(child: &mut Child, group: Option<Pid>, ended: Option<ExitStatus>) -> io::Result<()> {
     // An error means that nothing is left.
     let tell = |signal| group.map(|group| kill_process_group(group, signal));
@@ -105,8 +105,7 @@ async fn end(child: &mut Child, group: Option<Pid>, ended: Option<ExitStatus>) -
     }
 }
 
-/// Has the kernel hold the program from its beginning on: it is killed if this thread ends before it, and it and all that it starts may
-/// reserve only so much memory, each for itself.
+/// Confines the command from its start: it is killed if this thread exits, and it and each descendant get the memory limit.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "the standard library has no such settings")]
 fn hold(command: &mut Command, memory: Option<u64>) {
@@ -122,7 +121,7 @@ fn hold(command: &mut Command, memory: Option<u64>) {
             None => Ok(()),
         }
     };
-    // SAFETY: the new process only asks the kernel twice, and neither allocates memory nor waits for a lock.
+    // SAFETY: the child only makes two system calls, and neither allocates nor takes a lock.
     unsafe { command.pre_exec(hold) };
 }
 
@@ -130,7 +129,7 @@ fn hold(command: &mut Command, memory: Option<u64>) {
 #[cfg(not(target_os = "linux"))]
 fn hold(_command: &mut Command, _memory: Option<u64>) {}
 
-/// Has this thread, and so what it starts, use only the last so many of its processors, and give way to the node there.
+/// Pins this thread and its children to its last `processors` CPUs, at a lower priority than the node.
 #[cfg(target_os = "linux")]
 fn step_back(processors: usize) -> io::Result<()> {
     use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -145,10 +144,10 @@ fn step_back(processors: usize) -> io::Result<()> {
     Ok(())
 }
 
-/// A job does not run where it cannot be held to its resources.
+/// Jobs do not run where their resource limits cannot be enforced.
 #[cfg(not(target_os = "linux"))]
 fn step_back(_processors: usize) -> io::Result<()> {
-    Err(io::Error::other("only Linux does that; name an `image`"))
+    Err(io::Error::other("this requires Linux; use an `image`"))
 }
 
 /// The path of this binary, which works even if the file was replaced after the start.

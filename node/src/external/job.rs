@@ -1,7 +1,7 @@
-//! The process of a job's program, behind a guard.
+//! A custom job's process, which runs under a guard.
 //!
-//! Invariants: the token stands on no command line. Nothing that the submitter has written gets into the environment of the program
-//! that runs containers. The process ends when its [`JobProcess`] is dropped.
+//! Invariants: the token never appears on a command line. No submitter input reaches the container engine's environment. The
+//! process is stopped when its [`JobProcess`] is dropped.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,40 +21,40 @@ use super::folder::Folder;
 use super::{container, guard};
 use crate::error::Failure;
 
-/// The folder in which a container runs. It is in memory, so that a container cannot fill the node's disk.
+/// A container's working directory. It is in memory, so that a container cannot fill the node's disk.
 const IN_CONTAINER: &str = "/tmp";
-/// The file with the certificate of the cluster's authority. No file of a submitter has such a name.
+/// The file for the cluster's CA certificate. Submitted files cannot have this name.
 const AUTHORITY: &str = ".covey-ca.crt";
-/// The bytes that are read of what the guard says.
+/// The maximum length of the guard's exit report.
 const VERDICT_BYTES_MAX: u64 = 1_000;
 /// How long the guard may take to end its process.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
-/// What the folder is called in messages.
+/// The operation name in error messages.
 const STARTING: &str = "starting the program";
 
-/// How a program reaches the cluster.
+/// The endpoint and credentials with which a job reaches the cluster.
 pub(crate) struct Way {
     /// The address of this node for clients.
     pub(crate) url: String,
     /// The secret of the job's token.
     pub(crate) secret: Secret,
-    /// The certificate of the cluster's authority; `None` without TLS.
+    /// The cluster's CA certificate, or `None` without TLS.
     pub(crate) authority: Option<Bytes>,
 }
 
-/// A program that runs.
+/// A running job process.
 pub(crate) struct JobProcess {
     guard: Child,
-    /// Open as long as the process may live.
+    /// Closing this stops the process.
     life: Option<ChildStdin>,
     _folder: Folder,
 }
 
-/// Variables of an environment.
+/// Environment variables.
 type Variables = BTreeMap<String, String>;
 
 impl JobProcess {
-    /// Starts a program in a new folder below `parent`. Returns it with everything that it writes.
+    /// Starts a job in a new directory under `parent`. Returns the process and its output stream.
     pub(crate) async fn start(
         parent: &Path,
         program: &Program,
@@ -83,39 +83,39 @@ impl JobProcess {
         Ok((process, output.expect("it was started with a pipe")))
     }
 
-    /// Waits until the program ends by itself. The error says how, unless it has succeeded.
+    /// Waits for the job to exit. The error describes an unsuccessful exit.
     pub(crate) async fn ended(&mut self) -> Result<(), String> {
         let mut said = Vec::new();
         if let Some(verdict) = self.guard.stderr.as_mut() {
-            // What cannot be read is no success.
+            // An unreadable report counts as a failure.
             let _ = verdict.take(VERDICT_BYTES_MAX).read_to_end(&mut said).await;
         }
         match String::from_utf8_lossy(&said).trim() {
             said if said == ExitStatus::default().to_string() => Ok(()),
-            "" => Err("it was ended from outside".to_owned()),
+            "" => Err("it was terminated externally".to_owned()),
             said => Err(said.to_owned()),
         }
     }
 
-    /// Ends the program, if it still runs, and removes its folder.
+    /// Stops the job if it is still running, and removes its directory.
     pub(crate) async fn stop(mut self) {
         drop(self.life.take());
         let _ = timeout(STOP_LIMIT, self.guard.wait()).await;
     }
 }
 
-/// Whether this node has a program that runs containers.
+/// Whether this node has a container engine.
 pub(crate) fn has_container_engine() -> bool {
     container::program().is_some()
 }
 
-/// The processors of a program on this node.
+/// The number of CPUs that a job gets on this node.
 fn processors(program: &Program) -> usize {
     let here = std::thread::available_parallelism().map_or(1, NonZero::get);
     here.min(program.resources.processors as usize)
 }
 
-/// The command of the guard with that of the program.
+/// The guard's command line, which wraps the job's.
 fn command(program: &Program, files: (&Folder, &[&str]), way: Option<&Way>) -> Result<Command, Failure> {
     let folder = files.0.files();
     let binary = guard::own_binary().map_err(|error| Failure::internal(STARTING, error))?;
@@ -183,7 +183,7 @@ fn of_container(
     command
 }
 
-/// The variables of the submitter, and those that most programs need unless it says otherwise.
+/// The submitter's environment variables, on top of common defaults.
 fn variables(program: &Program) -> Variables {
     let threads = processors(program).to_string();
     let usual = [
@@ -196,7 +196,7 @@ fn variables(program: &Program) -> Variables {
 }
 
 impl Way {
-    /// What the clients of Covey and of MLflow read, for a program that finds its files in this folder.
+    /// The variables for Covey and MLflow clients in a job with this working directory.
     fn variables(&self, folder: &Path) -> Variables {
         let mut found = vec![
             (["COVEY_ENDPOINT", "MLFLOW_TRACKING_URI"], self.url.clone()),

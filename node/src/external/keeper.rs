@@ -1,6 +1,6 @@
-//! Keeps the process of an external model running: starts it again when it has ended or does not answer, after growing pauses.
+//! Restarts an external model's process with exponential backoff when it exits or hangs.
 //!
-//! Invariant: the process ends when the keeper is dropped.
+//! Invariant: the process is stopped when the watchdog is dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,26 +14,26 @@ use tonic::transport::Channel;
 use super::process::{Plan, Running};
 use crate::error::{Failure, chain};
 
-/// The pause before the first attempt to start a process again, and the longest one.
+/// The initial and maximum restart backoff.
 const PAUSE: Duration = Duration::from_millis(500);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A process that has run for so long has no pause to answer for.
+/// The uptime after which the backoff resets.
 const STEADY: Duration = Duration::from_secs(120);
 
-/// Whether the process can be asked.
+/// Whether the process can serve requests.
 #[derive(Debug, Clone)]
 pub(super) enum State {
-    /// It can, this way.
+    /// It is ready on this channel.
     Ready(Channel),
     /// It has ended, or could not be started, for this reason.
     Down(String),
 }
 
-/// The keeper of a process.
+/// Supervises a process.
 #[derive(Debug)]
 pub(super) struct Keeper {
     state: watch::Receiver<State>,
-    /// How often the process has failed since this was last asked.
+    /// The number of failures since the counter was last read.
     failures: Arc<AtomicU64>,
     _stop: DropGuard,
 }
@@ -53,25 +53,25 @@ impl Keeper {
         })
     }
 
-    /// Whether the process can be asked now.
+    /// The current state of the process.
     pub(super) fn state(&self) -> State {
         self.state.borrow().clone()
     }
 
-    /// How often the process has failed since the last call of this.
+    /// The number of failures since the last call.
     pub(super) fn take_failures(&self) -> u64 {
         self.failures.swap(0, Ordering::Relaxed)
     }
 
-    /// Waits until the process can be asked, at most until this time.
+    /// Waits until the process is ready or the deadline passes.
     pub(super) async fn ready(&self, until: Instant) {
         let mut state = self.state.clone();
         let ready = state.wait_for(|state| matches!(state, State::Ready(_)));
-        // Whoever asks next is told why it is not.
+        // The next request reports why it is not ready.
         let _ = timeout_at(until, ready).await;
     }
 
-    /// Why the process has ended, if it does so until this time.
+    /// The reason for the process's exit, if it exits before the deadline.
     pub(super) async fn end(&self, until: Instant) -> Option<String> {
         let mut state = self.state.clone();
         let down = state.wait_for(|state| matches!(state, State::Down(_)));
@@ -98,11 +98,11 @@ async fn keep(
         tracing::error!(
             model = plan.name,
             reason,
-            "an external model has failed; it is started again"
+            "external model failed; restarting"
         );
         tell.send_replace(State::Down(reason));
         failures.fetch_add(1, Ordering::Relaxed);
-        // One that only does not answer still runs.
+        // An unresponsive process is still running.
         running.stop().await;
         if begun.elapsed() >= STEADY {
             pause = PAUSE;
@@ -119,14 +119,14 @@ async fn keep(
 /// Tries to start the process until it runs.
 async fn again(plan: &Plan, pause: &mut Duration, tell: &watch::Sender<State>) -> Running {
     loop {
-        // sleep: a process that ends at once must not take the node's time.
+        // sleep: backs off from a crash loop.
         sleep(*pause).await;
         *pause = PAUSE_MAX.min(*pause * 2);
         match Running::start(plan).await {
             Ok(running) => return running,
             Err(failure) => {
                 let reason = chain(&failure);
-                tracing::warn!(reason, "an external model cannot be started");
+                tracing::warn!(reason, "failed to start an external model");
                 tell.send_replace(State::Down(reason));
             }
         }

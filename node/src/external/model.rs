@@ -1,4 +1,4 @@
-//! An external model: its description, and its process once that was started.
+//! An external model: its description and, once started, its process.
 
 use std::borrow::Cow;
 use std::error::Error as _;
@@ -23,15 +23,15 @@ use super::keeper::{Keeper, PAUSE_MAX, State};
 use super::process::{Plan, said};
 use crate::error::Failure;
 
-/// Rows of a request to a process, so that usual limits of messages hold.
+/// Rows per request to the process, to stay within common message size limits.
 const ROWS_AT_ONCE: usize = 1_024;
-/// The largest answer.
+/// The maximum response size.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// How long after a broken call the end of the process is noticed.
+/// How long to wait for a process exit after a transport error.
 const END_NOTICED_WITHIN: Duration = Duration::from_secs(2);
-/// When to try again after a process has refused for want of room.
+/// The retry delay when the process is overloaded.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
-/// Time limit for each request of a thread that has no deadline, less than what trying a version out may take.
+/// The timeout for requests without a deadline. It is shorter than the timeout for testing a version.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 
 /// An external model.
@@ -58,12 +58,12 @@ impl ExternalModel {
         })
     }
 
-    /// What is known of the model.
+    /// The model's description.
     pub(crate) fn description(&self) -> &Description {
         &self.description
     }
 
-    /// Starts the process. `name` is how the version is called in messages, `model` its model in the registry.
+    /// Starts the process. `name` identifies the version in messages, and `model` is its registry name.
     pub(crate) async fn start(self, (name, model): (String, &str), folder: Folder) -> Result<Self, Failure> {
         let description = self.description;
         let named = description.model.clone();
@@ -85,19 +85,19 @@ impl ExternalModel {
         })
     }
 
-    /// Has the process score every row of a frame that has the inputs in their order, until this time.
+    /// Scores every row of a frame whose columns are the inputs in order.
     pub(crate) async fn predict(&self, inputs: &Frame, until: Instant) -> Result<Answers, Failure> {
         self.predict_in_parts(inputs, || until).await
     }
 
-    /// The same for a thread that may wait. Called by a thread of the async runtime, it panics.
+    /// Blocking version of [`Self::predict`]. Panics on an async runtime thread.
     pub(crate) fn predict_and_wait(&self, inputs: &Frame) -> Result<Answers, Failure> {
         let until = || Instant::now() + CALL_LIMIT;
         let runtime = &self.process()?.runtime;
         runtime.block_on(self.predict_in_parts(inputs, until))
     }
 
-    /// Asks for a part of the rows after the other, each with a deadline of its own.
+    /// Sends the rows in sequential batches, each with its own deadline.
     async fn predict_in_parts(
         &self,
         inputs: &Frame,
@@ -120,8 +120,7 @@ impl ExternalModel {
         Ok(Answers { width, values })
     }
 
-    /// Refuses a description that has other outputs than the process gives for an invented row. A process that refuses this row says
-    /// nothing of its outputs.
+    /// Checks the declared outputs against the response for a synthetic row. Passes if the process rejects that row.
     pub(crate) async fn check_outputs(&self) -> Result<(), Failure> {
         let column = |(name, kind)| match kind {
             FeatureKind::Numeric => Column::float(name, vec![0.0]),
@@ -140,7 +139,7 @@ impl ExternalModel {
         fault.map_or(Ok(()), |reason| Err(Failure::invalid("file.outputs", reason)))
     }
 
-    /// Waits until a process that has ended can be asked again, at most until this time, and no longer than a start may take.
+    /// Waits for a failed process to become ready, up to the deadline or the maximum restart time.
     pub(crate) async fn recovered(&self, until: Instant) {
         if let Some(process) = &self.process {
             let started = Instant::now() + PAUSE_MAX + self.description.start_within();
@@ -148,7 +147,7 @@ impl ExternalModel {
         }
     }
 
-    /// Why the process cannot be asked now, if it was started and has failed.
+    /// Why the process is down, if it was started and has failed.
     pub(crate) fn fault(&self) -> Option<String> {
         match self.process.as_ref()?.keeper.state() {
             State::Ready(_) => None,
@@ -156,13 +155,13 @@ impl ExternalModel {
         }
     }
 
-    /// How often the process has failed since the last call of this.
+    /// The number of failures since the last call.
     pub(crate) fn take_failures(&self) -> u64 {
         let process = self.process.as_ref();
         process.map_or(0, |process| process.keeper.take_failures())
     }
 
-    /// Whether it is a container, and nothing here can run one.
+    /// Whether the model needs a container engine that this node lacks.
     pub(crate) fn lacks_container_engine(&self) -> bool {
         self.description.image.is_some() && container::program().is_none()
     }
@@ -174,18 +173,18 @@ impl ExternalModel {
 }
 
 impl Process {
-    /// The answers of the process, row by row.
+    /// The process's predictions in row-major order.
     async fn ask(&self, rows: &Frame, until: Instant) -> Result<Vec<f64>, Failure> {
         let failed = |reason: String| Failure::internal(self.plan.name.clone(), reason);
         let numbers = self.answer(rows, until).await?;
-        let numbers = numbers.map_err(|error| failed(format!("its answer cannot be read: {error}")))?;
+        let numbers = numbers.map_err(|error| failed(format!("its response cannot be read: {error}")))?;
         match self.plan.description.fault_of_width(numbers.width) {
             None => Ok(numbers.values),
             Some(reason) => Err(failed(reason)),
         }
     }
 
-    /// What the process answers, which may not be what its description says.
+    /// The process's raw response, which may not match its description.
     async fn answer(&self, rows: &Frame, until: Instant) -> Result<Result<Numbers, InferError>, Failure> {
         let channel = match self.keeper.state() {
             State::Ready(channel) => channel,
@@ -228,12 +227,12 @@ impl Process {
         })
     }
 
-    /// What a refusal of the process, or a broken connection to it, is to callers.
+    /// Converts an error status or a transport error to a [`Failure`].
     async fn failure(&self, status: Status) -> Failure {
         let name = || self.plan.name.clone();
-        // Only errors of this side have a source.
+        // Only local transport errors have a source.
         if status.source().is_some() && status.code() != Code::DeadlineExceeded {
-            // Another node would have the same rows end its process, too.
+            // The same rows would crash the process on another node too.
             return match self.keeper.end(Instant::now() + END_NOTICED_WITHIN).await {
                 Some(reason) => Failure::internal(name(), reason),
                 None => self.unavailable(said(&status)),

@@ -1,7 +1,7 @@
-//! What a process writes to its standard output and standard error, in the log of the node.
+//! Forwards a process's standard output and standard error to the node's log.
 //!
-//! Invariant: a process can neither fill the memory of the node nor flood its log: long lines are cut, and of many lines a second most
-//! are only counted. It is always read to the end, so that it never waits for the node.
+//! Invariant: a process cannot exhaust the node's memory or flood its log: long lines are truncated, and excess lines are only
+//! counted. The output is always drained, so the process never blocks on it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,11 +12,11 @@ use tokio::process::Child;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Bytes of a line that are kept.
+/// The maximum line length.
 const LINE_BYTES: usize = 2_000;
-/// Lines of a stream that are logged in a second.
+/// The maximum lines logged per second and stream.
 const LINES_A_SECOND: u32 = 50;
-/// Lines that are kept to explain the end of a process.
+/// The number of trailing lines retained to explain an exit.
 const LINES_KEPT: usize = 3;
 /// How long to wait for the last line of a process that has ended.
 const LAST_WITHIN: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ pub(super) struct Output {
 }
 
 impl Output {
-    /// Begins to read. `name` tells the model from others.
+    /// Starts reading. `name` identifies the model.
     pub(super) fn follow(name: &str, process: &mut Child) -> Self {
         let last = Last::default();
         let (said, cried) = (process.stdout.take(), process.stderr.take());
@@ -48,7 +48,7 @@ impl Output {
     /// The last lines of a process that has ended.
     pub(super) async fn last(&mut self) -> String {
         let readers = futures::future::join_all(self.readers.drain(..));
-        // What the process has started may still hold its output.
+        // Descendants of the process may still hold the pipes open.
         let _ = tokio::time::timeout(LAST_WITHIN, readers).await;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         last.make_contiguous().join("; ")
@@ -79,7 +79,7 @@ async fn read(stream: impl AsyncRead + Unpin, mut log: Log) {
 struct Log {
     name: String,
     last: Last,
-    /// The second that is going on.
+    /// The start of the current rate limit window.
     since: Instant,
     lines: u32,
 }
@@ -114,14 +114,14 @@ impl Log {
                 tracing::warn!(
                     model = self.name,
                     left_out,
-                    "an external model writes too many lines"
+                    "external model output is rate limited"
                 );
             }
             (self.since, self.lines) = (Instant::now(), 0);
         }
         self.lines = self.lines.saturating_add(1);
         if self.lines <= LINES_A_SECOND {
-            tracing::info!(model = self.name, line, "an external model says");
+            tracing::info!(model = self.name, line, "external model output");
         }
     }
 }

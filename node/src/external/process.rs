@@ -1,4 +1,4 @@
-//! One run of the process of an external model, from its start to its end.
+//! The lifecycle of one external model process.
 //!
 //! Invariant: dropping a [`Running`] ends the process, because that closes the input of its guard.
 
@@ -23,11 +23,11 @@ use super::guard;
 use super::output::Output;
 use crate::error::Failure;
 
-/// How often a process is asked whether it is ready.
+/// The interval between readiness probes.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Time limit for an answer to that.
+/// The timeout of a readiness probe.
 const LOOK_LIMIT: Duration = Duration::from_secs(2);
-/// How often a process that is ready is asked whether it still answers, and how long it may take for that.
+/// The interval and timeout of liveness probes.
 const WATCH_EVERY: Duration = Duration::from_secs(30);
 const SILENT_MAX: Duration = Duration::from_secs(120);
 /// How long the guard may take to end its process.
@@ -36,7 +36,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(5);
 /// What to run, the same for every run.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// How the version is called in messages.
+    /// The version's name in messages.
     pub(super) name: String,
     /// The name of the model in the process.
     pub(super) model: String,
@@ -48,20 +48,20 @@ pub(super) struct Plan {
 enum Address {
     Port {
         port: u16,
-        /// Keeps the port from others until the process is ready.
+        /// Reserves the port until the process is ready.
         _kept: Option<TcpSocket>,
     },
     Socket(PathBuf),
 }
 
-/// A process that has answered that it is ready.
+/// A process that has reported ready.
 #[derive(Debug)]
 pub(super) struct Running {
     guard: Child,
-    /// Open as long as the process may live.
+    /// Closing this stops the process.
     life: Option<ChildStdin>,
     output: Output,
-    /// The way to the process.
+    /// The connection to the process.
     pub(super) channel: Channel,
 }
 
@@ -82,7 +82,7 @@ impl Running {
         match running.is_ready(plan).await {
             Ok(()) => Ok(running),
             Err(failure) => {
-                // Or it would remove the socket of the next one when it ends.
+                // Otherwise it would remove its successor's socket on exit.
                 running.stop().await;
                 Err(failure)
             }
@@ -91,7 +91,7 @@ impl Running {
 
     async fn is_ready(&mut self, plan: &Plan) -> Result<(), Failure> {
         let mut client = GrpcInferenceServiceClient::new(self.channel.clone());
-        let mut answer = "it did not answer".to_owned();
+        let mut answer = "it did not respond".to_owned();
         let ask = async {
             loop {
                 let request = ModelReadyRequest {
@@ -100,11 +100,11 @@ impl Running {
                 };
                 answer = match timeout(LOOK_LIMIT, client.model_ready(request)).await {
                     Ok(Ok(reply)) if reply.get_ref().ready => return,
-                    Ok(Ok(_)) => format!("it says that model `{}` is not ready", plan.model),
+                    Ok(Ok(_)) => format!("it reports that model `{}` is not ready", plan.model),
                     Ok(Err(status)) => said(&status),
-                    Err(_) => "it did not answer".to_owned(),
+                    Err(_) => "it did not respond".to_owned(),
                 };
-                // sleep: the protocol has no way to be told.
+                // sleep: the protocol only supports polling.
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         };
@@ -130,12 +130,12 @@ impl Running {
         Err(Failure::internal(plan.name.clone(), reason))
     }
 
-    /// Waits until the process ends, or answers nothing any more, and says which.
+    /// Waits until the process exits or hangs, and returns the reason.
     pub(super) async fn failed(&mut self, plan: &Plan) -> String {
         let silent = falls_silent(self.channel.clone(), plan.model.clone());
         tokio::select! {
             reason = ended(&mut self.guard, &mut self.output) => reason,
-            () = silent => format!("it has not answered for {} s", SILENT_MAX.as_secs()),
+            () = silent => format!("it has not responded for {} s", SILENT_MAX.as_secs()),
         }
     }
 
@@ -147,11 +147,11 @@ impl Running {
     }
 }
 
-/// Resolves when a process that was ready does not even say any more whether it is. A refusal is an answer, too.
+/// Resolves when a liveness probe times out. An error response counts as alive.
 async fn falls_silent(channel: Channel, model: String) {
     let mut client = GrpcInferenceServiceClient::new(channel);
     loop {
-        // sleep: the protocol has no way to be told.
+        // sleep: the protocol only supports polling.
         tokio::time::sleep(WATCH_EVERY).await;
         let (name, version) = (model.clone(), String::new());
         let asked = client.model_ready(ModelReadyRequest { name, version });
@@ -166,18 +166,18 @@ async fn ended(guard: &mut Child, output: &mut Output) -> String {
         Ok(status) => status.to_string(),
         Err(error) => error.to_string(),
     };
-    // The guard says last how its program has ended.
+    // The guard's last line is the exit status.
     match output.last().await {
         last if last.is_empty() => format!("its process has ended: {how}"),
         last => format!("its process has ended: {last}"),
     }
 }
 
-/// What a process has answered instead of an answer.
+/// Describes an error status from the process.
 pub(super) fn said(status: &Status) -> String {
     match status.message() {
-        "" => format!("it answered {:?}", status.code()),
-        message => format!("it answered {:?}: {message}", status.code()),
+        "" => format!("it returned {:?}", status.code()),
+        message => format!("it returned {:?}: {message}", status.code()),
     }
 }
 
@@ -190,9 +190,8 @@ impl Address {
                 _ => Ok(Self::Socket(path)),
             };
         }
-        // Two servers of gRPC that were given one port would share it without a word, and one version would answer for another. Linux
-        // gives a port that is bound to nobody who asks for a free one, but lets a server listen there that allows the reuse of
-        // addresses, as servers do.
+        // Two gRPC servers on one port would silently share it, and one version would serve another's requests. Linux never
+        // assigns a bound port as an ephemeral one, but lets a server with `SO_REUSEADDR` listen on it.
         let kept = TcpSocket::new_v4()?;
         kept.set_reuseaddr(true)?;
         kept.bind((Ipv4Addr::LOCALHOST, 0).into())?;
@@ -216,7 +215,7 @@ impl Address {
         }
     }
 
-    /// The text with the address in its place.
+    /// Substitutes the address for its placeholder.
     fn fill(&self, text: &str) -> String {
         match self {
             Self::Port { port, .. } => text.replace(PORT, &port.to_string()),
@@ -225,14 +224,14 @@ impl Address {
     }
 }
 
-/// The command of the guard with that of the process.
+/// The guard's command line, which wraps the model's.
 fn command(plan: &Plan, address: &Address) -> Result<Command, Failure> {
     let description = &plan.description;
     let binary = guard::own_binary().map_err(|error| Failure::internal(plan.name.clone(), error))?;
     let mut command = Command::new(binary);
     command.args([guard::VERB, "--memory", &description.memory().0.to_string()]);
     if let Some(image) = &description.image {
-        // The program that runs containers needs the environment of the node; the container does not get it.
+        // The container engine needs the node's environment. The container does not inherit it.
         let container = Container::new(plan, image, address.port())?;
         command
             .args(["--container", &container.name, "--"])
@@ -275,9 +274,9 @@ mod tests {
             let channel = Endpoint::from_shared(url).unwrap().connect_lazy();
             timeout(10 * SILENT_MAX, falls_silent(channel, "scores".to_owned()))
         };
-        // It takes connections, and never reads from them.
+        // It accepts connections, and never reads from them.
         let _listener = UnixListener::bind(folder.path().join("hangs")).unwrap();
         silent("hangs").await.unwrap();
-        assert!(silent("gone").await.is_err(), "its end is noticed elsewhere");
+        assert!(silent("gone").await.is_err(), "its exit is detected elsewhere");
     }
 }

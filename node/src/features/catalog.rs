@@ -46,7 +46,7 @@ pub(crate) struct Applied {
     pub(crate) version: u64,
 }
 
-/// Declares the objects one after the other, stops at the first refusal, and waits until the views are active.
+/// Declares the objects in order, stops at the first rejection, and waits until the views are active.
 pub(crate) async fn apply(
     ctx: &Context,
     caller: &Caller,
@@ -85,7 +85,7 @@ pub(crate) async fn apply(
     Ok(applied)
 }
 
-/// Waits until the nodes know everything up to the entry `through`, and the views are active.
+/// Waits until the nodes have applied the log up to the entry `through`, and the views are active.
 async fn wait_until_active(
     ctx: &Context,
     caller: &Caller,
@@ -134,7 +134,7 @@ pub(crate) async fn read(ctx: &Context, caller: &Caller) -> Result<Declared, Fai
                 other => {
                     return Err(Failure::internal(
                         "reading the catalog",
-                        format!("{other:?} is not of it"),
+                        format!("{other:?} is not a catalog record"),
                     ));
                 }
             }

@@ -53,7 +53,7 @@ impl Freshness {
     }
 }
 
-/// The state from which a read over several groups was answered.
+/// The state from which a read over several groups was served.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ReadPoints {
     /// The log index of each group that was read.

@@ -40,7 +40,7 @@ use destination::Digested;
 /// The time limit of a single step of a build, which applies even if the caller's deadline is earlier.
 const STEP_DEADLINE: Duration = Duration::from_secs(120);
 
-/// Says which columns stay empty, because whoever builds the set may not see their personal data.
+/// Selects the columns to mask, because the caller may not read their PII.
 pub(crate) type Hidden<'a> = &'a (dyn Fn(&str) -> bool + Send + Sync);
 
 /// The fixed log index of each data group.
@@ -54,7 +54,7 @@ struct Fixed {
     log_indexes: LogIndexes,
     /// Whether an example sees rows from exactly its own time, and rows that became known later.
     cutoff: Cutoff,
-    /// The columns that stay empty, if the set has them.
+    /// The columns to mask, if the set has them.
     masked: Vec<String>,
 }
 
@@ -113,7 +113,7 @@ pub(crate) async fn build(
         }
         other => Err(Failure::internal(
             "registering a dataset",
-            format!("{other:?} is no version"),
+            format!("{other:?} is not a version"),
         )),
     }
 }
@@ -185,7 +185,7 @@ pub(crate) async fn rebuild(ctx: &Context, caller: &Caller, of: &DatasetManifest
         && built.rows != of.rows
     {
         let (rows, left) = (of.rows, built.rows);
-        let reason = format!("of its {rows} predictions deployment `{deployment}` still keeps {left}");
+        let reason = format!("deployment `{deployment}` retains only {left} of its {rows} predictions");
         return Err(Failure::invalid("spine.served", reason));
     }
     Ok(digested.finish())
@@ -217,7 +217,7 @@ pub(crate) async fn manifest(
     }
 }
 
-/// Refuses a version whose file was erased.
+/// Rejects a version whose file was erased.
 fn readable(manifest: DatasetManifest) -> Result<DatasetManifest, Failure> {
     if manifest.erased_at.is_none() {
         return Ok(manifest);
@@ -253,10 +253,10 @@ fn changed(of: &DatasetManifest) -> Failure {
         kind: "feature service".to_owned(),
         name: of.spec.service.clone(),
         state: format!(
-            "another one than when dataset `{}` version {} was built",
+            "different from when dataset `{}` version {} was built",
             of.spec.name, of.version
         ),
-        hint: "declare it as it was to verify this version".to_owned(),
+        hint: "restore its earlier definition to verify this version".to_owned(),
     })
 }
 
@@ -297,7 +297,7 @@ async fn fix(ctx: &Context, caller: &Caller, spec: &DatasetSpec) -> Result<Fixed
 }
 
 impl Fixed {
-    /// Leaves the hidden ones empty of the features and of the columns of the view with the examples.
+    /// Marks the hidden features and spine view columns as masked.
     fn mask(&mut self, spec: &DatasetSpec, hidden: Hidden<'_>) -> Result<(), Failure> {
         let view = match &spec.spine {
             Spine::View { view, .. } => self.schemas.get(view),

@@ -15,9 +15,9 @@ use crate::tracking;
 
 /// Whether one owner lets the caller read a file.
 pub(super) enum Decision {
-    /// This object does.
+    /// This object grants access.
     Allow(Object),
-    /// This object does not, for this reason.
+    /// This object denies access, for this reason.
     Deny(Object, String),
 }
 
@@ -31,7 +31,7 @@ impl FileAccess {
             .await
     }
 
-    /// Decides on one of the files of a record.
+    /// Authorizes access to one of a record's files.
     pub(super) async fn decide(
         &self,
         key: &Key,

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use covey_state::registry::Artifact;
 use covey_state::{Digest, Key};
 
-/// The most files in the cache. Each takes about 250 bytes.
+/// The maximum number of cached files. Each takes about 250 bytes.
 const FILES_MAX: usize = 50_000;
 
 /// The key of an owning record, by the first chunk of the file.

@@ -1,4 +1,4 @@
-//! The end of the audit trail: what has happened last, in all groups.
+//! The most recent audit records across all groups.
 
 use std::cmp::Reverse;
 
@@ -11,16 +11,16 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// How many records are given if the request does not say, and at most.
+/// The default and maximum number of records returned.
 const DEFAULT: u32 = 100;
 const MAX: u32 = 1_000;
 
-/// The newest records, the newest first. Requests that are still counted have none yet.
+/// The latest records, newest first. Requests that are still being aggregated have no record yet.
 pub async fn newest(context: &Context, caller: &Caller, limit: u32) -> Result<Vec<v1::AuditRecord>, Failure> {
     if limit > MAX {
         return Err(Failure::invalid(
             "limit",
-            format!("{limit} is more than {MAX}; `covey audit list` has them all"),
+            format!("{limit} is more than {MAX}; use `covey audit list` for all records"),
         ));
     }
     let limit = if limit == 0 { DEFAULT } else { limit };

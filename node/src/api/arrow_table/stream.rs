@@ -1,4 +1,4 @@
-//! An Arrow IPC stream from a client. The library believes what a stream says of itself, so that is checked here before it reads a batch.
+//! An Arrow IPC stream from a client. The Arrow library trusts stream metadata, so it is validated before any batch is read.
 //!
 //! Invariant: opening a stream takes time and memory in proportion to its bytes, and reading it no more than [`Stream::weight`].
 
@@ -14,16 +14,16 @@ use arrow_ipc::reader::read_record_batch;
 use arrow_ipc::{Message, MetadataVersion, root_as_message_with_opts};
 use flatbuffers::VerifierOptions;
 
-/// What every message begins with, before the length of its description.
+/// The continuation marker that precedes each message's metadata length.
 pub(in crate::api) const MARK: [u8; 4] = [0xff; 4];
-/// Parts of a description may be named many times. Counted that often, they have at most so many times its bytes.
+/// Metadata can reference the same bytes repeatedly. This limits its apparent size, as a multiple of its actual size.
 const REPEATS_MAX: usize = 8;
 const DEPTH_MAX: usize = 12;
-/// The memory of a value, as it comes from the wire and as the node holds it.
+/// The memory per value, for its wire and in-memory forms.
 const VALUE_BYTES: u64 = 64;
-/// That of an item of a list, beside its bytes.
+/// The memory overhead per list item.
 const ITEM_BYTES: u64 = 12;
-/// The bytes of a text are in the batch, in a wider array at times, and in its value.
+/// A string's bytes are held in the batch, sometimes in a wider array, and in its value.
 const COPIES: u64 = 3;
 
 /// A stream whose batches are not read yet.
@@ -37,12 +37,12 @@ struct Batch<'a> {
     version: MetadataVersion,
     body: &'a [u8],
     rows: u64,
-    /// Those of all columns, and the items of their lists.
+    /// The number of values in all columns, including list items.
     values: u64,
 }
 
 impl<'a> Stream<'a> {
-    /// Finds the schema and the batches. The error says what is wrong.
+    /// Parses the schema and locates the batches.
     pub(super) fn open(mut bytes: &'a [u8]) -> Result<Self, String> {
         let schema = next(&mut bytes)?.and_then(|(message, _)| message.header_as_schema());
         let schema = schema.ok_or("it does not begin with a schema")?;
@@ -50,7 +50,7 @@ impl<'a> Stream<'a> {
         let mut batches = Vec::new();
         while let Some((message, body)) = next(&mut bytes)? {
             let description = message.header_as_record_batch();
-            let description = description.ok_or("it has dictionaries; cast their columns to their values")?;
+            let description = description.ok_or("it has dictionaries; cast their columns to the value type")?;
             batches.push(Batch {
                 rows: count(description.length())?,
                 values: values(description, body)?,
@@ -105,7 +105,7 @@ impl<'a> Stream<'a> {
     }
 }
 
-/// Takes the next message off the bytes: its description and its body.
+/// Splits off the next message's metadata and body.
 pub(in crate::api) fn next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'a>, &'a [u8])>, String> {
     if bytes.is_empty() {
         return Ok(None);
@@ -115,7 +115,7 @@ pub(in crate::api) fn next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'
         taken.ok_or("it ends in the middle of a message")
     };
     if take(Some(MARK.len()))? != MARK {
-        return Err("it is no stream in Arrow's IPC format; the format for files is not read".to_owned());
+        return Err("expected the Arrow IPC streaming format; the file format is not supported".to_owned());
     }
     let length = take(Some(4))?.try_into().map(u32::from_le_bytes);
     let description = take(length.ok().and_then(|length| length.try_into().ok()))?;
@@ -127,21 +127,21 @@ pub(in crate::api) fn next<'a>(bytes: &mut &'a [u8]) -> Result<Option<(Message<'
         max_apparent_size: REPEATS_MAX * description.len(),
         ..VerifierOptions::default()
     };
-    let message = root_as_message_with_opts(&options, description).map_err(|_| "a message cannot be read")?;
+    let message = root_as_message_with_opts(&options, description).map_err(|_| "a message has invalid metadata")?;
     Ok(Some((message, take(message.bodyLength().try_into().ok())?)))
 }
 
-/// The number of a batch's values, if its buffers lie in its body and are together no longer than that.
+/// Counts a batch's values. Fails unless its buffers fit in the body, individually and in total.
 fn values(batch: arrow_ipc::RecordBatch<'_>, body: &[u8]) -> Result<u64, String> {
     if batch.compression().is_some() {
-        return Err("it is compressed; let gRPC or HTTP compress the request instead".to_owned());
+        return Err("it is compressed; use gRPC or HTTP compression instead".to_owned());
     }
     let (room, mut taken) = (body.len() as u64, 0_u64);
     for buffer in batch.buffers().iter().flatten() {
         let length = count(buffer.length())?;
         taken = taken.saturating_add(length);
         if count(buffer.offset())? + length > room || taken > room {
-            return Err("a batch names more bytes than it has".to_owned());
+            return Err("a batch's buffers exceed its body".to_owned());
         }
     }
     let mut values = 0_u64;
@@ -152,11 +152,11 @@ fn values(batch: arrow_ipc::RecordBatch<'_>, body: &[u8]) -> Result<u64, String>
 }
 
 fn count(number: i64) -> Result<u64, &'static str> {
-    u64::try_from(number).map_err(|_| "a batch has a length below 0")
+    u64::try_from(number).map_err(|_| "a batch has a negative length")
 }
 
-/// The library panics at some things that no writer writes.
+/// The Arrow library panics on some malformed input.
 fn contained<T>(read: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     let read = catch_unwind(AssertUnwindSafe(read));
-    read.unwrap_or_else(|_| Err("its parts do not fit together".to_owned()))
+    read.unwrap_or_else(|_| Err("the stream is malformed".to_owned()))
 }

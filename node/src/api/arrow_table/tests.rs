@@ -1,4 +1,4 @@
-//! Tables as Arrow: the same values as in columns, and nothing believed that a stream says of itself.
+//! Tests that Arrow tables match column tables, and that stream metadata is not trusted.
 
 use arrow::array::{
     DictionaryArray, LargeStringArray, ListArray, TimestampNanosecondArray, UInt8Array, UInt64Array,
@@ -17,7 +17,7 @@ fn of_arrays(columns: Vec<(&str, ArrayRef)>) -> v1::Table {
     }
 }
 
-/// The table in columns, if it takes at most a megabyte.
+/// Converts the table to columns within a 1 MiB budget.
 fn unpacked(table: v1::Table) -> Result<v1::Table, String> {
     let (budget, mut table) = (Budget::new("requests", 1 << 20, 1 << 20), Some(table));
     unpack((&budget, &Caller::internal("test")), "rows", &mut table).map_err(|failure| chain(&failure))?;
@@ -119,12 +119,12 @@ fn what_cannot_be_read_as_it_is_meant_is_refused_with_the_reason() {
             Arc::new(UInt64Array::from(vec![u64::MAX])),
             "column `x`: Cast error",
         ),
-        (Arc::new(lists), "column `x`: the list of row 1 has a null"),
+        (Arc::new(lists), "column `x`: the list in row 1 has a null"),
         (
             Arc::new(DictionaryArray::<Int32Type>::from_iter(["a"])),
             "it has dictionaries",
         ),
-        // Nulls take no bytes, however many they are.
+        // A null array takes no bytes, regardless of its length.
         (Arc::new(NullArray::new(1 << 30)), "it has 1073741824 rows"),
         (Arc::new(NullArray::new(100_000)), "reading these Arrow rows"),
     ];
@@ -136,7 +136,7 @@ fn what_cannot_be_read_as_it_is_meant_is_refused_with_the_reason() {
         arrow: vec![1].into(),
         ..every_kind()
     };
-    assert!(unpacked(both).unwrap_err().contains("give one of them"));
+    assert!(unpacked(both).unwrap_err().contains("set only one of them"));
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn a_stream_that_is_cut_or_has_any_byte_changed_is_read_or_refused() {
         };
         unpacked(table).is_ok()
     };
-    // It may end after its schema, and without the mark of its end.
+    // A stream may end after its schema, and may omit the end-of-stream marker.
     let ends = (1..whole.len()).filter(|end| is_read(whole[..*end].to_vec()));
     assert_eq!(ends.count(), 2);
     let changed = |(place, bits): (usize, u8)| {

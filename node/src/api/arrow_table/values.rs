@@ -1,6 +1,6 @@
-//! The values of the API that the columns of Arrow stand for.
+//! Converts Arrow columns to API values.
 //!
-//! Invariant: no value becomes another one, but that a nanosecond becomes its microsecond.
+//! Invariant: values are preserved, except that nanoseconds are truncated to microseconds.
 
 use arrow::array::{Array, ArrayRef, ArrowPrimitiveType, AsArray as _};
 use arrow::compute::{CastOptions, cast_with_options};
@@ -12,19 +12,19 @@ use bytes::Bytes;
 use covey_proto::v1;
 use covey_proto::v1::value::Kind;
 
-/// Refuses a column of a type that is not read.
+/// Rejects a column with an unsupported type.
 pub(super) fn check(field: &Field) -> Result<(), String> {
     if plain(field.data_type()).is_some() {
         return Ok(());
     }
     Err(format!(
-        "column `{}` is {}; cast it to numbers, texts, bytes, times, truth values or lists of these, without dictionaries and views",
+        "column `{}` is {}; cast it to numbers, strings, bytes, timestamps, booleans or lists of these, without dictionaries and views",
         field.name(),
         field.data_type()
     ))
 }
 
-/// The type as which a column is read.
+/// The type that a column is cast to before conversion.
 fn plain(given: &ArrowType) -> Option<ArrowType> {
     Some(match given {
         ArrowType::FixedSizeList(item, length) if item.data_type().is_floating() && *length > 0 => {
@@ -57,7 +57,7 @@ pub(super) fn append(array: &ArrayRef, values: &mut Vec<v1::Value>) -> Result<()
         safe: false,
         ..CastOptions::default()
     };
-    let plain = plain(array.data_type()).ok_or("its type is not read")?;
+    let plain = plain(array.data_type()).ok_or("unsupported type")?;
     let array = cast_with_options(array, &plain, &exact).map_err(|error| error.to_string())?;
     values.reserve(array.len());
     let mut add = |kind: &dyn Fn(usize) -> Option<Kind>| {
@@ -66,7 +66,7 @@ pub(super) fn append(array: &ArrayRef, values: &mut Vec<v1::Value>) -> Result<()
             let kind = match is_missing {
                 true => None,
                 false => {
-                    Some(kind(row).ok_or_else(|| format!("the list of row {} has a null", values.len()))?)
+                    Some(kind(row).ok_or_else(|| format!("the list in row {} has a null", values.len()))?)
                 }
             };
             values.push(v1::Value { kind });
@@ -106,7 +106,7 @@ fn number<T: ArrowPrimitiveType>(
     move |row| Some(kind(numbers.value(row)))
 }
 
-/// The list with these items; nothing if one of them is null.
+/// Converts the items to a list, or returns `None` if any is null.
 fn list(items: &ArrayRef) -> Option<Kind> {
     fn all<T: ArrowPrimitiveType>(items: &ArrayRef) -> Vec<T::Native> {
         items.as_primitive::<T>().values().to_vec()

@@ -1,11 +1,10 @@
-//! Answers the requests of a connection where they arrive, as long as they come one by one.
+//! Runs sequential requests inline on their connection's task.
 //!
-//! The HTTP library wants a task for each request of HTTP/2. To wake it and the task of the connection in turn, often on another
-//! thread, takes longer than a small request itself, and its answer leaves in several pieces. So a request that is alone on its
-//! connection is answered in the task of the connection: one wake, and one write for the whole answer.
+//! Hyper spawns a task per HTTP/2 request. Waking that task and then the connection's, often across threads, takes longer than a
+//! small request, and splits the response into several writes. A lone request therefore runs on the connection's task, with one
+//! wakeup and one write.
 //!
-//! Invariants: requests that are there at the same time have tasks of their own, so that none waits for another. A panic ends its
-//! request and nothing else.
+//! Invariants: concurrent requests get their own tasks, so none blocks another. A panic aborts only its request.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -16,27 +15,27 @@ use std::task::{Context, Poll, Wake, Waker};
 use futures::task::AtomicWaker;
 use hyper::rt::Executor;
 
-/// How often a connection is looked after before other tasks get their turn.
+/// How many times a connection is polled before yielding to other tasks.
 const ROUNDS_MAX: usize = 8;
 
-/// A request with the sending of its answer.
+/// A future that handles a request and sends its response.
 type Request = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The requests that the HTTP library has received on a connection and that nobody attends to yet. Clones share them.
+/// Requests received on a connection that have not been dispatched yet. Clones share the queue.
 #[derive(Clone, Default)]
 pub(super) struct Received(Arc<Mutex<Vec<Request>>>);
 
-/// Attends to a connection and its requests.
+/// Drives a connection and its requests.
 pub(super) struct Attendance {
     received: Received,
     /// The request in progress, if it is the only one.
     alone: Option<Request>,
     bell: Arc<Bell>,
-    /// Rings the bell.
+    /// Notifies `bell`.
     waker: Waker,
 }
 
-/// Wakes the task of a connection, unless that is awake: it looks at the bell before it goes to sleep.
+/// Wakes the connection's task unless it is running, in which case it checks `has_rung` before it yields.
 #[derive(Default)]
 struct Bell {
     task: AtomicWaker,
@@ -73,7 +72,7 @@ impl Wake for Bell {
 }
 
 impl Attendance {
-    /// To the connection whose requests are received here.
+    /// Creates a driver for the connection that feeds this queue.
     pub(super) fn new(received: Received) -> Self {
         let bell = Arc::new(Bell::default());
         Self {
@@ -84,7 +83,7 @@ impl Attendance {
         }
     }
 
-    /// Polls the connection, and its request if there is only one, until both wait for something.
+    /// Polls the connection, and its request if there is only one, until both are pending.
     pub(super) fn poll<T>(
         &mut self,
         task: &mut Context<'_>,
@@ -93,7 +92,7 @@ impl Attendance {
         self.bell.task.register(task.waker());
         for _ in 0..ROUNDS_MAX {
             self.bell.is_awake.store(true, Ordering::SeqCst);
-            // What has rung before is seen by what is polled from here on.
+            // The polls below observe all earlier wakeups.
             self.bell.has_rung.swap(false, Ordering::SeqCst);
             let mut context = Context::from_waker(&self.waker);
             let polled = connection(&mut context);
@@ -112,7 +111,7 @@ impl Attendance {
     }
 }
 
-/// Keeps a request that is alone, and gives tasks to several, and to what is left when the connection is over.
+/// Keeps a lone request inline. Spawns concurrent requests, and any that remain when the connection closes.
 fn deal(received: &mut Vec<Request>, alone: &mut Option<Request>, is_over: bool) {
     match received.len() {
         0 if !is_over => {}
@@ -124,7 +123,7 @@ fn deal(received: &mut Vec<Request>, alone: &mut Option<Request>, is_over: bool)
     }
 }
 
-/// Goes on with a request.
+/// Polls the inline request.
 fn answer(alone: &mut Option<Request>, context: &mut Context<'_>) {
     let polled = alone
         .as_mut()
@@ -199,7 +198,7 @@ mod tests {
         let received = Received::default();
         let mut attendance = Attendance::new(received.clone());
         let mut asked = Vec::new();
-        // The first one waits, and is alone until the second one comes.
+        // The first request blocks, and stays inline until the second arrives.
         for others in [false, true] {
             let ((go, wait), (sender, answer)) = (oneshot::channel::<()>(), oneshot::channel::<()>());
             received.execute(async move {
@@ -211,7 +210,7 @@ mod tests {
             assert!(polled.is_pending());
             assert_eq!(attendance.alone.is_none(), others);
         }
-        // Nobody attends to the connection any more.
+        // The connection is no longer polled.
         for (go, answer) in asked {
             go.send(()).unwrap();
             answer.await.unwrap();
@@ -222,7 +221,7 @@ mod tests {
     fn a_panic_ends_the_request_and_not_the_connection() {
         let received = Received::default();
         let mut attendance = Attendance::new(received.clone());
-        received.execute(async { panic!("as the test wants") });
+        received.execute(async { panic!("intentional panic") });
         let polled = attendance.poll(&mut Context::from_waker(&noop_waker()), |_| Poll::<()>::Pending);
         assert!(polled.is_pending() && attendance.alone.is_none());
     }

@@ -1,7 +1,7 @@
-//! Watches whether a client takes the answer to a request, and ends the request if it does not.
+//! Cancels requests whose client stops reading the response.
 //!
-//! HTTP/2 lets a client hold back the answer to one request while others go on. The library then waits for room with a part of the answer
-//! in its hands, and asks for no other. Over HTTP/1 the whole connection waits, and the system ends it.
+//! An HTTP/2 client can stall one response while others continue. Hyper then holds a frame while it waits for flow control
+//! capacity, and stops polling the body. With HTTP/1 the whole connection stalls, and the OS closes it.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -15,43 +15,42 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use super::attendance::Received;
 
-/// An answer of which a client takes nothing for so long is ended.
+/// A response is cancelled if the client reads nothing for this long.
 pub(in crate::api) const UNREAD_MAX: Duration = Duration::from_secs(300);
 
-/// How far the answer to one request is. Clones share it, and the last one goes when the request is over.
+/// The send progress of one response. Clones share it, and the last is dropped when the request ends.
 #[derive(Debug, Clone, Default)]
 pub(in crate::api) struct Delivery(Arc<Progress>);
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// Odd while a part has been handed over and the library has not asked for the next one.
+    /// Odd while hyper holds a frame and has not polled for the next.
     parts: AtomicU32,
-    /// The connection of the request, which is in use as long as this is there.
+    /// Marks the request's connection as in use.
     _connection: Arc<()>,
 }
 
 impl Delivery {
-    /// The library asks for a part, so it has sent those before, or has room for them.
+    /// Records that hyper polled for a frame, so it has sent the earlier ones or has capacity for them.
     pub(in crate::api) fn asked(&self) {
         if self.is_waiting() {
             self.0.parts.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// A part is handed over.
+    /// Records that a frame was passed to hyper.
     pub(in crate::api) fn handed_over(&self) {
         if !self.is_waiting() {
             self.0.parts.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Whether a part is with the library, which waits for room.
+    /// Whether hyper holds a frame and is waiting for capacity.
     pub(in crate::api) fn is_waiting(&self) -> bool {
         self.0.parts.load(Ordering::Relaxed) % 2 == 1
     }
 
-    /// Carries out a request with the sending of its answer, until it ends or its client has taken nothing for too long. A request that is
-    /// dropped resets its stream.
+    /// Runs a request until its response is sent or the client stalls for too long. Dropping the request resets its stream.
     async fn watch(self, request: impl Future<Output = ()>) {
         let mut request = pin!(request);
         let mut unread = None;
@@ -62,7 +61,7 @@ impl Delivery {
         .await;
     }
 
-    /// Ready when the client has not taken the last part for too long. `unread` has the part that is waited for.
+    /// Ready when the last frame has been unread for too long. `unread` holds its number and timer.
     fn poll_unread(
         &self,
         unread: &mut Option<(u32, Pin<Box<Sleep>>)>,
@@ -73,7 +72,7 @@ impl Delivery {
             return Poll::Pending;
         }
         let part = self.0.parts.load(Ordering::Relaxed);
-        // sleep: a client that takes nothing sends no event.
+        // sleep: a stalled client produces no event.
         let (known, limit) = unread.get_or_insert_with(|| (part, Box::pin(sleep(UNREAD_MAX))));
         if *known != part {
             *known = part;
@@ -83,13 +82,13 @@ impl Delivery {
     }
 }
 
-/// Hands the requests of a connection over to whoever attends to them, each with its delivery. Clones are the same.
+/// An executor that queues a connection's requests, each with its [`Delivery`]. Clones share state.
 #[derive(Clone)]
 pub(super) struct Deliveries(Arc<Shared>);
 
 struct Shared {
     received: Received,
-    /// The delivery of the request that the library is just taking from the connection.
+    /// The delivery of the request that hyper is currently dispatching.
     next: Mutex<Option<Delivery>>,
     /// Every delivery has a clone.
     connection: Arc<()>,
@@ -97,7 +96,7 @@ struct Shared {
 }
 
 impl Deliveries {
-    /// Those of the requests that are received here.
+    /// Creates a tracker that feeds this queue.
     pub(super) fn new(received: Received) -> Self {
         Self(Arc::new(Shared {
             received,
@@ -107,7 +106,7 @@ impl Deliveries {
         }))
     }
 
-    /// The delivery of a request that has just come. The library hands this request over before it takes the next one.
+    /// Starts tracking a new request. Hyper passes it to the executor before reading the next one.
     pub(super) fn begin(&self) -> Delivery {
         self.0.has_begun.store(true, Ordering::Relaxed);
         let delivery = Delivery(Arc::new(Progress {
@@ -118,7 +117,7 @@ impl Deliveries {
         delivery
     }
 
-    /// Whether no request is in progress, and none has come since this was asked the last time.
+    /// Whether no request is in flight and none has arrived since the last call.
     pub(super) fn are_over(&self) -> bool {
         !self.0.has_begun.swap(false, Ordering::Relaxed) && Arc::strong_count(&self.0.connection) == 1
     }
@@ -160,7 +159,7 @@ mod tests {
             for _ in 0..5 {
                 answer.asked();
                 answer.handed_over();
-                // The client takes each part at the last moment, and the last one never.
+                // The client reads each frame just before the timeout, and never reads the last.
                 timeout(NEARLY, pending::<()>()).await.unwrap_err();
             }
             pending::<()>().await;

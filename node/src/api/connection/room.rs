@@ -1,7 +1,7 @@
-//! How many connections clients may have at one time, all together and from one address.
+//! Limits concurrent client connections, in total and per address.
 //!
-//! Everybody may have a multiple of what is left free, as with requests: one address alone gets nearly all, and there is always room for
-//! the next. Invariant: a place is given back when it is dropped.
+//! As with requests, an address may hold a multiple of the free slots, so a lone address gets nearly all of them but leaves
+//! capacity for the next. Invariant: a permit is released on drop.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,16 +11,16 @@ use tokio::time::Instant;
 
 use crate::memory::open_files_of_this_process;
 
-/// The most connections, if the process may open enough files.
+/// The maximum number of connections, if the open file limit allows.
 const CONNECTIONS_MAX: usize = 10_000;
-/// The part of the files that connections may take: the stores have theirs.
+/// Connections may use 1/N of the open file limit. The rest is for storage.
 const FILES_PART: usize = 2;
-/// How many times the places that are left free one address may have.
+/// The per-address limit, as a multiple of the free slots.
 const TIMES_FREE: usize = 8;
-/// How often it is logged at most that connections are refused.
+/// The minimum interval between warnings about rejected connections.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// The places for connections to a port. Clones share them.
+/// Limits the connections to a port. Clones share state.
 #[derive(Debug, Clone)]
 pub(in crate::api) struct Room(Arc<Places>);
 
@@ -35,12 +35,12 @@ struct Taken {
     all: usize,
     /// The connections of each address that has any.
     from: HashMap<String, usize>,
-    /// The connections that were refused since that was last told.
+    /// The connections rejected since the last warning.
     refused: u64,
     told: Option<Instant>,
 }
 
-/// The place of one connection.
+/// A permit for one connection.
 #[derive(Debug)]
 pub(in crate::api) struct Place {
     room: Room,
@@ -48,24 +48,24 @@ pub(in crate::api) struct Place {
 }
 
 impl Room {
-    /// The places that this process has.
+    /// A limiter sized for this process's open file limit.
     pub(in crate::api) fn of_this_process() -> Self {
         let files = usize::try_from(open_files_of_this_process()).unwrap_or(usize::MAX);
         Self::new((files / FILES_PART).min(CONNECTIONS_MAX))
     }
 
-    /// So many places.
+    /// A limiter with the given total limit.
     pub(in crate::api) fn new(most: usize) -> Self {
         let taken = Mutex::default();
         Self(Arc::new(Places { most, taken }))
     }
 
-    /// A place for a connection from this address, unless it or all together have enough.
+    /// Acquires a permit for this address, unless the per-address or total limit is reached.
     pub(in crate::api) fn take(&self, from: String) -> Option<Place> {
         let mut taken = self.taken();
         let free = self.0.most.saturating_sub(taken.all);
         let own = taken.from.get(&from).copied().unwrap_or(0);
-        // Who has no place yet gets the last one.
+        // An address without a connection may take the last slot.
         if free == 0 || own >= (TIMES_FREE * (free - 1)).max(1) {
             taken.refuse((&from, own));
             return None;
@@ -93,7 +93,7 @@ impl Taken {
                 own,
                 all,
                 refused,
-                "connections of clients are refused: there are too many"
+                "rejecting client connections: limit reached"
             );
             self.told = Some(Instant::now());
         }
@@ -124,9 +124,9 @@ mod tests {
         let greedy: Vec<Place> = std::iter::from_fn(|| take("10.0.0.1")).collect();
         assert_eq!(greedy.len(), 88);
         let others: Vec<Place> = (2..).map_while(|host| take(&format!("10.0.0.{host}"))).collect();
-        assert_eq!(others.len(), 12, "each of them gets one, to the last");
+        assert_eq!(others.len(), 12, "each other address gets one until none are left");
         drop((greedy, others));
-        assert!(room.taken().from.is_empty(), "nobody is remembered");
+        assert!(room.taken().from.is_empty(), "no address is still tracked");
         assert!(take("10.0.0.1").is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! Answers with features in Feast's form: column by column, the join keys first, each value with its status and event time.
+//! Feast-format feature responses: columnar, join keys first, with a status and event time for each value.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -24,12 +24,12 @@ use crate::service_plan::ViewPlan;
 /// The purpose of the reserved memory, for error messages.
 const WRITING: Purpose = Purpose {
     what: "writing these features",
-    hint: "ask for fewer rows or features at a time",
+    hint: "request fewer rows or features at a time",
 };
-/// The length of a value, its status and its time in JSON, in a buffer that grows by doubling. Texts are reserved when they are read.
+/// The length of a value, its status and its time in JSON, in a buffer that grows by doubling. Strings are charged when they are read.
 const VALUE_TEXT_BYTES: u64 = 160;
 
-/// The event time of whatever has none.
+/// The placeholder for a missing event time.
 const NEVER: &str = "1970-01-01T00:00:00Z";
 
 #[derive(Default, Serialize)]
@@ -50,7 +50,7 @@ struct Vector<'a> {
     event_timestamps: Vec<&'a str>,
 }
 
-/// A value as Feast's server writes it: a time in whole seconds since 1970.
+/// Serializes a value as the Feast server does, with timestamps in Unix seconds.
 struct Native<'a>(&'a Value);
 
 impl Serialize for Native<'_> {
@@ -67,7 +67,7 @@ impl Serialize for Native<'_> {
     }
 }
 
-/// The answer with what was found, without the personal data that its receiver may not see.
+/// Encodes the response, masking PII that the caller may not read.
 pub(super) async fn written(
     ctx: &Context,
     caller: &Caller,
@@ -81,7 +81,7 @@ pub(super) async fn written(
     let write = move || {
         let times = event_times(&found);
         let body = serde_json::to_vec(&answer(&found, &hidden, &times)?);
-        let body = body.map_err(|error| Failure::internal("writing the answer", error))?;
+        let body = body.map_err(|error| Failure::internal("writing the response", error))?;
         let (encoding, body) = compressed(text(&headers, &ACCEPT_ENCODING), body);
         let mut response = with_length("application/json", body);
         if let Some(encoding) = encoding {
@@ -108,12 +108,12 @@ fn event_times(found: &Found) -> Vec<Vec<Cow<'static, str>>> {
     found.rows.plan.views.iter().map(of_view).collect()
 }
 
-/// The number of a view's features, behind which stands its event time.
+/// The number of a view's features, which precede its event time.
 fn features_of(view: &ViewPlan) -> usize {
     view.sources.len() - 1
 }
 
-/// A time with as many digits as Python's readers take: none, three or six.
+/// Formats a timestamp with zero, three or six fractional digits, as Python's parsers require.
 fn moment(value: &Value) -> Cow<'static, str> {
     let Value::Timestamp(at) = value else {
         return NEVER.into();
@@ -144,7 +144,7 @@ fn answer<'a>(
             let name = &plan.names[position];
             let name = match found.has_full_names {
                 true => name,
-                // No name has two underscores in a row but those that separate view and feature.
+                // A double underscore occurs only between view and feature.
                 false => name
                     .split_once("__")
                     .map_or(name.as_str(), |(_, feature)| feature),
@@ -183,14 +183,14 @@ impl<'a> Answer<'a> {
             .iter()
             .find(|name| !known.insert(**name));
         twice.map_or(Ok(()), |name| {
-            let reason = format!("two columns are called `{name}`; ask with `full_feature_names`");
+            let reason = format!("duplicate column name `{name}`; set `full_feature_names`");
             Err(Failure::invalid("features", reason))
         })
     }
 }
 
 impl<'a> Vector<'a> {
-    /// What came with the request.
+    /// Values supplied in the request.
     fn given(column: &'a [Value]) -> Self {
         let status = |value: &Value| if value.is_null() { "NULL_VALUE" } else { "PRESENT" };
         Self {
@@ -214,7 +214,7 @@ impl<'a> Vector<'a> {
         }
     }
 
-    /// Personal data that the receiver may not see: neither values nor a status.
+    /// Masked PII, with neither values nor a status.
     fn hidden(event_timestamps: Vec<&'a str>) -> Self {
         Self {
             values: event_timestamps.iter().map(|_| Native(&Value::Null)).collect(),
@@ -247,7 +247,7 @@ mod tests {
         }
         let refusal = answer.check_names().unwrap_err().to_string();
         assert!(
-            refusal.contains("`rate`; ask with `full_feature_names`"),
+            refusal.contains("`rate`; set `full_feature_names`"),
             "{refusal}"
         );
     }

@@ -1,4 +1,4 @@
-//! Reads the features that a client names: those of a service, or single ones as `view:feature`.
+//! Reads the requested features, given as a service or as `view:feature` references.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,11 +21,11 @@ use crate::service_plan::{FeatureSource, Schemas, ServicePlan, ViewPlan};
 /// A request for features.
 #[derive(Debug, Deserialize)]
 pub(super) struct Asked {
-    /// Join keys and request features. Other columns are left out, as Feast does.
+    /// Join keys and request features. Other columns are ignored, as in Feast.
     entities: BTreeMap<String, Vec<Json>>,
     #[serde(default)]
     features: Option<Vec<String>>,
-    /// Counts instead of `features` if both are there.
+    /// Takes precedence over `features`.
     #[serde(default)]
     feature_service: Option<String>,
     #[serde(default)]
@@ -36,7 +36,7 @@ pub(super) struct Asked {
 pub(super) struct Found {
     /// The join keys and the request features, in the order of the definitions.
     pub(super) entities: TableRows,
-    /// The features, and behind those of each view its event time.
+    /// Each view's features, followed by its event time.
     pub(super) rows: OnlineRows,
     /// Whether features are named `view__feature`.
     pub(super) has_full_names: bool,
@@ -56,7 +56,7 @@ pub(super) async fn read(ctx: &Context, caller: &Caller, asked: Asked) -> Result
             Arc::new(plan_of(ctx, caller, selections(&features)?).await?)
         }
         (None, _) => {
-            let reason = "nothing is asked for; name features as `view:feature`, or a `feature_service`";
+            let reason = "no features requested; list them as `view:feature`, or set `feature_service`";
             return Err(Failure::invalid("features", reason));
         }
     };
@@ -70,17 +70,17 @@ pub(super) async fn read(ctx: &Context, caller: &Caller, asked: Asked) -> Result
     })
 }
 
-/// The features of each view, in the order in which they are named first.
+/// Groups the features by view, in order of first appearance.
 fn selections(features: &[String]) -> Result<Vec<ViewSelection>, Failure> {
     let mut selections: Vec<ViewSelection> = Vec::new();
     for reference in features {
         let Some((view, feature)) = reference.split_once(':') else {
-            let reason = format!("`{reference}` names no feature; write it as `view:feature`");
+            let reason = format!("`{reference}` is not a feature reference; write it as `view:feature`");
             return Err(Failure::invalid("features", reason));
         };
         if let Some((view, version)) = view.split_once('@') {
             let reason = format!(
-                "`{reference}` asks for `{version}` of a view, and Covey serves the newest only; write `{view}:{feature}`"
+                "`{reference}` requests view version `{version}`, but only the latest is served; write `{view}:{feature}`"
             );
             return Err(Failure::invalid("features", reason));
         }
@@ -98,7 +98,7 @@ fn selections(features: &[String]) -> Result<Vec<ViewSelection>, Failure> {
     Ok(selections)
 }
 
-/// The plan for reading these features, which no service has to list.
+/// Plans a read of these features, which need not belong to a service.
 async fn plan_of(ctx: &Context, caller: &Caller, views: Vec<ViewSelection>) -> Result<ServicePlan, Failure> {
     let mut schemas = Schemas::new();
     for ViewSelection { view, .. } in &views {
@@ -115,7 +115,7 @@ async fn plan_of(ctx: &Context, caller: &Caller, views: Vec<ViewSelection>) -> R
     ServicePlan::resolve(&service, &schemas)
 }
 
-/// The same plan with the event time of each view behind its features.
+/// The same plan with the event time of each view after its features.
 fn with_event_times(plan: &ServicePlan) -> ServicePlan {
     let given = plan.stored()..plan.stored() + plan.request.len();
     let (mut names, mut data_types, mut views) = (Vec::new(), Vec::new(), Vec::new());
@@ -148,7 +148,7 @@ fn with_event_times(plan: &ServicePlan) -> ServicePlan {
     timed
 }
 
-/// The columns that the plan needs, in its order and with its types. What is missing is found when it is looked for.
+/// Extracts the plan's input columns, in its order and with its types. Missing columns are reported on lookup.
 fn typed(mut given: BTreeMap<String, Vec<Json>>, plan: &ServicePlan) -> Result<TableRows, Failure> {
     let (mut names, mut columns) = (Vec::new(), Vec::new());
     for (name, data_type) in plan.typed_inputs() {
@@ -161,7 +161,7 @@ fn typed(mut given: BTreeMap<String, Vec<Json>>, plan: &ServicePlan) -> Result<T
     TableRows::new("entities", names, columns)
 }
 
-/// The values of a column with this type.
+/// Parses a JSON column as the given type.
 pub(super) fn values(
     field: &str,
     name: &str,

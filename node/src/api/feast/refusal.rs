@@ -1,4 +1,4 @@
-//! Refusals as Feast's client reads them: a JSON string that holds JSON, with the name of the exception that it raises.
+//! Errors in the Feast client's format: a JSON string containing JSON that names the exception to raise.
 
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value as Json, json};
@@ -7,10 +7,10 @@ use tonic::Status;
 use crate::api::inference::{refusal, refused};
 use crate::error::Failure;
 
-/// The exception for everything that has none of its own.
+/// The fallback exception.
 const ANY: &str = "FeastError";
 
-/// The reason why a request is not carried out.
+/// An error response.
 pub(super) struct Refused {
     /// An exception in Feast's module `feast.errors`.
     class: &'static str,
@@ -41,7 +41,7 @@ impl IntoResponse for Refused {
     fn into_response(self) -> Response {
         let Self { class, status } = self;
         let detail = json!({"module": "feast.errors", "class": class, "message": status.message()});
-        // The same status codes as those of predictions over HTTP.
+        // Uses the same status codes as HTTP inference.
         let code = refusal(&status).status();
         refused(&status, code, &Json::String(detail.to_string()))
     }

@@ -1,4 +1,4 @@
-//! Writes the rows of a data frame, of which only those are stored that are missing.
+//! Writes a data frame, skipping rows that are already stored.
 
 use std::collections::hash_map::RandomState;
 use std::collections::{BTreeMap, HashMap};
@@ -20,14 +20,14 @@ use crate::rows::TableRows;
 /// A data frame, column by column.
 type DataFrame = BTreeMap<String, Vec<Json>>;
 
-/// The column for the time at which a row was made, and what Feast's users call it.
+/// The creation time column and its Feast aliases.
 const CREATED_TIME: &str = "created_time";
 const CREATED_NAMES: [&str; 3] = [CREATED_TIME, "created", "created_timestamp"];
-/// The column for the time at which a row was true, and what Feast calls it.
+/// The event time column and its Feast alias.
 const EVENT_NAMES: [&str; 2] = [EVENT_TIME, "event_timestamp"];
-/// The stores to which Feast pushes. Here they are one.
+/// Feast's push targets, which all map to the same store.
 const STORES: [&str; 3] = ["online", "offline", "online_and_offline"];
-/// Numbers below this are seconds since 1970, as Feast sends times; above it they are finer.
+/// Smaller numbers are Unix seconds, as Feast sends them. Larger ones use a finer unit.
 const SECONDS_MAX: i64 = 100_000_000_000;
 
 /// Rows for a feature view.
@@ -47,11 +47,11 @@ pub(super) struct Pushed {
 }
 
 impl Pushed {
-    /// Refuses a store that Feast does not have either.
+    /// Rejects a store name that Feast does not define.
     pub(super) fn check_store(&self) -> Result<(), Failure> {
         match self.to.as_deref() {
             Some(store) if !STORES.contains(&store) => {
-                let reason = format!("`{store}` is none of `online`, `offline` and `online_and_offline`");
+                let reason = format!("`{store}` is not one of `online`, `offline` or `online_and_offline`");
                 Err(Failure::invalid("to", reason))
             }
             _ => Ok(()),
@@ -59,7 +59,7 @@ impl Pushed {
     }
 }
 
-/// Writes rows of a view. Those that are refused are told of; the others are stored.
+/// Writes rows to a view. Valid rows are stored even if others are rejected.
 pub(super) async fn write(
     ctx: &Context,
     caller: &Caller,
@@ -82,8 +82,8 @@ pub(super) async fn write(
         Some((row, reason)) => {
             let refused = pushed.refused.len();
             let reason = format!(
-                "{refused} of {written} rows were refused, the first is row {row}: {reason}; correct them and send all again: the \
-                 others are stored, and do not go in twice"
+                "{refused} of {written} rows were rejected, the first is row {row}: {reason}; fix them and resend all rows: the \
+                 others are stored and will not be duplicated"
             );
             Err(Failure::invalid("df", reason))
         }
@@ -95,7 +95,7 @@ fn table(view: &InstalledView, df: &DataFrame) -> Result<TableRows, Failure> {
     let types: BTreeMap<&str, DataType> = types(view).collect();
     let (mut names, mut columns) = (Vec::with_capacity(df.len()), Vec::with_capacity(df.len()));
     for (name, column) in df {
-        // A column of the view has its name for itself.
+        // The view's own columns take precedence over aliases.
         let (name, data_type) = match types.get(name.as_str()) {
             Some(data_type) => (name.as_str(), Some(*data_type)),
             None if EVENT_NAMES.contains(&name.as_str()) => (EVENT_TIME, Some(DataType::Timestamp)),
@@ -113,14 +113,14 @@ fn table(view: &InstalledView, df: &DataFrame) -> Result<TableRows, Failure> {
     let table = TableRows::new("df", names, columns)?;
     let Some(event_times) = table.column(EVENT_TIME).map(<[Value]>::to_vec) else {
         let reason = format!(
-            "`event_timestamp`, when each row was true, is missing; given: {}",
+            "column `event_timestamp` is missing; given: {}",
             table.names_text()
         );
         return Err(Failure::invalid("df", reason));
     };
     Ok(match table.column(CREATED_TIME) {
         None => table,
-        // Feast says with a null that it does not know when a row was made.
+        // Feast sends null for an unknown creation time.
         Some(made) => {
             let made = made.iter().zip(event_times);
             let made: Vec<Value> = made
@@ -131,7 +131,7 @@ fn table(view: &InstalledView, df: &DataFrame) -> Result<TableRows, Failure> {
     })
 }
 
-/// The table with other times at which the rows were made.
+/// Replaces the table's creation times.
 fn replaced(table: TableRows, made: Vec<Value>) -> Result<TableRows, Failure> {
     let names = table.names().to_vec();
     let columns = names.iter().zip(table.columns());
@@ -153,7 +153,7 @@ fn types(view: &InstalledView) -> impl Iterator<Item = (&str, DataType)> {
     keys.chain(columns.map(|column| (column.name.as_str(), column.data_type)))
 }
 
-/// Times as Feast sends them: whole seconds since 1970, or a text that is UTC unless it says otherwise.
+/// Parses Feast timestamps: Unix seconds, or a string that defaults to UTC.
 fn moments(name: &str, column: &[Json]) -> Result<Vec<Value>, Failure> {
     let mut moments = values("df", name, column, None)?;
     for (row, moment) in moments.iter_mut().enumerate() {
@@ -170,11 +170,11 @@ fn moments(name: &str, column: &[Json]) -> Result<Vec<Value>, Failure> {
 }
 
 fn unreadable(name: &str, row: usize, json: &Json) -> Failure {
-    let reason = format!("`{name}` of row {row} is {json} and no time; write it as \"2026-03-04T08:30:00Z\"");
+    let reason = format!("`{name}` of row {row} is {json}, not a timestamp; write it as \"2026-03-04T08:30:00Z\"");
     Failure::invalid("df", reason)
 }
 
-/// For each row its number among equal rows, from 1: by it a node knows which rows of a repeated request it has.
+/// Each row's 1-based index among identical rows, used to deduplicate a retried request.
 fn copies(rows: &TableRows) -> Vec<u32> {
     let hasher = RandomState::new();
     let mut counts: HashMap<u64, u32> = HashMap::with_capacity(rows.len());
@@ -225,7 +225,7 @@ mod tests {
         let refusal = |json| table(&sample::weather(), &frame(json)).unwrap_err().to_string();
         assert!(
             refusal(json!({"origin": ["JFK"]}))
-                .contains("`event_timestamp`, when each row was true, is missing")
+                .contains("column `event_timestamp` is missing")
         );
         let wrong = refusal(json!({"origin": ["JFK"], "event_timestamp": ["soon"]}));
         assert!(wrong.contains("`event_time` of row 0 is \"soon\""), "{wrong}");

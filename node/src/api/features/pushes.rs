@@ -1,4 +1,4 @@
-//! Pushes as they come over the wire, and their answers.
+//! Wire conversions for push requests and responses.
 
 use covey_proto::v1;
 use covey_state::ViewId;
@@ -9,8 +9,8 @@ use crate::error::{Failure, readable};
 use crate::features::push::{Push, PushId, Pushed};
 use crate::rows::TableRows;
 
-/// The failure if a stream of pushes breaks off, or a message of it finds no free memory. The earlier batches have been applied,
-/// so the caller must repeat the rest, unless it has no right to it.
+/// The error for a push stream that is interrupted or runs out of memory. Earlier batches have been applied, so the caller must
+/// retry the rest, unless access was denied.
 pub(in crate::api) fn broken_stream(status: Status) -> Failure {
     let reason = status.message().to_owned();
     match status.code() {
@@ -24,7 +24,7 @@ pub(in crate::api) fn broken_stream(status: Status) -> Failure {
     }
 }
 
-/// The push of a request; `fallback` is its id if it names none.
+/// Converts a push request. `fallback` is the id to use if it has none.
 pub(in crate::api) fn push_of(request: v1::PushRequest, fallback: u128) -> Result<Push, Failure> {
     let v1::PushRequest {
         view,
@@ -38,12 +38,12 @@ pub(in crate::api) fn push_of(request: v1::PushRequest, fallback: u128) -> Resul
     let rows = TableRows::as_given("rows", rows.unwrap_or_default())?;
     let id = match (producer.is_empty(), request_id.is_empty()) {
         (false, _) if producer.starts_with(SOURCE_PREFIX) => {
-            let reason = format!("names that begin with `{SOURCE_PREFIX}` are the cluster's own");
+            let reason = format!("names that begin with `{SOURCE_PREFIX}` are reserved");
             return Err(Failure::invalid("producer", reason));
         }
         (false, _) if load > 0 => {
             let reason = format!(
-                "`{producer}` is given with a load, whose rows might count as repeats of an earlier one's"
+                "`{producer}` cannot be combined with a load, whose rows might be deduplicated against an earlier load"
             );
             return Err(Failure::invalid("producer", reason));
         }

@@ -1,4 +1,4 @@
-//! Feature vectors as answers: a message for each value, a list for each feature, or Arrow.
+//! Encodes feature vectors as a message per value, a list per feature, or Arrow.
 
 use covey_proto::convert::packed;
 use covey_proto::v1;
@@ -11,7 +11,7 @@ use crate::features::group::FeatureStatus;
 use crate::features::online::OnlineRows;
 use crate::memory::Budget;
 
-/// The answer in the form that was asked for, without the personal data that the caller may not see.
+/// The response in the requested format, masking PII that the caller may not read.
 pub(super) fn reply(rows: OnlineRows, is_packed: bool, sight: &Sight) -> v1::GetOnlineFeaturesReply {
     match is_packed {
         true => lists(rows, sight),
@@ -19,7 +19,7 @@ pub(super) fn reply(rows: OnlineRows, is_packed: bool, sight: &Sight) -> v1::Get
     }
 }
 
-/// The same as Arrow. A feature has no statuses if every row has a value.
+/// The response as Arrow. A feature has no statuses if every row has a value.
 pub(super) fn arrow(
     (budget, caller): (&Budget, &Caller),
     rows: OnlineRows,
@@ -89,7 +89,7 @@ fn lists(rows: OnlineRows, sight: &Sight) -> v1::GetOnlineFeaturesReply {
     }
 }
 
-/// Nothing if every row has a value.
+/// Encodes the statuses, or returns none if every row has a value.
 fn unless_whole(statuses: &[FeatureStatus]) -> Vec<i32> {
     let is_whole = statuses.iter().all(|status| *status == FeatureStatus::Present);
     if is_whole { Vec::new() } else { numbers(statuses) }

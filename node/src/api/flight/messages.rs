@@ -1,4 +1,4 @@
-//! Flight sends the messages of an Arrow stream one by one, each as its description and its body.
+//! Converts between Arrow IPC streams and Flight messages, which carry metadata and body separately.
 
 use bytes::{BufMut as _, Bytes};
 use covey_proto::flight::FlightData;
@@ -6,10 +6,10 @@ use covey_proto::flight::FlightData;
 use crate::api::arrow_table::stream::{MARK, next};
 use crate::error::Failure;
 
-/// Descriptions are filled up to a multiple of this.
+/// Metadata is padded to a multiple of this.
 const ALIGNMENT: usize = 8;
 
-/// The stream of these messages.
+/// Joins messages into an IPC stream.
 pub(super) fn joined<'a>(messages: impl IntoIterator<Item = &'a FlightData>) -> Bytes {
     let mut stream = Vec::new();
     for FlightData {
@@ -34,7 +34,7 @@ pub(super) fn split(stream: &Bytes) -> Result<Vec<FlightData>, Failure> {
     loop {
         let before = rest;
         let found =
-            next(&mut rest).map_err(|reason| Failure::internal("writing an answer as Arrow", reason))?;
+            next(&mut rest).map_err(|reason| Failure::internal("writing a response as Arrow", reason))?;
         let Some((_, body)) = found else {
             return Ok(messages);
         };

@@ -1,4 +1,4 @@
-//! What the path of a request says about it: the method, whether its sides are streams, and whether the limits for clients apply.
+//! Classifies a request by its path: the method, its streaming directions, and whether client limits apply.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -14,7 +14,7 @@ use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorPro
 use super::connect::{Form, Misfit};
 use crate::metrics::PROBES;
 
-/// The services for clients to which the limits do not apply: operators have to reach a node that is busy.
+/// Services exempt from client limits, because operators must be able to reach an overloaded node.
 const OPERATED: [&str; 3] = [
     covey_proto::v1::cluster_server::SERVICE_NAME,
     covey_proto::v1::admin_server::SERVICE_NAME,
@@ -29,11 +29,11 @@ const PRIVILEGED_READS: [&str; 4] = [
     "covey.v1.Cluster/VerifyGroup",
 ];
 
-/// The beginning of the routes of MLflow's API. Several of its calls have the same path, and differ in their methods.
+/// The prefix of MLflow routes. Some of them share a path and differ only in the HTTP method.
 const MLFLOW: &str = "api/";
-/// Below it are the same routes once more, as the same calls.
+/// The same routes are also mounted under this prefix, and count as the same calls.
 const IMPORT: &str = "import/";
-/// MLflow's routes whose bodies are files, with the method that sends one: they pass as streams, however large they are.
+/// MLflow file routes and their upload methods. Their bodies are streamed, with no size limit.
 const FILES: [(&str, Method); 2] = [
     ("api/2.0/mlflow-artifacts/artifacts/{*path}", Method::PUT),
     ("dbfs/{*path}", Method::POST),
@@ -43,7 +43,7 @@ fn is_of_mlflow(route: &str) -> bool {
     route.starts_with(MLFLOW) || FILES.iter().any(|(files, _)| *files == route)
 }
 
-/// Whether a route belongs to plain HTTP: the first part of a gRPC path is the name of a service, which has a package before a dot.
+/// Whether a route is plain HTTP. A gRPC path starts with a package-qualified service name, which contains a dot.
 fn is_http(route: &str) -> bool {
     let first = route.trim_start_matches('/').split('/').next();
     first.is_some_and(|first| !first.contains('.') && !first.starts_with('{'))
@@ -56,7 +56,7 @@ pub(super) struct Streams {
     pub(super) reply: bool,
 }
 
-/// All methods of gRPC, under the names that requests use.
+/// All gRPC methods, by request path.
 pub(super) static METHODS: LazyLock<BTreeMap<String, Streams>> = LazyLock::new(|| {
     let described = [
         covey_proto::FILE_DESCRIPTOR_SET,
@@ -85,7 +85,7 @@ pub(super) static METHODS: LazyLock<BTreeMap<String, Streams>> = LazyLock::new(|
     methods.collect()
 });
 
-/// The calls of gRPC, described once.
+/// The precomputed gRPC calls.
 static KNOWN: LazyLock<HashMap<&'static str, Call>> = LazyLock::new(|| {
     let known = METHODS.iter().enumerate().map(|(place, (method, streams))| {
         let call = Call {
@@ -98,29 +98,29 @@ static KNOWN: LazyLock<HashMap<&'static str, Call>> = LazyLock::new(|| {
     known.collect()
 });
 
-/// A request as its path describes it.
+/// The classification of a request.
 #[derive(Debug, Clone)]
 pub(super) struct Call {
-    /// The gRPC method, or the route of a request over HTTP with the names of its parameters.
+    /// The gRPC method or HTTP route template.
     pub(super) method: String,
-    /// Whether the node has this method. Otherwise the caller has made it up, and it must not become a label of a metric.
+    /// Whether the method exists. Unknown names are caller-controlled and must not become metric labels.
     pub(super) is_known: bool,
     /// The sides that are streams.
     pub(super) streams: Streams,
-    /// Whether errors are answered as JSON instead of gRPC.
+    /// Whether errors are returned as JSON instead of gRPC.
     pub(super) is_http: bool,
-    /// The form of the messages of a gRPC method that is called without gRPC.
+    /// The message format if a gRPC method is called over the Connect protocol.
     pub(super) form: Option<Form>,
     /// Whether the limits for clients apply.
     pub(super) is_limited: bool,
-    /// What the call needs; `None` if nobody may make it.
+    /// The call's access rule. `None` denies all callers.
     pub(super) row: Option<&'static access::Call>,
-    /// Its place among [`METHODS`], if it is one of them.
+    /// Its index in [`METHODS`], if it is one of them.
     pub(super) place: Option<usize>,
 }
 
 impl Call {
-    /// The call behind a request, unless it has a form that the node does not read.
+    /// Classifies a request. Fails if its format is not supported.
     pub(super) fn of(request: &Request) -> Result<Cow<'static, Self>, Misfit> {
         let route = request.extensions().get::<MatchedPath>();
         let route = route.map(|route| (request.method(), route.as_str()));
@@ -146,7 +146,7 @@ impl Call {
         !rights.iter().all(|right| reads(right.action)) && !PRIVILEGED_READS.contains(&self.method.as_str())
     }
 
-    /// The call at a path, with the route that leads there and the HTTP method.
+    /// Classifies a request by its path, HTTP method and matched route.
     fn at(path: &str, route: Option<(&Method, &str)>) -> Cow<'static, Self> {
         if let Some((verb, route)) = route.filter(|(_, route)| is_http(route)) {
             return Cow::Owned(Self::over_http(verb, route.trim_start_matches('/')));
@@ -158,14 +158,14 @@ impl Call {
         }
     }
 
-    /// A call of plain HTTP.
+    /// A plain HTTP call.
     fn over_http(verb: &Method, route: &str) -> Self {
         let route = route.strip_prefix(IMPORT).unwrap_or(route);
         let call = Self::new(route.to_owned(), true);
         let sends = FILES
             .into_iter()
             .find_map(|(files, sends)| (files == route).then_some(sends));
-        // The router answers HEAD with what answers GET.
+        // The router serves HEAD with the GET handler.
         let asks = if verb == Method::HEAD { &Method::GET } else { verb };
         let of_verb = is_of_mlflow(route).then(|| access::call(&format!("{asks} {route}")));
         Self {
@@ -180,17 +180,17 @@ impl Call {
         }
     }
 
-    /// Whether it belongs to MLflow's API, which has refusals of its own.
+    /// Whether the call belongs to the MLflow API, which has its own error format.
     pub(super) fn is_of_mlflow(&self) -> bool {
         self.is_http && is_of_mlflow(&self.method)
     }
 
-    /// Whether everybody may make it, without proving anything.
+    /// Whether the call is allowed without authentication.
     pub(super) fn is_open(&self) -> bool {
         self.row.is_some_and(|row| row.needs == Needs::Nothing)
     }
 
-    /// A call of gRPC with messages on both sides.
+    /// A unary gRPC call.
     fn new(method: String, is_known: bool) -> Self {
         let service = method.split('/').next().unwrap_or_default();
         let is_of_clients = covey_proto::SERVICES.contains(&service) && !OPERATED.contains(&service);
@@ -206,7 +206,7 @@ impl Call {
         }
     }
 
-    /// The method as a label of metrics.
+    /// The method's metric label.
     pub(super) fn label(&self) -> &str {
         if self.is_known { &self.method } else { "unknown" }
     }

@@ -1,7 +1,7 @@
-//! Calls without gRPC: the Connect protocol, with one message in JSON or protobuf as the body of a plain HTTP request.
+//! The Connect protocol: unary calls with a JSON or protobuf message in a plain HTTP body.
 //!
-//! Behind the first checks a request gets the form of gRPC, and its answer loses it again on the way out. Invariant: what lies between
-//! the two is the same for both protocols, so no check can be passed by the one that stops the other.
+//! After the initial checks, the request is converted to gRPC, and its response is converted back. Invariant: both protocols
+//! share all code in between, so neither can bypass a check.
 
 use axum::body::{Body, Bytes};
 use axum::extract::Request;
@@ -24,15 +24,15 @@ use crate::context::ComputePool;
 use crate::error::Failure;
 use crate::memory::{Budget, Purpose};
 
-/// The beginning of the content types of gRPC.
+/// The prefix of gRPC content types.
 const GRPC: &str = "application/grpc";
 /// The header of a gRPC message: whether it is compressed, and its length.
 const FRAME_BYTES: usize = 5;
-/// The compressions that an answer over gRPC may have. None is asked for, because the answer is read here.
+/// The header that requests gRPC response compression. It is removed, because the response is decoded here.
 const GRPC_ACCEPTED: HeaderName = HeaderName::from_static("grpc-accept-encoding");
-/// What the node reads, for those who send something else.
+/// Lists the supported content types in a 415 response.
 const ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
-/// Messages from this size on are converted in the compute pool.
+/// Messages of at least this size are converted in the compute pool.
 const LARGE_BYTES: usize = 64 << 10;
 
 const READING: Purpose = Purpose {
@@ -40,23 +40,23 @@ const READING: Purpose = Purpose {
     hint: "send it in smaller parts",
 };
 const ANSWERING: Purpose = Purpose {
-    what: "the answer as JSON",
-    hint: "ask for less at a time",
+    what: "encoding this response as JSON",
+    hint: "request less data at a time",
 };
 
 /// The memory and the threads for converting messages.
 pub(super) type Room<'r> = (&'r Budget, &'r ComputePool);
 
-/// How the messages of a call without gRPC are written.
+/// The message encoding of a Connect call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Form {
     codec: Codec,
     method: json::Method,
-    /// The compressions that the client understands.
+    /// The client's `Accept-Encoding` header.
     accepted: String,
 }
 
-/// A request that is neither gRPC nor a call of this protocol.
+/// The error for a request that is neither gRPC nor a valid Connect call.
 #[derive(Debug)]
 pub(super) struct Misfit {
     code: StatusCode,
@@ -83,7 +83,7 @@ impl Misfit {
 }
 
 impl Form {
-    /// The form of a request for this method; `None` if it is gRPC. `is_known` says whether the node has the method at all.
+    /// Detects a request's format, or returns `None` for gRPC. `is_known` is whether the method exists.
     pub(super) fn of(method: &str, is_known: bool, request: &Request) -> Result<Option<Self>, Misfit> {
         let headers = request.headers();
         let content_type = text(headers, &CONTENT_TYPE);
@@ -93,25 +93,25 @@ impl Form {
         let wrong = |code, status| Err(Misfit::new(code, status));
         if !is_known {
             let status = Status::unimplemented(format!(
-                "there is nothing at `/{method}`; `/openapi.json` lists the calls"
+                "no endpoint at `/{method}`; `/openapi.json` lists the calls"
             ));
             return wrong(StatusCode::NOT_FOUND, status);
         }
         let single = json::Method::named(method).filter(json::Method::is_single);
         let Some(described) = single else {
             let status = Status::unimplemented(format!(
-                "`{method}` is answered over gRPC only: use grpcurl, the command line or a client of Covey"
+                "`{method}` is available over gRPC only: use grpcurl, the CLI or a Covey client"
             ));
             return wrong(StatusCode::NOT_IMPLEMENTED, status);
         };
         if request.method() != Method::POST {
             let status =
-                Status::unimplemented(format!("`{method}` takes a POST, not a {}", request.method()));
+                Status::unimplemented(format!("`{method}` requires POST, not {}", request.method()));
             return wrong(StatusCode::METHOD_NOT_ALLOWED, status);
         }
         let Some(codec) = Codec::named(content_type) else {
             let status = Status::invalid_argument(format!(
-                "the content type `{content_type}` is not read; send JSON with `Content-Type: application/json`"
+                "the content type `{content_type}` is not supported; send JSON with `Content-Type: application/json`"
             ));
             return wrong(StatusCode::UNSUPPORTED_MEDIA_TYPE, status);
         };
@@ -123,7 +123,7 @@ impl Form {
         }))
     }
 
-    /// The same request as it would have come over gRPC.
+    /// Converts the request to gRPC.
     pub(super) async fn to_grpc(
         &self,
         room: Room<'_>,
@@ -131,7 +131,7 @@ impl Form {
         request: Request,
     ) -> Result<Request, Failure> {
         let (mut head, body) = request.into_parts();
-        // What is reserved for the text is free again when the message stands, which the next stage pays for.
+        // The body's memory is released after conversion. The next stage reserves memory for the message.
         let reading = caller.attempt();
         let body = receive_within(room, &reading, &head.headers, body).await?;
         let message = match self.codec {
@@ -157,7 +157,7 @@ impl Form {
         Ok(Request::from_parts(head, Body::from_stream(stream::iter(parts))))
     }
 
-    /// The answer of a service as the client wants it.
+    /// Converts a gRPC response to the client's format.
     pub(super) async fn of_grpc(&self, room: Room<'_>, caller: &Caller, response: Response) -> Response {
         let (head, body) = response.into_parts();
         let written = match message(&head.headers, body).await {
@@ -177,7 +177,7 @@ impl Form {
         response
     }
 
-    /// The message as the client reads it, with its compression.
+    /// Encodes and compresses a response message.
     async fn written(
         &self,
         (budget, compute): Room<'_>,
@@ -193,7 +193,7 @@ impl Form {
                 Codec::Json => form.method.answer(&message, pay)?,
             };
             if !form.accepted.is_empty() {
-                // The compressed answer is no longer, and stands beside this one for a moment.
+                // The compressed copy is no larger, and briefly coexists with the original.
                 pay(body.len() as u64).map_err(json::Error::Refused)?;
             }
             Ok(compressed(&form.accepted, body))
@@ -205,7 +205,7 @@ impl Form {
 fn check_headers(headers: &HeaderMap) -> Result<(), Failure> {
     let version = headers.get(VERSION_HEADER).filter(|version| *version != VERSION);
     if let Some(version) = version {
-        let reason = format!("{version:?} is not known; there is version \"{VERSION}\"");
+        let reason = format!("{version:?} is not supported; use version \"{VERSION}\"");
         return Err(Failure::invalid(VERSION_HEADER, reason));
     }
     let timeout = headers.get(TIMEOUT_HEADER);
@@ -213,13 +213,13 @@ fn check_headers(headers: &HeaderMap) -> Result<(), Failure> {
     match timeout.filter(|timeout| !is_read(timeout)) {
         None => Ok(()),
         Some(timeout) => {
-            let reason = format!("{timeout:?} is no number of milliseconds with up to ten digits");
+            let reason = format!("{timeout:?} is not a number of milliseconds with up to ten digits");
             Err(Failure::invalid(TIMEOUT_HEADER, reason))
         }
     }
 }
 
-/// Converts a message where it holds nobody up.
+/// Runs a conversion inline, or in the compute pool for large messages.
 async fn converted<T: Send + 'static>(
     compute: &ComputePool,
     length: usize,
@@ -235,24 +235,24 @@ async fn converted<T: Send + 'static>(
             Ok(failure) => *failure,
             Err(other) => Failure::internal("converting a message", other),
         },
-        json::Error::Unreadable(_) => Failure::internal("writing the answer", error),
+        json::Error::Unreadable(_) => Failure::internal("writing the response", error),
     })
 }
 
-/// The message in the answer of a service, or its refusal.
+/// Extracts the message or error status from a gRPC response.
 async fn message(headers: &HeaderMap, body: Body) -> Result<Bytes, Status> {
     check(headers)?;
-    let broken = |error: axum::Error| Status::from(Failure::internal("reading the answer", error));
+    let broken = |error: axum::Error| Status::from(Failure::internal("reading the response", error));
     let body = body.collect().await.map_err(broken)?;
     body.trailers().map_or(Ok(()), check)?;
     let mut frame = body.to_bytes();
     if frame.len() < FRAME_BYTES || frame[0] != 0 {
-        return Err(Status::internal("the service has answered without a message"));
+        return Err(Status::internal("the service returned no message"));
     }
     Ok(frame.split_off(FRAME_BYTES))
 }
 
-/// Whether the service says that all is well, or nothing yet.
+/// Fails if the headers contain a gRPC error status.
 fn check(headers: &HeaderMap) -> Result<(), Status> {
     match Status::from_header_map(headers) {
         Some(status) if status.code() != Code::Ok => Err(status),
@@ -260,13 +260,13 @@ fn check(headers: &HeaderMap) -> Result<(), Status> {
     }
 }
 
-/// A refusal as the protocol has it.
+/// A Connect error response.
 pub(super) fn refusal(status: &Status) -> Response {
     let (_, code) = connect::told_as(status.code());
     let code = StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = refused(status, code, &connect::error(status));
     if status.code() == Code::Unauthenticated {
-        // The node's page makes these calls, and asks for a token itself: the browser should not ask for a password before that.
+        // The web UI makes these calls and prompts for a token itself, so suppress the browser's password dialog.
         let scheme = HeaderValue::from_static("Bearer");
         response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
     }
@@ -274,7 +274,7 @@ pub(super) fn refusal(status: &Status) -> Response {
     response
 }
 
-/// Adds the metadata of an answer, without what only gRPC and its body need.
+/// Copies response metadata, except gRPC and body headers.
 fn pass_on(metadata: HeaderMap, response: &mut Response) {
     let headers = response.headers_mut();
     let is_of_body = |name: &HeaderName| [CONTENT_TYPE, CONTENT_LENGTH].contains(name);

@@ -1,6 +1,6 @@
-//! Judges requests before any service sees them: finds the call's row in the table of what calls need, and asks the rules.
+//! Authorizes requests before they reach a service, using each call's entry in the access table.
 //!
-//! Invariants: a call of the API without a row is nobody's while authentication is on; of a stream, every message is judged.
+//! Invariants: while authentication is on, a call without an entry is denied; every message of a stream is authorized.
 
 use std::sync::Arc;
 
@@ -17,23 +17,23 @@ use crate::access::{Arrival, Door, FileAccess, Sight, Visitor};
 use crate::caller::Caller;
 use crate::error::Failure;
 
-/// What nodes ask each other at the port for peers while they do not belong to a group yet.
+/// Calls that nodes make on the peer port before they belong to a group.
 const ASKED_BY_NODES: [&str; 2] = ["covey.v1.Cluster/Meet", "covey.v1.Cluster/GetStatus"];
 /// The service that only nodes use. It checks its callers itself.
 const OF_NODES: &str = "covey.node.v1.NodePeer/";
 
-/// The judgement of one request.
+/// The authorization state of one request.
 #[derive(Clone)]
 pub(in crate::api) struct Guard {
     door: Door,
     visitor: Visitor,
     caller: Caller,
     row: &'static access::Call,
-    /// Whether the messages have to be read, because they name what the request is about.
+    /// Whether the messages must be inspected, because they name the target objects.
     reads: bool,
 }
 
-/// Who uses a port.
+/// The port that a request arrived on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::api) enum Entrance {
     Clients,
@@ -41,15 +41,15 @@ pub(in crate::api) enum Entrance {
 }
 
 impl Entrance {
-    /// Whether the call is one of nodes, which is let in here as consensus is: the port belongs to them.
+    /// Whether this is a node-to-node call on the peer port, which is trusted like Raft traffic.
     fn is_for_nodes(self, method: &str) -> bool {
         self == Self::Peers && (method.starts_with(OF_NODES) || ASKED_BY_NODES.contains(&method))
     }
 }
 
 impl Guard {
-    /// Finds out who sends the request, and gives the caller that name. Judges what the path says; the messages are judged when they
-    /// arrive. `None` if nothing has to be judged.
+    /// Authenticates the request, records the name in `caller` and authorizes the path. Messages are authorized as they arrive.
+    /// Returns `None` if the call needs no authorization.
     pub(super) async fn of(
         (door, entrance): (&Door, Entrance),
         call: &Call,
@@ -68,10 +68,10 @@ impl Guard {
         let arrival = arrival(request.extensions());
         let visitor = door.identify(request.headers(), &caller.by, arrival)?;
         caller.known_as(&visitor.principal.name, door.sender(&visitor));
-        // Without authentication, rights are noted only for the audit trail, which has no predictions.
+        // Without authentication, permissions are needed only for the audit trail, which excludes predictions.
         let is_judged = visitor.is_proved() || !row.only_predicts();
         let guard = Self {
-            // Without authentication, names are read only where the message is at hand anyway.
+            // Without authentication, names are read only if the message is buffered anyway.
             reads: is_judged
                 && row.reads_messages()
                 && !call.is_http
@@ -92,25 +92,25 @@ impl Guard {
             };
             guard.judge(&row.rights_of_route(named))?;
         } else if !guard.reads {
-            // Each right is to all objects then, or there is only one.
+            // These permissions apply to all objects of a kind, or to a singleton.
             guard.judge(&row.rights(&[]).unwrap_or_default())?;
         }
         Ok(Some(Arc::new(guard)))
     }
 
-    /// Whether the messages have to be judged.
+    /// Whether the messages must be authorized.
     pub(super) fn reads_messages(&self) -> bool {
         self.reads
     }
 
-    /// Judges a message of the request, given its encoded bytes.
+    /// Authorizes a message of the request, given its encoded bytes.
     pub(in crate::api) fn check(&self, message: &[u8]) -> Result<(), Failure> {
         if !self.reads {
             return Ok(());
         }
         match self.row.rights(message) {
             Ok(rights) => self.judge(&rights),
-            // The decoder refuses it, too.
+            // The decoder rejects it too.
             Err(_) if !self.visitor.is_proved() => Ok(()),
             Err(malformed) => Err(Failure::invalid("the request", malformed.to_string())),
         }
@@ -124,14 +124,14 @@ impl Guard {
         Ok(())
     }
 
-    /// Uses up what is good for one request only.
+    /// Consumes the request's single-use token, if any.
     pub(super) async fn spend(&self) -> Result<(), Failure> {
         self.door.spend(&self.visitor, &self.caller).await
     }
 
-    /// What the sender of a request sees of personal data.
+    /// The request's PII policy.
     pub(in crate::api) fn sight(extensions: &Extensions) -> Sight {
-        // Only calls of nodes, which have no other port, come without a guard.
+        // Only node-to-node calls on the peer port have no guard.
         let guard = extensions.get::<Arc<Self>>();
         guard.map_or_else(Sight::full, |guard| {
             Sight::of(&guard.door, &guard.visitor, guard.caller.request_id)
@@ -146,22 +146,22 @@ impl Guard {
         Ok(FileAccess::new(&guard.door, &guard.visitor, &guard.caller))
     }
 
-    /// Who sends the request.
+    /// The sender of the request.
     pub(in crate::api) fn visitor(&self) -> &Visitor {
         &self.visitor
     }
 }
 
-/// A path that a client has made up is answered by the services as such. A call that exists has to have a row.
+/// Denies an existing call that has no access rule. Unknown paths are left for the router to reject.
 fn check_unlisted(door: &Door, call: &Call) -> Result<(), Failure> {
     if !call.is_known || !door.is_guarded() {
         return Ok(());
     }
-    let reason = format!("nobody may call `{}` here", call.method);
+    let reason = format!("`{}` is not allowed on this port", call.method);
     Err(Failure::Denied { reason })
 }
 
-/// Checks that the sender of a request for a page of the node may see it. `page` is its row in the table.
+/// Authorizes a request for one of the node's HTTP pages. `page` is its key in the access table.
 pub(in crate::api) fn check_page(
     door: &Door,
     page: &str,
@@ -170,12 +170,12 @@ pub(in crate::api) fn check_page(
     let visitor = door.identify(headers, "anonymous", arrival(extensions))?;
     let rights = access::call(page).and_then(|row| row.rights(&[]).ok());
     let rights = rights.ok_or_else(|| Failure::Denied {
-        reason: format!("nobody may see `{page}`"),
+        reason: format!("`{page}` has no access rule"),
     })?;
     door.judge(&visitor, 0, &rights)
 }
 
-/// Where a request came from, and whose connection it was.
+/// A request's source address and client certificate.
 pub(in crate::api) fn arrival(extensions: &Extensions) -> Arrival {
     if let Some(secured) = extensions.get::<Arrived>() {
         return Arrival {

@@ -1,4 +1,4 @@
-//! How requests have ended: their codes, and the metrics that count them.
+//! Request status codes and their metrics.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -13,10 +13,10 @@ use crate::metrics::Metrics;
 /// The code of a successful request.
 const SUCCESS: &str = "Ok";
 
-/// The number of requests with the same outcome, and the seconds that they took.
+/// The request counter and latency histogram for one outcome.
 type Counted = (IntCounter, Histogram);
 
-/// For each call of [`METHODS`] the metrics of its successes, so that they are looked up once. Clones share them.
+/// Caches the success metrics of each call in [`METHODS`]. Clones share the cache.
 #[derive(Clone)]
 pub(super) struct Outcomes(Arc<[OnceLock<Counted>]>);
 
@@ -27,7 +27,7 @@ impl Default for Outcomes {
 }
 
 impl Outcomes {
-    /// Counts an answered request.
+    /// Records a completed request.
     pub(super) fn count(&self, metrics: &Metrics, (call, code): (&Call, &str), seconds: f64) {
         let find = || {
             let labels = [call.label(), code];
@@ -45,7 +45,7 @@ impl Outcomes {
     }
 }
 
-/// The gRPC code of an answer. A stream that fails later counts as successful.
+/// The gRPC code of a response. A stream that fails later counts as successful.
 pub(super) fn code_of(response: &Response) -> Cow<'static, str> {
     let status = response.headers().get("grpc-status");
     let code = status.map(|value| Code::from_bytes(value.as_bytes()));

@@ -1,8 +1,7 @@
-//! The body of an answer on its way to the client.
+//! Response bodies with backpressure.
 //!
-//! It leaves in parts of a limited size, and the next one only when the client has room for it: the library would keep a whole message for
-//! a client that takes none of it. Invariant: what the request holds is given back when the last part is handed over, or when the client is
-//! gone.
+//! A body is sent in bounded frames as the client has capacity. Otherwise hyper would buffer a whole message for a client that is
+//! not reading. Invariant: a request's resources are released with the last frame, or when the client disconnects.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -17,22 +16,22 @@ use super::place::Place;
 use crate::api::connection::Delivery;
 use crate::caller::Caller;
 
-/// The largest part: as much as a frame of HTTP/2 has. The library keeps the one that it was given last until the connection ends.
+/// The HTTP/2 frame size. Hyper retains the last frame until the connection closes.
 const PART_BYTES: usize = 16 << 10;
 
-/// An answer that is being sent.
+/// A response body being sent.
 pub(super) struct Outgoing {
     body: Body,
-    /// What is left of a message of which a part was handed over.
+    /// The unsent remainder of the current message.
     rest: Bytes,
-    /// Tells the connection whether the client takes the parts.
+    /// Reports the client's read progress to the connection.
     delivery: Option<Delivery>,
-    /// The memory and the place of the request, until the whole answer is handed over.
+    /// The request's memory and slot, held until the whole response is sent.
     held: Option<(Caller, Place)>,
 }
 
 impl Outgoing {
-    /// The answer to a request that may hold these.
+    /// Wraps a response body and the resources that its request holds.
     pub(super) fn new(body: Body, delivery: Option<Delivery>, held: Option<(Caller, Place)>) -> Self {
         Self {
             body,
@@ -43,7 +42,7 @@ impl Outgoing {
     }
 }
 
-/// Sends the answers of routes without a first stage in the same way.
+/// Applies the same backpressure to routes that skip admission control.
 pub(in crate::api) async fn deliver(request: Request, next: Next) -> Response {
     let delivery = request.extensions().get::<Delivery>().cloned();
     let answer = next.run(request).await;

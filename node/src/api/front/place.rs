@@ -1,4 +1,4 @@
-//! The place of a request among all that the node answers at one time, and what it costs its sender.
+//! Limits a node's concurrent requests, and charges each to its caller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,15 +20,15 @@ use crate::api::connection::Delivery;
 use crate::caller::Caller;
 use crate::error::Failure;
 
-/// Limit of client requests on one node whose answer has not left. More would only wait for each other, and most of them would time out.
+/// The maximum number of in-flight client requests per node. More would only queue, and most would time out.
 const UNANSWERED_MAX: usize = 2_048;
-/// The same for streams of answers to clients who prove nothing, such as those that watch the health of a service.
+/// The limit for unauthenticated response streams, such as health watches.
 const UNPROVED_MAX: usize = 1_024;
 
-/// When the client should retry a request that was refused because of this limit.
+/// The retry delay for requests rejected by these limits.
 const ROOM_AFTER: Duration = Duration::from_millis(100);
 
-/// The places of a node.
+/// A node's request slots.
 #[derive(Clone)]
 pub(super) struct Places {
     requests: Arc<Semaphore>,
@@ -44,16 +44,16 @@ impl Default for Places {
     }
 }
 
-/// What a request holds until its answer has left. Dropping it makes room for others.
+/// The permits that a request holds until its response is sent. They are released on drop.
 pub(super) struct Place {
     /// `None` if the limits for clients do not apply.
     room: Option<OwnedSemaphorePermit>,
-    /// The part of it that counts for the sender, once that is known.
+    /// The caller's rate limit permit, once the caller is identified.
     share: Option<Share>,
 }
 
 impl Gate {
-    /// Gives a client request a place. Fails if none is free, or if the node was removed.
+    /// Acquires a slot for a client request. Fails if none is free, or if the node was removed.
     pub(super) fn enter(&self, call: &Call) -> Result<Place, Failure> {
         if let Some(node) = self.membership.expelled() {
             return Err(Failure::Rejected(Rejection::NodeRemoved(node)));
@@ -71,7 +71,7 @@ impl Gate {
         let room = Arc::clone(places).try_acquire_owned().map_err(|_| {
             let node = self.context.groups.node();
             Failure::Busy {
-                what: format!("{node}, which is answering {most} other requests,"),
+                what: format!("{node}, which is serving {most} other requests,"),
                 retry_after: ROOM_AFTER,
             }
         })?;
@@ -81,7 +81,7 @@ impl Gate {
         })
     }
 
-    /// Counts the request for its sender, if that has not had enough. The calls of operators are held to the limits of their roles only.
+    /// Applies the caller's rate limits. Operator calls are subject only to role limits.
     pub(super) fn share(&self, mut place: Place, guard: Option<&Guard>) -> Result<Place, Failure> {
         if let Some(guard) = guard {
             let free = match place.room {
@@ -95,7 +95,7 @@ impl Gate {
 }
 
 impl Place {
-    /// The request, whose bytes are counted as they come if the sender has a limit for them.
+    /// Meters the request body if the caller has a byte limit.
     pub(super) fn receive(&self, request: Request, streams: Streams) -> Request {
         match self.meter() {
             Some(meter) => request.map(|body| metered(body, meter, streams.request)),
@@ -103,7 +103,7 @@ impl Place {
         }
     }
 
-    /// The answer, whose bytes are counted as they go. It holds the place and the memory of its `caller` until it has left.
+    /// Meters the response body, which holds the slot and the memory of `caller` until it is sent.
     pub(super) fn send(
         self,
         response: Response,
@@ -124,7 +124,7 @@ impl Place {
     }
 }
 
-/// The same body. A stream goes on only when its sender may have more; a single message is paid for before the next request.
+/// Meters a body. Streams are throttled, while a unary message delays the caller's next request.
 fn metered(body: Body, meter: Meter, is_stream: bool) -> Body {
     let frames = BodyStream::new(body).then(move |frame| {
         let bytes = frame
@@ -135,7 +135,7 @@ fn metered(body: Body, meter: Meter, is_stream: bool) -> Body {
         let pause = meter.count(bytes.unwrap_or(0));
         async move {
             if is_stream && !pause.is_zero() {
-                // sleep: the sender is held to its bytes a second.
+                // sleep: throttles the caller to its byte rate.
                 sleep(pause).await;
             }
             frame

@@ -1,10 +1,10 @@
-//! Refuses what a page of another site has a browser send.
+//! Cross-site request forgery (CSRF) protection.
 //!
-//! A browser sends simple requests for any page, with a name and a password that it has stored for the node, or from inside a network or a
-//! machine that the page itself cannot reach. It says so in headers that no page can change, and that programs do not send. Without TLS and
-//! authentication, a page can also give the node a name of its own and pass for one of its pages, so no name is believed there.
+//! A browser sends simple requests for any page, with saved credentials or from a network that the attacker cannot reach. It
+//! marks them with headers that pages cannot change and other clients do not send. Without TLS and authentication, DNS rebinding
+//! lets a page pose as same-origin, so host names are not trusted in that case.
 //!
-//! Invariant: a request for another site changes nothing. Questions by GET are answered, and the browser keeps the answer from the page.
+//! Invariant: a cross-site request changes nothing. GET requests are served, and the browser hides the response from the page.
 
 use std::net::IpAddr;
 
@@ -15,12 +15,12 @@ use axum::http::{HeaderMap, HeaderValue, Method, Uri};
 
 use crate::error::Failure;
 
-/// How the page that wants something is related to the node.
+/// The header that relates the requesting page to the node.
 const SITE: &str = "sec-fetch-site";
-/// What the browser says there if no other page is behind the request: it is one of the node's own, or somebody has typed the address.
+/// Its values for same-origin requests and direct navigation.
 const OWN: [&str; 2] = ["same-origin", "none"];
 
-/// Refuses a request that a page of another site may have caused. `is_guarded` says whether senders have to prove who they are.
+/// Rejects a possible cross-site request. `is_guarded` is whether authentication is on.
 pub(super) fn check(request: &Request, is_guarded: bool) -> Result<(), Failure> {
     let headers = request.headers();
     if [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
@@ -32,7 +32,7 @@ pub(super) fn check(request: &Request, is_guarded: bool) -> Result<(), Failure> 
     let is_own = match (&site, &origin) {
         (None, None) => true,
         (Some(site), _) => OWN.contains(&site.as_str()),
-        // Browsers of before 2023, and those that reach the node without TLS under a name, do not tell more.
+        // Browsers send only `Origin` if they predate 2023, or reach the node by name without TLS.
         (None, Some(origin)) => {
             is_of_node(origin, request.uri().authority(), headers) && (is_guarded || is_sure(origin))
         }
@@ -43,13 +43,13 @@ pub(super) fn check(request: &Request, is_guarded: bool) -> Result<(), Failure> 
     let from = origin.map_or_else(|| "another site".to_owned(), |origin| format!("`{origin}`"));
     Err(Failure::Denied {
         reason: format!(
-            "a page of {from} has sent this, and pages of other sites may not use this node; send it with a program, or \
-             through a server of the page's own"
+            "cross-site request from {from} is not allowed; send it from a non-browser client, or \
+             through the site's own backend"
         ),
     })
 }
 
-/// Whether an origin such as `http://covey:7400` is the place to which the request was sent.
+/// Whether an origin such as `http://covey:7400` matches the request's host.
 fn is_of_node(origin: &str, authority: Option<&Authority>, headers: &HeaderMap) -> bool {
     let host = match authority {
         Some(authority) => Some(authority.as_str()),
@@ -63,7 +63,7 @@ fn is_of_node(origin: &str, authority: Option<&Authority>, headers: &HeaderMap) 
     without_port(of_page) == without_port(host)
 }
 
-/// Whether only the node can be at this origin: it has a certificate, or an address instead of a name.
+/// Whether an origin is safe from DNS rebinding: it uses HTTPS, `localhost` or an IP address.
 fn is_sure(origin: &str) -> bool {
     let Ok(uri) = origin.parse::<Uri>() else {
         return false;
@@ -100,7 +100,7 @@ mod tests {
             &[host, page],
             &[host, ("origin", "http://localhost:3000")],
             &[host, ("origin", "null")],
-            // The page has given the node this name.
+            // DNS rebinding.
             &[
                 ("host", "evil.example:7400"),
                 ("origin", "http://evil.example:7400"),
@@ -114,7 +114,7 @@ mod tests {
         }
         let told = sent(Method::POST, &[host, page]).unwrap_err().to_string();
         assert!(
-            told.starts_with("a page of `https://evil.example` has sent this"),
+            told.starts_with("cross-site request from `https://evil.example` is not allowed"),
             "{told}"
         );
     }
@@ -137,6 +137,6 @@ mod tests {
             assert!(sent(Method::POST, headers).is_ok(), "{headers:?}");
         }
         let elsewhere = [host, ("sec-fetch-site", "cross-site")];
-        assert!(sent(Method::GET, &elsewhere).is_ok(), "a link leads here");
+        assert!(sent(Method::GET, &elsewhere).is_ok(), "links from other sites work");
     }
 }

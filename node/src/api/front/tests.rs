@@ -1,4 +1,4 @@
-//! Tests of what the first stage reads from headers.
+//! Tests for header parsing in the admission middleware.
 
 use super::*;
 
@@ -23,7 +23,7 @@ fn a_request_id_that_is_none_is_refused_instead_of_having_repeats_carried_out_an
     assert!(!with("").unwrap().is_nil());
     assert_eq!(
         with("order-17").unwrap_err().to_string(),
-        "covey-request-id is invalid: \"order-17\" is no UUID; leave it out, or give each request one of its own"
+        "covey-request-id is invalid: \"order-17\" is not a UUID; omit it, or use a unique UUID per request"
     );
 }
 

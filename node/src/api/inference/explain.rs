@@ -1,4 +1,4 @@
-//! Explanations of predictions, for `:explain` of KServe's first protocol.
+//! Prediction explanations for `:explain` in the KServe V1 protocol.
 
 use covey_proto::convert::explanation::Margin;
 use covey_proto::convert::inference::request::InferRequest;
@@ -12,7 +12,7 @@ use crate::api::masked;
 use crate::caller::Caller;
 
 impl InferenceApi {
-    /// The prediction for each row with its margins: which margin is expected if nothing is known, and what each input adds to it.
+    /// Each row's prediction, with the base margin and each input's contribution.
     pub(super) async fn explain(
         &self,
         (caller, sight): (&Caller, &Sight),

@@ -28,7 +28,7 @@ struct Model {
     version: String,
 }
 
-/// The reason why a request is not carried out.
+/// An error response.
 struct Refused(Status);
 
 impl IntoResponse for Refused {
@@ -111,6 +111,6 @@ mod tests {
 
     #[test]
     fn no_two_routes_are_the_same() {
-        assert!(table().has_routes(), "the router panics if two are");
+        assert!(table().has_routes(), "the router panics on a conflict");
     }
 }

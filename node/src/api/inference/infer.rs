@@ -1,4 +1,4 @@
-//! Predictions: a request with tensors becomes one for serving, and its reply becomes tensors again.
+//! Converts tensor requests to serving requests, and their replies back to tensors.
 
 use covey_proto::convert::inference::answer::{InferAnswer, streamed};
 use covey_proto::convert::inference::datatype::Datatype;
@@ -23,19 +23,19 @@ use crate::serving::{self, PredictQuery};
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {
     what: "reading these tensors",
-    hint: "ask for fewer rows at a time",
+    hint: "send fewer rows at a time",
 };
 
-/// Limit of requests of one stream that are answered at the same time.
+/// The maximum number of concurrent requests per stream.
 const STREAMED_MAX: usize = 32;
 
-/// The smallest size of an element that is common, for an estimate of their number.
+/// A typical minimum element size, used to estimate the element count.
 pub(super) const ELEMENT_BYTES: usize = 4;
 
-/// More elements are read or written in the compute pool, so that others do not wait for them.
+/// Requests with more elements are converted in the compute pool, so that they do not block others.
 const INLINE_MAX: usize = 10_000;
 
-/// About how many elements the tensors of a request have, before they are read.
+/// Estimates the number of tensor elements in a request before parsing it.
 fn elements(request: &ModelInferRequest) -> usize {
     let raw = request.raw_input_contents.iter().zip(&request.inputs);
     let raw = raw.map(|(bytes, input)| {
@@ -57,7 +57,7 @@ fn elements(request: &ModelInferRequest) -> usize {
 }
 
 impl InferenceApi {
-    /// Reads a request with about this number of elements. The memory for them is reserved until it has been answered.
+    /// Parses a request with about this many elements, reserving their memory until it completes.
     pub(super) async fn read(
         &self,
         caller: &Caller,
@@ -69,7 +69,7 @@ impl InferenceApi {
         Ok(self.convert(elements, read).await?)
     }
 
-    /// Does what takes its time with about this number of elements.
+    /// Runs a conversion inline, or in the compute pool if it has many elements.
     pub(super) async fn convert<T: Send + 'static>(
         &self,
         elements: usize,
@@ -119,7 +119,7 @@ impl InferenceApi {
         Ok(self.convert(elements, answer).await?)
     }
 
-    /// The reply of serving to a request, whose columns are taken. `wire` has what the protocol does not know.
+    /// Runs a prediction, taking the request's columns. `wire` supplies the options that the protocol lacks.
     pub(super) async fn predict(
         &self,
         caller: &Caller,
@@ -169,21 +169,22 @@ impl InferenceApi {
             (status, _) => status,
         })?;
         match version.filter(|version| *version != reply.version && !self.has_others(model)) {
-            // A node of an earlier release answers with the version that it has.
+            // Older releases respond with whichever version they serve.
             Some(version) => Err(unknown(format!("'{model}' version {version} is not found"))),
             None => Ok(reply),
         }
     }
 
-    /// Whether other models may answer for a deployment, with versions of their own. Every node that knows this compares the versions.
+    /// Whether other models, with their own versions, may serve a deployment. Nodes that support this check the version
+    /// themselves.
     fn has_others(&self, deployment: &str) -> bool {
         let catalog = self.context.control.current();
         let record = catalog.deployments.get(deployment);
         record.is_some_and(|record| record.spec.ensemble.is_some())
     }
 
-    /// The ids under which the predictions of a request are kept, if the deployment keeps them: the id of the request for a single
-    /// row, otherwise the same id with the number of the row.
+    /// The prediction log ids, if the deployment logs predictions: the request id, with the row number appended if there are
+    /// several rows.
     fn ids(&self, deployment: &str, id: &str, rows: usize) -> Vec<String> {
         let catalog = self.context.control.current();
         let record = catalog.deployments.get(deployment);
@@ -196,7 +197,7 @@ impl InferenceApi {
         }
     }
 
-    /// Predicts for each request of a stream, and answers in their order. Each has a deadline and a reservation of its own.
+    /// Serves a stream of requests and responds in order. Each has its own deadline and memory reservation.
     pub(super) fn infer_each(
         self,
         caller: Caller,

@@ -1,4 +1,4 @@
-//! Questions about models, and changes of the repository.
+//! Model queries and repository changes.
 
 use covey_proto::convert::inference::model::ServedModel;
 use covey_proto::convert::inference::repository;
@@ -14,7 +14,7 @@ use crate::caller::Caller;
 use crate::error::Failure;
 use crate::serving::{self, ReplicaTable};
 
-/// The name of a model and its version, as a request has them. Without a version, the one that is served is meant.
+/// A model name and version from a request. An empty version selects the served one.
 pub(super) type Named<'a> = (&'a str, &'a str);
 
 impl InferenceApi {
@@ -24,14 +24,14 @@ impl InferenceApi {
         self.replica_table.get_or_try_init(find).await
     }
 
-    /// Refuses a model that the cluster does not have.
+    /// Rejects an unknown model.
     pub(super) fn known(&self, name: &str) -> Result<(), Status> {
         let catalog = self.context.control.current();
         if catalog.deployments.contains_key(name) {
             return Ok(());
         }
         match Status::from(self.context.control.missing("deployment", name)) {
-            // In the words of Triton, which clients know.
+            // Use Triton's wording, which clients recognize.
             status if status.code() == Code::NotFound => Err(unknown(format!("'{name}' is not found"))),
             status => Err(status),
         }
@@ -46,7 +46,7 @@ impl InferenceApi {
         let is_ready = |replica: &v1::Replica| {
             replica.state == "ready" && wanted.is_none_or(|wanted| wanted == replica.version)
         };
-        // Other nodes are asked only if it matters, because one that is lost delays the answer.
+        // Query other nodes only if needed, because an unreachable node delays the response.
         let here = self.replicas().await?.report(self.context.groups.node());
         let mut here = here.iter().filter(|report| report.deployment == name);
         if here.any(|report| report.replicas.iter().any(is_ready)) {
@@ -110,12 +110,12 @@ impl InferenceApi {
     }
 }
 
-/// The refusal of a model or version that does not exist.
+/// The error for a model or version that does not exist.
 pub(super) fn unknown(which: String) -> Status {
     Status::not_found(format!("Request for unknown model: {which}"))
 }
 
-/// The status of a failure, with what has failed in front of its message.
+/// Converts a failure to a status, prefixing the message with the failed operation.
 fn in_context(failure: Failure, what: &str) -> Status {
     let status = Status::from(failure);
     let message = format!("{what}, {}", status.message());

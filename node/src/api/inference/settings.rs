@@ -1,4 +1,4 @@
-//! What the server says of itself, and the settings of Triton that Covey does not have.
+//! Server metadata, and stubs for unsupported Triton settings.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use covey_proto::inference::{
 use tonic::Status;
 use tracing::level_filters::LevelFilter;
 
-/// The extensions of the protocol that Covey has in full.
+/// The protocol extensions that Covey fully supports.
 const EXTENSIONS: [&str; 7] = [
     "classification",
     "model_repository",
@@ -30,7 +30,7 @@ pub(super) fn server() -> ServerMetadataResponse {
     }
 }
 
-/// Refuses a change of settings.
+/// Rejects any settings change.
 pub(super) fn unchanged<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Status> {
     match names.next() {
         None => Ok(()),
@@ -40,7 +40,7 @@ pub(super) fn unchanged<'a>(mut names: impl Iterator<Item = &'a String>) -> Resu
     }
 }
 
-/// The settings of traces, which are off.
+/// The trace settings. Triton tracing is always off.
 pub(super) fn trace() -> TraceSettingResponse {
     let settings = [
         ("trace_level", "OFF"),
@@ -59,7 +59,7 @@ pub(super) fn trace() -> TraceSettingResponse {
     }
 }
 
-/// What the node logs.
+/// The node's log settings.
 pub(super) fn log() -> LogSettingsResponse {
     let level = LevelFilter::current();
     let verbose = u32::from(level >= LevelFilter::DEBUG) + u32::from(level >= LevelFilter::TRACE);
@@ -85,12 +85,12 @@ pub(super) fn log() -> LogSettingsResponse {
     LogSettingsResponse { settings }
 }
 
-/// Refuses to share memory with a client.
+/// The error for shared memory registration.
 pub(super) fn no_shared_memory() -> Status {
     Status::unimplemented("shared memory is not supported: send the tensors in the request")
 }
 
-/// Refuses a question about one region; there is none.
+/// Rejects a query for a named region, because none exist.
 pub(super) fn no_region(name: &str) -> Result<(), Status> {
     match name {
         "" => Ok(()),

@@ -10,23 +10,23 @@ use prost::Message as _;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
-/// Bytes of a field in a decoded message, such as a text, a list or a `oneof`. It includes half as much again, because lists grow
-/// by doubling.
+/// The size of a field in a decoded message, such as a string, list or `oneof`, plus 50% because lists grow by doubling.
 const FIELD_BYTES: u64 = 32 + 16;
-/// Bytes that the allocation of a text or a list takes in addition to its content.
+/// The allocation overhead of a string or list.
 const BLOCK_BYTES: u64 = 16;
 /// Bytes of a number in a list that grows by doubling. A list may have one number for each byte on the wire.
 const NUMBER_BYTES: u64 = 16;
-/// A map keeps its entries in blocks of eleven, which may be half empty: how many entries' room the first one takes, and each other one.
+/// Maps store entries in nodes of eleven, which may be half empty. These are the costs of the first and later entries, in
+/// entries.
 const FIRST_ENTRY: u64 = 7;
 const NEXT_ENTRY: u64 = 2;
-/// Limit of nested messages; the decoder has the same limit.
+/// The maximum nesting depth, which matches the decoder's.
 const DEPTH_MAX: usize = 100;
 
 /// All methods of the API.
 pub(super) static SHAPES: LazyLock<Shapes> = LazyLock::new(|| {
     let described = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET);
-    Shapes::of(&described.expect("the build has encoded it"))
+    Shapes::of(&described.expect("the build produces a valid descriptor set"))
 });
 
 /// The methods, and the types of their request messages.
@@ -50,7 +50,7 @@ struct Shape {
 enum Content {
     /// A message of the type with this index.
     Message(usize),
-    /// An entry of a map, which is such a message.
+    /// A map entry of the type with this index.
     Entry(usize),
     /// Numbers, which may be packed.
     Numbers,
@@ -73,7 +73,7 @@ impl Method {
 }
 
 impl Shapes {
-    /// The method with this name, as requests use it.
+    /// Looks up a method by request path.
     pub(super) fn method(&'static self, name: &str) -> Option<Method> {
         let (takes, is_stream) = *self.methods.get(name)?;
         Some(Method {
@@ -163,8 +163,8 @@ impl Shape {
     }
 }
 
-/// The bytes of a message without what its fields point to. A single message in it is a part of it, even if it is not there; one that
-/// contains itself, as those `around` it do, is pointed to, and so is one in a box.
+/// The inline size of a message. A singular message field counts even if it is unset, unless it is boxed or recursive. `around`
+/// lists the enclosing types.
 fn bytes_of<'a>(message: &'a DescriptorProto, messages: &Messages<'a>, around: &mut Vec<&'a str>) -> u64 {
     let mut choices = vec![0; message.oneof_decl.len()];
     let mut bytes = 0;
@@ -182,7 +182,7 @@ fn bytes_of<'a>(message: &'a DescriptorProto, messages: &Messages<'a>, around: &
         }
         let choice = field.oneof_index.and_then(|index| usize::try_from(index).ok());
         match choice.and_then(|choice| choices.get_mut(choice)) {
-            // Of these fields only one is there, and all have the same place.
+            // The fields of a `oneof` share storage.
             Some(largest) => *largest = of_field.max(*largest),
             None => bytes += of_field,
         }
@@ -312,7 +312,7 @@ mod tests {
             as_of_micros: vec![1],
             ..v1::GetOnlineFeaturesRequest::default()
         };
-        // The number of the field stands before the length of the list, and here before each number.
+        // In the unpacked encoding, the field tag precedes each number.
         let key = one.encode_to_vec()[0] & !7;
         let method = SHAPES.method("covey.v1.Features/GetOnlineFeatures").unwrap();
         assert!(method.weigh(&[key, 1].repeat(1_000)) >= 8_000);

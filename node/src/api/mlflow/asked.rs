@@ -1,4 +1,4 @@
-//! Requests as MLflow's clients send them: fields in the query of a GET, in the path, or in a JSON object.
+//! Parses MLflow request fields from the GET query, the path or a JSON body.
 
 use std::collections::BTreeMap;
 
@@ -24,19 +24,19 @@ const READING: Purpose = Purpose {
     what: "reading this request",
     hint: "log less at a time",
 };
-/// The memory that an object takes when it is read, with its first fields; and any further value.
+/// The memory of a parsed object with its first fields, and of each additional value.
 const OBJECT_BYTES: u64 = 700;
 const VALUE_BYTES: u64 = 200;
-/// Values are quoted in refusals up to this many characters.
+/// Values are quoted in errors up to this many characters.
 const QUOTED_MAX: usize = 100;
 
-/// A request, and what is needed to answer it.
+/// A parsed request with its context.
 pub(super) struct Asked {
     pub(super) context: Context,
     pub(super) caller: Caller,
     pub(super) fields: Fields,
     pub(super) files: FileAccess,
-    /// Whether it has come below `/import`.
+    /// Whether the request path is under `/import`.
     pub(super) is_importing: bool,
 }
 
@@ -69,7 +69,7 @@ impl FromRequest<Context> for Asked {
     }
 }
 
-/// The memory that a JSON text takes at most when it is read. `{"":0},` takes a hundred times its length.
+/// An upper bound on the memory of parsed JSON. `{"":0},` takes a hundred times its length.
 fn weight(text: &[u8]) -> u64 {
     let of = |byte: &u8| match byte {
         b'{' => OBJECT_BYTES,
@@ -79,13 +79,13 @@ fn weight(text: &[u8]) -> u64 {
     text.iter().map(of).sum()
 }
 
-/// The caller, as the first stage has found out.
+/// The caller identified by the admission middleware.
 pub(super) fn caller_of(request: &Request) -> Caller {
     let caller = request.extensions().get::<Caller>();
     caller.cloned().unwrap_or_else(|| Caller::internal("anonymous"))
 }
 
-/// The fields of a request, or of an object in it. Empty texts and nulls count as left out, as they do for MLflow.
+/// The fields of a request or a nested object. As in MLflow, empty strings and nulls count as absent.
 #[derive(Debug, Default)]
 pub(super) struct Fields {
     /// Where the object is, such as `metrics[2].`; empty for the request itself.
@@ -94,7 +94,7 @@ pub(super) struct Fields {
 }
 
 impl Fields {
-    /// The fields of a query. A parameter that is there several times is a list.
+    /// Parses a query string. A repeated parameter becomes a list.
     pub(super) fn of_query(query: &str) -> Result<Self, Refused> {
         let mut values = Map::new();
         for (name, value) in query::parameters(query)? {
@@ -115,26 +115,26 @@ impl Fields {
         }
         let values = serde_json::from_slice(body);
         let values =
-            values.map_err(|error| Refused::invalid(format!("The request is no JSON object: {error}")))?;
+            values.map_err(|error| Refused::invalid(format!("The request is not a JSON object: {error}")))?;
         let place = String::new();
         Ok(Self { place, values })
     }
 
-    /// A text that has to be there.
+    /// A required string.
     pub(super) fn text(&self, name: &str) -> Result<&str, Refused> {
         self.some_text(name)?.ok_or_else(|| self.missing(name))
     }
 
-    /// A text, if one is given.
+    /// An optional string.
     pub(super) fn some_text(&self, name: &str) -> Result<Option<&str>, Refused> {
         match self.given(name) {
             None => Ok(None),
             Some(Json::String(text)) => Ok(Some(text)),
-            Some(other) => Err(self.wrong(name, other, "a text is expected")),
+            Some(other) => Err(self.wrong(name, other, "expected a string")),
         }
     }
 
-    /// A text that may be empty.
+    /// A string that defaults to empty.
     pub(super) fn any_text(&self, name: &str) -> Result<&str, Refused> {
         Ok(self.some_text(name)?.unwrap_or_default())
     }
@@ -147,7 +147,7 @@ impl Fields {
         }
     }
 
-    /// A whole number, if one is given.
+    /// An optional integer.
     pub(super) fn number(&self, name: &str) -> Result<Option<i64>, Refused> {
         let Some(given) = self.given(name) else {
             return Ok(None);
@@ -157,11 +157,11 @@ impl Fields {
             Json::String(text) => text.parse().ok(),
             _ => None,
         };
-        let number = number.ok_or_else(|| self.wrong(name, given, "a whole number is expected"))?;
+        let number = number.ok_or_else(|| self.wrong(name, given, "expected an integer"))?;
         Ok(Some(number))
     }
 
-    /// A whole number within these bounds, or else `default`.
+    /// An integer from 1 to `most`, or `default` if absent.
     pub(super) fn count(&self, name: &str, default: usize, most: usize) -> Result<usize, Refused> {
         let Some(number) = self.number(name)? else {
             return Ok(default);
@@ -172,22 +172,22 @@ impl Fields {
         count.ok_or_else(|| self.wrong(name, &number.into(), &format!("it must be from 1 to {most}")))
     }
 
-    /// A moment in milliseconds, if one is given.
+    /// An optional timestamp in milliseconds.
     pub(super) fn moment(&self, name: &str) -> Result<Option<Timestamp>, Refused> {
         let millis = self.number(name)?;
         Ok(millis.map(|millis| Timestamp::from_micros(millis.saturating_mul(1_000))))
     }
 
-    /// Any number, also one that JSON has no form for.
+    /// A required float, which may be non-finite.
     pub(super) fn value(&self, name: &str) -> Result<f64, Refused> {
         let given = self.given(name).ok_or_else(|| self.missing(name))?;
         let value = match given {
             Json::Number(number) => number.as_f64(),
-            // `NaN`, `Infinity` and `-Infinity` are numbers to the parser, too.
+            // The parser also accepts `NaN`, `Infinity` and `-Infinity`.
             Json::String(text) => text.parse().ok(),
             _ => None,
         };
-        value.ok_or_else(|| self.wrong(name, given, "a number is expected"))
+        value.ok_or_else(|| self.wrong(name, given, "expected a number"))
     }
 
     /// Whether a flag is set.
@@ -197,15 +197,15 @@ impl Fields {
             Some(Json::Bool(flag)) => Ok(*flag),
             Some(Json::String(text)) if text.eq_ignore_ascii_case("true") => Ok(true),
             Some(Json::String(text)) if text.eq_ignore_ascii_case("false") => Ok(false),
-            Some(other) => Err(self.wrong(name, other, "true or false is expected")),
+            Some(other) => Err(self.wrong(name, other, "expected true or false")),
         }
     }
 
-    /// A list of texts. In a query, one parameter is a list with one text.
+    /// A list of strings. A single query parameter is a one-element list.
     pub(super) fn texts(&self, name: &str) -> Result<Vec<String>, Refused> {
         let each = |value: &Json| match value {
             Json::String(text) => Ok(text.clone()),
-            other => Err(self.wrong(name, other, "texts are expected")),
+            other => Err(self.wrong(name, other, "expected a list of strings")),
         };
         match self.given(name) {
             None => Ok(Vec::new()),
@@ -219,30 +219,30 @@ impl Fields {
         let values = match self.given(name) {
             None => return Ok(Vec::new()),
             Some(Json::Array(values)) => values,
-            Some(other) => return Err(self.wrong(name, other, "a list of objects is expected")),
+            Some(other) => return Err(self.wrong(name, other, "expected a list of objects")),
         };
         let each = |(position, value): (usize, &Json)| match value {
             Json::Object(values) => Ok(Self {
                 place: format!("{}{name}[{position}].", self.place),
                 values: values.clone(),
             }),
-            other => Err(self.wrong(name, other, "a list of objects is expected")),
+            other => Err(self.wrong(name, other, "expected a list of objects")),
         };
         values.iter().enumerate().map(each).collect()
     }
 
-    /// An object in this one; without fields if it is left out.
+    /// A nested object, which is empty if absent.
     pub(super) fn object(&self, name: &str) -> Result<Self, Refused> {
         let values = match self.given(name) {
             None => Map::new(),
             Some(Json::Object(values)) => values.clone(),
-            Some(other) => return Err(self.wrong(name, other, "an object is expected")),
+            Some(other) => return Err(self.wrong(name, other, "expected an object")),
         };
         let place = format!("{}{name}.", self.place);
         Ok(Self { place, values })
     }
 
-    /// Keys with values, as tags and parameters are.
+    /// Key-value pairs, as used for tags and parameters.
     pub(super) fn pairs(&self, name: &str) -> Result<Vec<(String, String)>, Refused> {
         let pair = |fields: &Self| {
             Ok((
@@ -253,12 +253,12 @@ impl Fields {
         self.objects(name)?.iter().map(pair).collect()
     }
 
-    /// The same, the last one of each key.
+    /// The tags. The last value of each key wins.
     pub(super) fn tags(&self) -> Result<BTreeMap<String, String>, Refused> {
         Ok(self.pairs("tags")?.into_iter().collect())
     }
 
-    /// Whether a field is there, also if it is empty.
+    /// Whether a field is present, even if it is empty.
     pub(super) fn has(&self, name: &str) -> bool {
         self.values.get(name).is_some_and(|value| !value.is_null())
     }
@@ -268,7 +268,7 @@ impl Fields {
         (!value.is_null() && value.as_str() != Some("")).then_some(value)
     }
 
-    /// The refusal of a request without this field.
+    /// The error for a missing field.
     pub(super) fn missing(&self, name: &str) -> Refused {
         Refused::invalid(format!(
             "Missing value for required parameter '{}{name}'.",
@@ -276,13 +276,13 @@ impl Fields {
         ))
     }
 
-    /// The refusal of a list because of one of its objects.
+    /// The error for a list with an invalid element.
     pub(super) fn within(&self, name: &str, refused: &Refused) -> Refused {
         let list = self.values.get(name).unwrap_or(&Json::Null);
         self.wrong(name, list, refused.reason())
     }
 
-    /// The refusal of a field with this value.
+    /// The error for an invalid field value.
     fn wrong(&self, name: &str, value: &Json, reason: &str) -> Refused {
         let value: String = value.to_string().chars().take(QUOTED_MAX).collect();
         Refused::invalid(format!(

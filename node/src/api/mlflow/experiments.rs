@@ -12,7 +12,7 @@ use super::refused::Refused;
 use super::reply::{Answer, Reply};
 use crate::tracking;
 
-/// The largest page of experiments.
+/// The maximum page size.
 const PAGE_MAX: usize = 50_000;
 
 fn form(experiment: &Experiment) -> Json {
@@ -27,13 +27,13 @@ fn form(experiment: &Experiment) -> Json {
     })
 }
 
-/// The number of the experiment that a request names.
+/// Parses an experiment id.
 pub(super) fn number(id: &str) -> Result<u64, Refused> {
     id.parse()
         .map_err(|_| Refused::missing(format!("No Experiment with id={id} exists")))
 }
 
-/// Which of them a search asks for.
+/// Parses a search's lifecycle filter.
 pub(super) fn view(fields: &Fields, name: &str) -> Result<Lifecycle, Refused> {
     match fields.any_text(name)? {
         "" | "ACTIVE_ONLY" => Ok(Lifecycle::Active),
@@ -97,7 +97,7 @@ pub(super) async fn search(asked: Asked) -> Answer {
     let limit = fields.count("max_results", 1_000, PAGE_MAX)?;
     let mut all = tracking::experiments(&asked.context, &asked.caller).await?;
     all.retain(|experiment| lifecycle.takes(experiment.deleted_at.is_some()));
-    // The newest come first where the order says nothing.
+    // Ties are ordered newest first.
     all.reverse();
     let (page, next) = select(all, (&clauses, &order), (limit, fields.any_text("page_token")?))?;
     Ok(Reply::page("experiments", page.iter().map(form), next))

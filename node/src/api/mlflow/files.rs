@@ -1,4 +1,4 @@
-//! The files of runs, of models that they have logged, and of registered versions. They pass as streams in both directions.
+//! Streams uploads and downloads of the artifacts of runs, logged models and registered versions.
 
 use std::collections::BTreeMap;
 
@@ -31,12 +31,12 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::{registry, tracking};
 
-/// The last part of a path.
+/// The last path segment.
 pub(super) fn name_of(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
 
-/// Receives a file. Whether the run is there is asked before anything is received.
+/// Uploads a file. Checks that the run exists before reading the body.
 pub(super) async fn upload(
     State(context): State<Context>,
     Extension(caller): Extension<Caller>,
@@ -45,10 +45,10 @@ pub(super) async fn upload(
 ) -> Answer {
     let (id, path) = match Place::read(&path)? {
         Place::Run { id, path } if !path.is_empty() => (id, path),
-        Place::Run { .. } => return Err(Refused::invalid(format!("Invalid path: '{path}' is a folder"))),
+        Place::Run { .. } => return Err(Refused::invalid(format!("Invalid path: '{path}' is a directory"))),
         Place::Version { .. } => {
             return Err(Refused::invalid(
-                "The files of a registered version never change; register a new one",
+                "The files of a registered version are immutable; register a new one",
             ));
         }
     };
@@ -83,7 +83,7 @@ pub(super) async fn of_version(
     files.map(|file| Ok((decoded(&file.name)?, file))).collect()
 }
 
-/// The file at a place.
+/// The file at an artifact path.
 pub(super) async fn file(context: &Context, caller: &Caller, place: &Place) -> Result<Artifact, Refused> {
     match place {
         Place::Run { id, path } => Ok(tracking::file(context, caller, id, path).await?.content),
@@ -95,7 +95,7 @@ pub(super) async fn file(context: &Context, caller: &Caller, place: &Place) -> R
     }
 }
 
-/// A file as a stream. A browser stores it instead of showing it: it may be a page that somebody has made.
+/// Streams a file as an attachment, so that browsers never render user-supplied HTML.
 async fn sent(
     context: &Context,
     caller: &Caller,
@@ -136,7 +136,7 @@ pub(super) async fn download(
     .await
 }
 
-/// A file of a run, as a browser asks for it.
+/// The browser download route for run artifacts.
 pub(super) async fn of_run(asked: Asked) -> Result<Response, Refused> {
     let place = Place::Run {
         id: asked.fields.run_id()?.to_owned(),
@@ -145,7 +145,7 @@ pub(super) async fn of_run(asked: Asked) -> Result<Response, Refused> {
     sent(&asked.context, &asked.caller, &asked.files, place).await
 }
 
-/// A file of a registered version, as a browser asks for it.
+/// The browser download route for model version artifacts.
 pub(super) async fn of_registered(asked: Asked) -> Result<Response, Refused> {
     let number = asked
         .fields
@@ -159,14 +159,14 @@ pub(super) async fn of_registered(asked: Asked) -> Result<Response, Refused> {
     sent(&asked.context, &asked.caller, &asked.files, place).await
 }
 
-/// Takes a file away, or everything in a folder.
+/// Deletes a file or a directory's contents.
 pub(super) async fn delete(
     State(context): State<Context>,
     Extension(caller): Extension<Caller>,
     Path(path): Path<String>,
 ) -> Answer {
     let Place::Run { id, path } = Place::read(&path)? else {
-        return Err(Refused::invalid("The files of a registered version never change"));
+        return Err(Refused::invalid("The files of a registered version are immutable"));
     };
     let gone = match path.as_str() {
         "" => tracking::files(&context, &caller, &id, "").await?,
@@ -178,7 +178,7 @@ pub(super) async fn delete(
     Ok(Reply::empty())
 }
 
-/// What is directly in a folder, given the paths of all files with their sizes.
+/// A directory's immediate children, given the paths and sizes of all files.
 fn below<'f>(files: impl Iterator<Item = (&'f str, u64)>, folder: &str) -> Vec<FileEntry> {
     let mut found = BTreeMap::new();
     for (path, bytes) in files {
@@ -207,7 +207,7 @@ fn form(path: &str, bytes: Option<u64>) -> Json {
     }
 }
 
-/// What is directly in a folder.
+/// A directory's immediate children.
 pub(super) async fn entries(asked: &Asked, folder: Place) -> Result<Vec<FileEntry>, Refused> {
     let (context, caller) = (&asked.context, &asked.caller);
     Ok(match folder {
@@ -222,7 +222,7 @@ pub(super) async fn entries(asked: &Asked, folder: Place) -> Result<Vec<FileEntr
     })
 }
 
-/// What is in a folder, by the last parts of the paths.
+/// Lists a directory by file name.
 pub(super) async fn list(asked: Asked) -> Answer {
     let entries = entries(&asked, Place::read(asked.fields.any_text("path")?)?).await?;
     let files: Vec<Json> = entries
@@ -232,7 +232,7 @@ pub(super) async fn list(asked: Asked) -> Answer {
     Ok(Reply::new(&json!({"files": files})))
 }
 
-/// The folder that a request names; the top if it names none.
+/// The requested directory, which defaults to the root.
 fn folder(fields: &Fields, name: &str) -> Result<String, Refused> {
     plain(fields.any_text(name)?)
 }
@@ -248,13 +248,13 @@ async fn listed(asked: &Asked, run: &covey_state::tracking::Run, folder: &str) -
     ))
 }
 
-/// What is in a folder of a run, by whole paths.
+/// Lists a run's directory by full path.
 pub(super) async fn list_of_run(asked: Asked) -> Answer {
     let found = run_of(&asked).await?;
     listed(&asked, &found.run, &folder(&asked.fields, "path")?).await
 }
 
-/// The same for a model that a run has logged.
+/// Lists a logged model's directory by full path.
 pub(super) async fn list_of_model(asked: Asked) -> Answer {
     let found = model(&asked, asked.fields.text("model_id")?).await?;
     listed(

@@ -1,4 +1,4 @@
-//! Runs as clients of MLflow read them. Each is written as it is, without a tree of JSON values, because a search finds thousands.
+//! MLflow's JSON representation of runs. Runs are serialized directly, without a JSON tree, because a search returns thousands.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::location::artifact_uri;
 
-/// Milliseconds since 1970, as MLflow counts.
+/// Unix milliseconds, MLflow's timestamp format.
 pub(super) const fn millis(at: Timestamp) -> i64 {
     at.micros() / 1_000
 }
@@ -18,19 +18,19 @@ pub(super) const fn lifecycle(is_deleted: bool) -> &'static str {
     if is_deleted { "deleted" } else { "active" }
 }
 
-/// A text with its name.
+/// A key-value pair.
 #[derive(Debug, Serialize)]
 pub(super) struct Pair<'r> {
     key: &'r str,
     value: &'r str,
 }
 
-/// Texts by name as a list of keys and values.
+/// Converts a map to a list of key-value pairs.
 pub(super) fn pairs(texts: &BTreeMap<String, String>) -> Vec<Pair<'_>> {
     texts.iter().map(|(key, value)| Pair { key, value }).collect()
 }
 
-/// What is known of a run as a whole.
+/// Run metadata.
 #[derive(Debug, Serialize)]
 pub(super) struct Info<'r> {
     run_id: &'r str,
@@ -63,12 +63,12 @@ impl<'r> From<&'r Run> for Info<'r> {
     }
 }
 
-/// A value of a metric.
+/// A metric value.
 #[derive(Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 enum Value {
     Finite(f64),
-    /// JSON has no form for it.
+    /// A non-finite value, which JSON cannot represent as a number.
     Other(&'static str),
 }
 
@@ -83,7 +83,7 @@ impl From<f64> for Value {
     }
 }
 
-/// A point of a metric.
+/// A metric point.
 #[derive(Debug, Serialize)]
 pub(super) struct Measured<'r> {
     key: &'r str,
@@ -100,7 +100,7 @@ pub(super) struct Measured<'r> {
     dataset_digest: Option<&'r str>,
 }
 
-/// A point of a metric of this run or model.
+/// Converts a metric point of this run or model.
 pub(super) fn point<'r>(of: &'r Run, point: &'r Point) -> Measured<'r> {
     let (own, other) = (Some(of.id.as_str()), point.other.as_deref());
     let (run_id, model_id) = match of.kind {
@@ -177,7 +177,7 @@ struct Outputs<'r> {
     model_outputs: Vec<Model<'r>>,
 }
 
-/// A run with its parts.
+/// A run with its data, inputs and outputs.
 #[derive(Debug, Serialize)]
 pub(super) struct Form<'r> {
     info: Info<'r>,

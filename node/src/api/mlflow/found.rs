@@ -1,4 +1,4 @@
-//! Searches among the few things that a node has at hand: experiments, registered models and their versions.
+//! In-memory search over small collections: experiments, registered models and their versions.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -8,32 +8,32 @@ use covey_state::tracking::filter::{Entity, Name};
 
 use super::refused::Refused;
 
-/// A condition on what has this name.
+/// A filter condition on a field.
 type Clause = (Name, Test);
-/// A name to sort by, and whether the largest comes first.
+/// A sort field, and whether the order is descending.
 type Column = (Name, bool);
 
-/// A value of something that is searched.
+/// A searchable field value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Value<'v> {
     Number(i64),
     Text(Cow<'v, str>),
 }
 
-/// Something that can be searched.
+/// An item that can be filtered and sorted.
 pub(super) trait Found {
-    /// What it has under this name.
+    /// The value of a field.
     fn value(&self, entity: Entity, key: &str) -> Option<Value<'_>>;
-    /// What tells it from all others.
+    /// The item's unique id.
     fn id(&self) -> String;
 }
 
-/// Whether it meets all clauses.
+/// Whether an item matches all clauses.
 pub(super) fn meets(found: &impl Found, clauses: &[Clause]) -> bool {
     clauses
         .iter()
         .all(|(name, test)| match found.value(name.entity, &name.key) {
-            // What counts here are milliseconds and numbers of versions.
+            // These numbers are millisecond timestamps or version numbers.
             #[allow(clippy::cast_precision_loss, reason = "they are smaller than 2^53")]
             Some(Value::Number(number)) => test.takes_number(number as f64),
             Some(Value::Text(text)) => test.takes_text(&text),
@@ -41,7 +41,7 @@ pub(super) fn meets(found: &impl Found, clauses: &[Clause]) -> bool {
         })
 }
 
-/// Those that meet the clauses, in this order: a page of at most `limit`, and the token of the next one. Equal ones stay as they are.
+/// Filters and stably sorts the items. Returns a page of at most `limit`, and the next page token.
 pub(super) fn select<F: Found>(
     mut all: Vec<F>,
     (clauses, order): (&[Clause], &[Column]),
@@ -65,7 +65,7 @@ pub(super) fn select<F: Found>(
     Ok((page, next))
 }
 
-/// What has no value comes last in both directions.
+/// Missing values sort last in both directions.
 fn compare(values: (Option<Value<'_>>, Option<Value<'_>>), descending: bool) -> Ordering {
     match values {
         (Some(one), Some(other)) if descending => other.cmp(&one),
@@ -74,7 +74,7 @@ fn compare(values: (Option<Value<'_>>, Option<Value<'_>>), descending: bool) -> 
     }
 }
 
-/// Where the page after the one with this token begins: behind its last item, or at the same place if that is gone.
+/// The start of the next page: after the token's item, or at its offset if the item is gone.
 fn after<F: Found>(all: &[F], token: &str) -> Result<usize, Refused> {
     let read = token.split_once('.');
     let read = read.and_then(|(place, id)| Some((place.parse::<usize>().ok()?, id)));

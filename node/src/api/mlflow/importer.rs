@@ -1,9 +1,9 @@
-//! The API once more below `/import`, for `mlflow-export-import`.
+//! A second mount of the API under `/import`, for `mlflow-export-import`.
 //!
-//! That tool registers a version only if its files are on its own disk, in S3 or at `dbfs:`, and MLflow's client sends files of `dbfs:` to
-//! the tracking server. So here the folders of runs are spelled `dbfs:/…`, and the four calls of that scheme are answered.
+//! That tool registers a version only if its files are on local disk, in S3 or at `dbfs:`, and the MLflow client sends `dbfs:`
+//! files to the tracking server. This mount therefore reports run directories as `dbfs:/…` and serves that scheme's four calls.
 //!
-//! Invariant: nothing of it is stored. The files are those of the runs, and all other clients see them at `mlflow-artifacts:`.
+//! Invariant: these URIs are never stored. The files belong to the runs, and other clients see them at `mlflow-artifacts:`.
 
 use covey_state::tracking::RunContent;
 use serde_json::{Value as Json, json};
@@ -21,11 +21,11 @@ const SCHEME: &str = "dbfs:";
 /// The file that describes a model.
 const DESCRIPTION: &str = "MLmodel";
 
-/// Marks the requests that have come below `/import`.
+/// Marks requests under `/import`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Importing;
 
-/// A run as its asker is to see it.
+/// Rewrites a run's artifact URI for import requests.
 pub(super) fn shown(asked: &Asked, mut content: RunContent) -> RunContent {
     if asked.is_importing && content.run.files_at.is_none() {
         content.run.files_at = Some(in_cluster(SCHEME, &content.run));
@@ -33,7 +33,7 @@ pub(super) fn shown(asked: &Asked, mut content: RunContent) -> RunContent {
     content
 }
 
-/// The source of a version as all clients can read it.
+/// Rewrites a version's source to a URI that all clients can read.
 pub(super) async fn source(asked: &Asked, given: &str) -> Result<String, Refused> {
     let place = given.strip_prefix(SCHEME).filter(|_| asked.is_importing);
     let Some(Ok(Place::Run { id, path })) = place.map(Place::read) else {
@@ -46,8 +46,8 @@ pub(super) async fn source(asked: &Asked, given: &str) -> Result<String, Refused
     Ok(source.trim_end_matches('/').to_owned())
 }
 
-/// The folder of a run's model that a path means. The tool takes all that follows the first `artifacts` in the old source, which is too
-/// much of `mlflow-artifacts:/1/RUN/artifacts/model` and nothing of `runs:/RUN/model`.
+/// Resolves a path to a run's model directory. The tool keeps everything after the first `artifacts` in the old source, which is
+/// too much of `mlflow-artifacts:/1/RUN/artifacts/model` and nothing of `runs:/RUN/model`.
 fn meant<'p>(files: impl Iterator<Item = &'p str>, path: &'p str) -> &'p str {
     let folders = files.filter_map(|file| match file.rsplit_once('/') {
         Some((folder, name)) => (name == DESCRIPTION).then_some(folder),
@@ -63,7 +63,7 @@ fn meant<'p>(files: impl Iterator<Item = &'p str>, path: &'p str) -> &'p str {
     }
 }
 
-/// What is in a folder, by whole paths.
+/// Lists a directory by full path.
 pub(super) async fn list(asked: Asked) -> Answer {
     let folder = plain(asked.fields.text("path")?)?;
     let entries = files::entries(&asked, Place::read(&folder)?).await?;
@@ -75,7 +75,7 @@ pub(super) async fn list(asked: Asked) -> Answer {
     Ok(Reply::new(&json!({"files": files})))
 }
 
-/// Whether a path is that of a folder.
+/// Whether a path is a directory.
 pub(super) async fn status(asked: Asked) -> Answer {
     let place = Place::read(asked.fields.text("path")?)?;
     let (Place::Run { path, .. } | Place::Version { path, .. }) = &place;
@@ -99,6 +99,6 @@ mod tests {
         assert_eq!(meant(one.into_iter(), "other"), "other");
         let two = ["a/MLmodel", "b/MLmodel"];
         assert_eq!(meant(two.into_iter(), "1/old/artifacts/b"), "b");
-        assert_eq!(meant(two.into_iter(), ""), "", "neither is guessed");
+        assert_eq!(meant(two.into_iter(), ""), "", "an ambiguous path is not resolved");
     }
 }

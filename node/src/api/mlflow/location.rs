@@ -1,6 +1,6 @@
-//! Where clients are told to keep files: in the cluster, or at the `artifact_location` of an experiment.
+//! Artifact locations: in the cluster, or at an experiment's `artifact_location`.
 //!
-//! Invariant: no node reads or writes at such a location. Clients go there themselves, with their own credentials.
+//! Invariant: nodes never access an external location. Clients do so directly, with their own credentials.
 
 use covey_state::tracking::{Experiment, Run, RunKind, RunSpec};
 
@@ -9,10 +9,10 @@ use super::places::{SCHEME, plain};
 use super::refused::Refused;
 use crate::tracking;
 
-/// The schemes of locations. HTTP is none: clients would send their tokens for this cluster to a host that somebody else has chosen.
+/// The allowed schemes. HTTP is excluded, because clients would send their cluster tokens to a host that another user chose.
 const STORES: [&str; 8] = ["file", "s3", "gs", "wasbs", "abfss", "hdfs", "r2", "b2"];
 
-/// The location of a new experiment. A relative path is one below the node's folder, as MLflow has it.
+/// Parses a new experiment's location. As in MLflow, a relative path resolves against the server's working directory.
 pub(super) fn read(location: &str) -> Result<String, Refused> {
     let refuse = |why: &str| {
         Err(Refused::invalid(format!(
@@ -25,28 +25,28 @@ pub(super) fn read(location: &str) -> Result<String, Refused> {
     match location.split_once(":/") {
         Some((scheme, _)) if STORES.contains(&scheme) => Ok(location.to_owned()),
         Some(_) => refuse(&format!(
-            "give a path or a URI of {}, or leave it out to keep the files in the cluster",
+            "use a path or a URI with one of the schemes {}, or omit it to keep the files in the cluster",
             STORES.join(", ")
         )),
         None => match std::path::absolute(location) {
             Ok(path) => Ok(path.to_string_lossy().into_owned()),
-            Err(_) => refuse("it is no absolute path"),
+            Err(_) => refuse("it is not an absolute path"),
         },
     }
 }
 
-/// The root of the files of an experiment's runs.
+/// An experiment's artifact root.
 pub(super) fn of_experiment(experiment: &Experiment) -> String {
     let here = || format!("{SCHEME}/{}", experiment.id);
     experiment.files_at.clone().unwrap_or_else(here)
 }
 
-/// Where the files of a run are.
+/// A run's artifact URI.
 pub(super) fn artifact_uri(run: &Run) -> String {
     run.files_at.clone().unwrap_or_else(|| in_cluster(SCHEME, run))
 }
 
-/// The folder of a run in the cluster, for clients that reach it by this scheme.
+/// The URI of a run's in-cluster directory, with this scheme.
 pub(super) fn in_cluster(scheme: &str, run: &Run) -> String {
     below(&format!("{scheme}/{}", run.experiment), run.kind, &run.id)
 }
@@ -59,14 +59,14 @@ fn below(root: &str, kind: RunKind, id: &str) -> String {
     }
 }
 
-/// A new run with its folder at the location of its experiment, if that has one.
+/// Places a new run's artifacts under its experiment's location, if it has one.
 pub(super) async fn placed(asked: &Asked, spec: RunSpec) -> Result<RunSpec, Refused> {
     let experiment = tracking::experiment(&asked.context, &asked.caller, spec.experiment).await?;
     let files_at = experiment.files_at.map(|root| below(&root, spec.kind, &spec.id));
     Ok(RunSpec { files_at, ..spec })
 }
 
-/// Whether the source of a version lies in the folder that its run has outside the cluster.
+/// Whether a version's source is inside the run's external artifact directory.
 pub(super) fn holds(run: &Run, source: &str) -> bool {
     let local = |place: &str| place.strip_prefix("file://").unwrap_or(place).to_owned();
     let inner = |folder: &String| Some(local(source).strip_prefix(&local(folder))?.to_owned());

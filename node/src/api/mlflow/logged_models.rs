@@ -1,4 +1,4 @@
-//! Models that runs of MLflow 3 have logged, before anybody registers them.
+//! MLflow 3 logged models, which runs log before they are registered.
 
 use covey_state::tracking::{
     Attribute, Batch, Column, Condition, Order, RunContent, RunKind, RunSpec, RunStatus, RunUpdate, Search,
@@ -16,12 +16,12 @@ use super::reply::{Answer, Reply};
 use super::runs::{conditions, experiments};
 use crate::tracking;
 
-/// The largest page, which is also the usual one.
+/// The default and maximum page size.
 const PAGE_MAX: usize = 100;
-/// How much of its id a model is called by that has no name.
+/// The number of id characters in a default model name.
 const SHORT_ID: usize = 10;
 
-/// The states of a model: as MLflow has them, short and long, and as a run has them.
+/// Model states: MLflow's short and long names, and the corresponding run status.
 const STATES: [(&str, &str, RunStatus); 3] = [
     ("PENDING", "LOGGED_MODEL_PENDING", RunStatus::Running),
     ("READY", "LOGGED_MODEL_READY", RunStatus::Finished),
@@ -167,7 +167,7 @@ pub(super) async fn delete_tag(asked: Asked) -> Answer {
     Ok(Reply::empty())
 }
 
-/// The order, which is an object for each column here. The newest come first if none is given.
+/// Parses the sort order, given as one object per column. Defaults to newest first.
 fn order(fields: &Fields) -> Result<Vec<Order>, Refused> {
     let columns = fields.objects("order_by")?;
     let mut order = Vec::new();
@@ -189,11 +189,11 @@ fn order(fields: &Fields) -> Result<Vec<Order>, Refused> {
 
 fn no_datasets() -> Refused {
     Refused::not_done(
-        "Covey does not search models by metrics of one dataset; leave the datasets out, or search runs",
+        "searching models by per-dataset metrics is not supported; omit the datasets, or search runs",
     )
 }
 
-/// The conditions, with states as runs have them.
+/// Parses a filter, translating model states to run statuses.
 fn wanted(text: &str) -> Result<Vec<Condition>, Refused> {
     let mut conditions = conditions(text)?;
     let translate = |name: &mut String| {

@@ -1,4 +1,4 @@
-//! What runs log: parameters, tags, points of metrics, datasets and models.
+//! Run logging: parameters, tags, metrics, datasets and models.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::reply::{Answer, Reply};
 use super::runs::{NAME_TAG, run_of};
 use crate::tracking::{self, PAGE_POINTS_MAX};
 
-/// The most parameters, tags and metrics of a batch, as MLflow has them; the group limits them all together.
+/// MLflow's per-batch limits on parameters, tags and metrics. The group also limits their total.
 const PARAMS_MAX: usize = 100;
 const TAGS_MAX: usize = 100;
 const METRICS_MAX: usize = 1_000;
@@ -42,7 +42,7 @@ fn measured(fields: &Fields) -> Result<Point, Refused> {
     })
 }
 
-/// Logs a batch with a run, and points that were measured for a model with that as well. Each may be repeated.
+/// Logs a batch to a run, and also logs model metrics to their model. Each step is safe to retry.
 async fn log(asked: &Asked, batch: Batch) -> Answer {
     let (context, caller, run) = (&asked.context, &asked.caller, asked.fields.run_id()?);
     let mut of_models: BTreeMap<String, Vec<Point>> = BTreeMap::new();
@@ -85,7 +85,7 @@ pub(super) async fn log_metric(asked: Asked) -> Answer {
     log(&asked, batch).await
 }
 
-/// The name and the text of a parameter or a tag. What is wrong is told in the order of the fields, as MLflow does.
+/// Parses the key and value of a parameter or tag. As in MLflow, errors are reported in field order.
 fn named_text(fields: &Fields) -> Result<(&str, &str), Refused> {
     fields.run_id()?;
     Ok((fields.text("key")?, fields.any_text("value")?))
@@ -189,7 +189,7 @@ pub(super) async fn log_outputs(asked: Asked) -> Answer {
     Ok(Reply::empty())
 }
 
-/// Adds the description of a model to those that the run has in a tag, as clients before MLflow 3 read them.
+/// Appends a model's metadata to the run's history tag, which clients before MLflow 3 read.
 pub(super) async fn log_model(asked: Asked) -> Answer {
     let described = asked.fields.text("model_json")?;
     let described: Json = serde_json::from_str(described).map_err(|error| {

@@ -16,13 +16,13 @@ use super::reply::{Answer, Reply};
 use crate::registry::{self, AliasChange};
 use crate::tracking;
 
-/// The usual page of models, and the largest.
+/// The default and maximum page sizes.
 const PAGE: usize = 100;
 const PAGE_MAX: usize = 1_000;
 /// The alias that the newest version always has.
 const LATEST: &str = "latest";
-/// The reason for changes of aliases in their history.
-const REASON: &str = "by a client of MLflow";
+/// The reason recorded in the alias history.
+const REASON: &str = "by an MLflow client";
 
 /// Changes the notes on a model, or on one of its versions.
 pub(super) async fn annotate(
@@ -54,7 +54,7 @@ pub(super) async fn answer(asked: &Asked, name: &str) -> Answer {
     Ok(Reply::new(&json!({"registered_model": found.form()})))
 }
 
-/// Refuses a name that could not be told from what follows it in an address of a model.
+/// Rejects a name that would be ambiguous in a model URI.
 pub(super) fn check_name(parameter: &str, name: &str) -> Result<(), Refused> {
     match name.contains(['/', ':', '@']) {
         true => Err(Refused::invalid(format!(
@@ -64,8 +64,7 @@ pub(super) fn check_name(parameter: &str, name: &str) -> Result<(), Refused> {
     }
 }
 
-/// The model in Covey's registry that a new one of this name would be, if there is one: a deleted one, or one whose creation was not
-/// finished. Refused if the name is taken.
+/// Finds a deleted or partially created model that a new model with this name would reuse. Fails if the name is taken.
 pub(super) async fn former(asked: &Asked, name: &str) -> Result<Option<Registered>, Refused> {
     let own = own(name);
     let known = registry::model(&asked.context, &asked.caller, &own).await;
@@ -73,7 +72,7 @@ pub(super) async fn former(asked: &Asked, name: &str) -> Result<Option<Registere
         Err(refused) if refused.is_missing() => return Ok(None),
         known => Registered::of(asked, known?).await?,
     };
-    // A name that was not noted belongs to a creation that was not finished.
+    // A missing name note indicates an interrupted creation.
     let is_named = own == name || known.text(0, note::NAME).is_some();
     if is_named && !known.is_deleted() {
         return Err(Refused::exists(format!(
@@ -91,7 +90,7 @@ pub(super) async fn create(asked: Asked) -> Answer {
     let (mut notes, mut remove) = (described(fields)?, Vec::new());
     match former(&asked, name).await? {
         Some(known) => {
-            // A renaming that was not finished may have left more than a deletion does.
+            // An interrupted rename may leave more notes than a deletion does.
             remove = known.noted(0).into_keys().collect();
             notes.insert(note::FIRST.to_owned(), known.model.next_version.to_string());
             notes.insert(note::MADE.to_owned(), millis(context.clock.now()).to_string());
@@ -124,7 +123,7 @@ pub(super) async fn delete(asked: Asked) -> Answer {
     Ok(Reply::empty())
 }
 
-/// Hides a model with its versions. Its aliases go, unless something is served by them.
+/// Hides a model and its versions, and removes its aliases. Fails if a deployment uses one.
 pub(super) async fn hide(asked: &Asked, found: &Registered) -> Result<(), Refused> {
     let model = &found.model;
     remove_aliases(asked, found, |_| true).await?;
@@ -137,7 +136,7 @@ pub(super) async fn hide(asked: &Asked, found: &Registered) -> Result<(), Refuse
     annotate(asked, (&model.name, 0), set, remove).await
 }
 
-/// Takes the aliases of some versions away. Nothing is changed if a deployment follows one of them.
+/// Removes the aliases of the selected versions. Nothing is changed if a deployment follows one of them.
 pub(super) async fn remove_aliases(
     asked: &Asked,
     found: &Registered,
@@ -154,7 +153,7 @@ pub(super) async fn remove_aliases(
     Ok(())
 }
 
-/// The change that lets an alias of a model point to a version, or to none.
+/// A change that points an alias at a version, or removes it.
 pub(super) fn moved(found: &Registered, alias: &str, version: Option<u64>) -> AliasChange {
     AliasChange {
         model: found.model.name.clone(),
@@ -165,7 +164,7 @@ pub(super) fn moved(found: &Registered, alias: &str, version: Option<u64>) -> Al
     }
 }
 
-/// The models that these clauses can be met by, with everything that is known of them.
+/// Loads the models that could match these clauses.
 pub(super) async fn candidates(asked: &Asked, clauses: &[(Name, Test)]) -> Result<Vec<Registered>, Refused> {
     let name = clauses.iter().find_map(|(name, test)| match test {
         Test::Is(wanted) if name.entity == Entity::Attribute && name.key == "name" => Some(wanted),
@@ -243,7 +242,7 @@ pub(super) async fn set_alias(asked: Asked) -> Answer {
     Ok(Reply::empty())
 }
 
-/// Refuses aliases that clients read as something else.
+/// Rejects aliases that clients would misinterpret.
 fn check_alias(alias: &str) -> Result<(), Refused> {
     let is_version = alias
         .strip_prefix(['v', 'V'])
@@ -253,7 +252,7 @@ fn check_alias(alias: &str) -> Result<(), Refused> {
         .all(|letter| letter.is_alphanumeric() || "_-".contains(letter));
     let reason = match alias {
         _ if alias.eq_ignore_ascii_case(LATEST) => "'latest' alias name (case insensitive) is reserved.",
-        _ if is_version => "Version alias name is reserved: it looks like the number of a version.",
+        _ if is_version => "Version alias name is reserved: it looks like a version number.",
         _ if !is_plain => "Names may only contain alphanumerics, underscores (_), and dashes (-).",
         _ => return Ok(()),
     };
@@ -265,7 +264,7 @@ fn check_alias(alias: &str) -> Result<(), Refused> {
 pub(super) async fn delete_alias(asked: Asked) -> Answer {
     let found = Registered::named(&asked, asked.fields.text("name")?).await?;
     let alias = own(asked.fields.text("alias")?);
-    // As for MLflow, there is nothing wrong with an alias that is not there.
+    // As in MLflow, deleting a missing alias succeeds.
     if found.aliases.contains_key(&alias) {
         let change = moved(&found, &alias, None);
         registry::check_unserved(&asked.context, &asked.caller, &change).await?;

@@ -1,18 +1,18 @@
-//! Names that Covey does not allow where MLflow has them, in a form that both understand.
+//! Maps MLflow names that Covey does not allow to names that are valid in both.
 
 use std::fmt::Write as _;
 
 use covey_state::Digest;
 use covey_state::plan::check_name;
 
-/// The longest beginning of a name that stays readable.
+/// The maximum length of the readable prefix.
 const READABLE_MAX: usize = 50;
-/// How much of a name's hash tells it from others.
+/// The length of the disambiguating hash suffix.
 const HASH_CHARS: usize = 8;
 /// The longest name of a file in the registry, in bytes.
 pub(super) const FILE_BYTES_MAX: usize = 255;
 
-/// The name that Covey gives a model or an alias with this name: the same if it can, otherwise one that is made from it, always the same.
+/// Covey's name for a model or alias: unchanged if valid, and otherwise derived deterministically.
 pub(super) fn own(name: &str) -> String {
     if check_name("name", name).is_ok() {
         return name.to_owned();
@@ -40,7 +40,7 @@ pub(super) fn own(name: &str) -> String {
     format!("{readable}-{hash}")
 }
 
-/// A path as the name of a file in the registry, which has printable characters only.
+/// Escapes a path as a registry file name, which allows only printable characters.
 pub(super) fn escaped(path: &str) -> String {
     let mut name = String::with_capacity(path.len());
     for byte in path.bytes() {
@@ -78,7 +78,7 @@ mod tests {
         );
         names.sort_unstable();
         names.dedup();
-        assert_eq!(names.len(), others.len(), "each has its own");
+        assert_eq!(names.len(), others.len(), "the names are distinct");
     }
 
     #[test]

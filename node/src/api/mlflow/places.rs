@@ -1,38 +1,38 @@
-//! Where files are: the paths below `mlflow-artifacts:/`, and the sources of model versions.
+//! Parses `mlflow-artifacts:/` paths and model version sources.
 //!
-//! Invariant: a path names a run, a model or a version of this cluster, and a file in it; never a file of a node.
+//! Invariant: a path names a run, a model or a version of this cluster, and a file in it; never a node's local file.
 
 use super::query::decoded;
 use super::refused::Refused;
 
-/// The scheme of places that are answered by the server.
+/// The URI scheme of artifacts that this server serves.
 pub(super) const SCHEME: &str = "mlflow-artifacts:";
-/// The route behind which the same places are.
+/// The HTTP route for the same artifacts.
 const ROUTE: &str = "/api/2.0/mlflow-artifacts/artifacts/";
 
-/// A folder or a file.
+/// A path to an artifact file or directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Place {
-    /// Of a run, or of a model that a run has logged.
+    /// In a run or logged model.
     Run {
         /// Its id.
         id: String,
-        /// The path; empty for the top.
+        /// The path; empty for the root.
         path: String,
     },
-    /// Of a registered version, under the name that Covey has for its model.
+    /// In a registered version, by Covey's name for the model.
     Version {
         /// The model.
         model: String,
         /// The version.
         number: u64,
-        /// The path; empty for the top.
+        /// The path; empty for the root.
         path: String,
     },
 }
 
 impl Place {
-    /// Reads a path as this server makes them.
+    /// Parses a path in this server's layout.
     pub(super) fn read(path: &str) -> Result<Self, Refused> {
         let path = plain(path)?;
         let parts: Vec<&str> = path.split('/').collect();
@@ -53,7 +53,7 @@ impl Place {
     }
 }
 
-/// The parts of a path joined again, without those that mean nothing. It must not lead upwards.
+/// Removes empty and `.` segments. Rejects path traversal.
 pub(super) fn plain(path: &str) -> Result<String, Refused> {
     let parts = path.split('/').filter(|part| !matches!(*part, "" | "."));
     let parts: Vec<&str> = parts.collect();
@@ -65,30 +65,30 @@ pub(super) fn plain(path: &str) -> Result<String, Refused> {
 
 fn unknown(path: &str) -> Refused {
     Refused::missing(format!(
-        "There are no files at '{path}'. Runs have theirs at EXPERIMENT/RUN/artifacts, registered versions at registry/MODEL/VERSION"
+        "There are no files at '{path}'. Run artifacts are at EXPERIMENT/RUN/artifacts, registered versions at registry/MODEL/VERSION"
     ))
 }
 
-/// The folder of a registered version.
+/// The artifact URI of a registered version.
 pub(super) fn of_version(model: &str, number: u64) -> String {
     format!("{SCHEME}/registry/{model}/{number}")
 }
 
-/// What a model version is made from.
+/// The source of a model version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Source {
-    /// Files of this cluster.
+    /// Files in this cluster.
     Here(Place),
-    /// Another version, with the name that clients have for its model, and its number or alias.
+    /// Another version, by MLflow model name and number or alias.
     Version(String, Result<u64, String>),
-    /// Files somewhere else, which Covey does not read.
+    /// External files, which Covey does not read.
     Elsewhere,
 }
 
 impl Source {
-    /// Reads a source as clients send it. Files of a machine are none, nor is what leads out of its folder.
+    /// Parses a source URI. Rejects local files and path traversal.
     pub(super) fn read(source: &str) -> Result<Self, Refused> {
-        // What is not escaped is meant as it stands.
+        // A source with invalid escapes is taken literally.
         let unescaped = decoded(&source.replace('+', "%2B")).unwrap_or_else(|_| source.to_owned());
         if plain(&unescaped).is_err() {
             return Err(Refused::invalid(format!(

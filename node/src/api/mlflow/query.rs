@@ -1,4 +1,4 @@
-//! Reads the parameters of a query.
+//! Query string parsing.
 
 use super::refused::Refused;
 
@@ -12,7 +12,7 @@ pub(super) fn parameters(query: &str) -> Result<Vec<(String, String)>, Refused> 
     pairs.map(decode).collect()
 }
 
-/// A text without its escapes.
+/// Decodes a URL-encoded string.
 pub(super) fn decoded(text: &str) -> Result<String, Refused> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut left = text.bytes();
@@ -30,7 +30,7 @@ pub(super) fn decoded(text: &str) -> Result<String, Refused> {
             other => other,
         });
     }
-    String::from_utf8(bytes).map_err(|_| Refused::invalid(format!("`{text}` is no UTF-8 text")))
+    String::from_utf8(bytes).map_err(|_| Refused::invalid(format!("`{text}` is not valid UTF-8")))
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
-//! Makes versions that can be served of the files that clients log.
+//! Builds servable model versions from logged artifacts.
 //!
-//! A client logs a folder with the model as its library has saved it, and with what Python needs to load it again. If there is a model
-//! among the files that Covey reads, the version is that model. Otherwise its files are kept, and the first of them says why it cannot be
-//! served.
+//! A client logs a directory with the model in its library's format, plus the files that Python needs to load it. If a file has a
+//! supported format, the version serves that model. Otherwise the files are only stored, and the first explains why.
 
 use std::collections::BTreeMap;
 
@@ -27,9 +26,9 @@ const READING: Purpose = Purpose {
 const READ_FACTOR: u64 = 4;
 /// The file that says why a version cannot be served.
 const WHY_FILE: &str = "covey-why-not-served.txt";
-/// The endings of files in which libraries save models, those first that have a model more surely.
+/// Model file extensions, from most to least likely.
 const ENDINGS: [&str; 8] = ["ubj", "xgb", "lgb", "cb", "cbm", "onnx", "json", "txt"];
-/// The name, without its ending, that clients give to the file with the model.
+/// The file stem that clients use for the model.
 const STEM: &str = "model";
 /// What to do with a model that only Python can read.
 const ADVICE: &str = "Log it with mlflow.xgboost, mlflow.lightgbm (its `booster_`), mlflow.catboost or mlflow.onnx and register that, or \
@@ -39,11 +38,11 @@ const ADVICE: &str = "Log it with mlflow.xgboost, mlflow.lightgbm (its `booster_
 pub(super) struct Made {
     pub(super) spec: VersionSpec,
     pub(super) kept: Option<String>,
-    /// Where its files are, if they are not here.
+    /// The location of its files, if they are outside the cluster.
     pub(super) elsewhere: Option<String>,
 }
 
-/// The version that these files are, given by their paths.
+/// Prepares a version from files keyed by path.
 pub(super) async fn made_of(asked: &Asked, files: BTreeMap<String, Artifact>) -> Result<Made, Refused> {
     let mut faults = Vec::new();
     for path in candidates(files.keys()) {
@@ -77,7 +76,7 @@ pub(super) async fn made_of(asked: &Asked, files: BTreeMap<String, Artifact>) ->
     kept(asked, why, &files).await
 }
 
-/// A version of files that are only kept.
+/// Prepares a version whose files are stored but cannot be served.
 pub(super) async fn kept(
     asked: &Asked,
     why: String,
@@ -85,7 +84,7 @@ pub(super) async fn kept(
 ) -> Result<Made, Refused> {
     let text = Bytes::from(why.clone());
     let mut artifacts = vec![asked.context.artifacts.store(WHY_FILE, text).await?];
-    // The files of a version that was downloaded have the reason of then.
+    // A downloaded version may contain a stale reason file.
     let files = files.iter().filter(|(path, _)| *path != WHY_FILE);
     artifacts.extend(named(files)?);
     let spec = VersionSpec {
@@ -100,13 +99,13 @@ pub(super) async fn kept(
     })
 }
 
-/// The files under names that the registry takes.
+/// Gives the files valid registry names.
 fn named<'f>(files: impl Iterator<Item = (&'f String, &'f Artifact)>) -> Result<Vec<Artifact>, Refused> {
     let named = |(path, file): (&String, &Artifact)| {
         let name = escaped(path);
         if name.len() > FILE_BYTES_MAX {
             let reason =
-                format!("The path '{path}' is too long to be registered; at most {FILE_BYTES_MAX} bytes are");
+                format!("The path '{path}' is too long to be registered; the limit is {FILE_BYTES_MAX} bytes");
             return Err(Refused::invalid(reason));
         }
         Ok(Artifact { name, ..file.clone() })
@@ -128,13 +127,13 @@ fn candidates<'f>(paths: impl Iterator<Item = &'f String>) -> Vec<&'f String> {
     found.into_iter().map(|(.., path)| path).collect()
 }
 
-/// Why there is no model to be served among files of which none looks like one.
+/// Explains why files without a model candidate cannot be served.
 fn reason<'f>(mut paths: impl Iterator<Item = &'f String>) -> String {
     let is_pickle =
         |path: &&String| path.ends_with(".pkl") || path.ends_with(".joblib") || path.ends_with(".skops");
     match paths.find(is_pickle) {
-        Some(path) => format!("`{path}` is a pickle of Python, which Covey does not run. {ADVICE}"),
-        None => format!("there is no model of XGBoost, LightGBM, CatBoost or ONNX among its files. {ADVICE}"),
+        Some(path) => format!("`{path}` is a Python pickle, which Covey does not run. {ADVICE}"),
+        None => format!("there is no XGBoost, LightGBM, CatBoost or ONNX model among its files. {ADVICE}"),
     }
 }
 
@@ -142,7 +141,7 @@ fn reason<'f>(mut paths: impl Iterator<Item = &'f String>) -> String {
 async fn read(asked: &Asked, file: &Artifact) -> Result<(String, Vec<SignatureField>), Failure> {
     let (context, caller) = (&asked.context, &asked.caller);
     check_cluster(context)?;
-    // What a file that is no model has taken is free again when it has been read.
+    // Release each candidate's memory after reading it.
     let reading = caller.attempt();
     let weight = file.bytes.saturating_mul(READ_FACTOR);
     reading.take(&context.memory.requests, READING, weight)?;
@@ -157,14 +156,14 @@ async fn read(asked: &Asked, file: &Artifact) -> Result<(String, Vec<SignatureFi
     let limit = caller.remaining().min(READ_LIMIT);
     let found: Result<(String, Vec<SignatureField>), Failure> =
         context.background.run(&name, limit, read).await?;
-    // A folder may have the description of an external model, which is registered in another way.
+    // The directory may contain an external model descriptor, which is registered differently.
     found.and_then(|(algorithm, signature)| match Format::named(&algorithm) {
         Some(_) => Ok((algorithm, signature)),
         None => Err(Failure::invalid("file", "it describes an external model")),
     })
 }
 
-/// An input of a model. Libraries call those without a name `f0`, `f1` and so on.
+/// A model input. Libraries name unnamed inputs `f0`, `f1` and so on.
 fn field(position: usize, (name, kind): (Option<&str>, FeatureKind)) -> SignatureField {
     SignatureField {
         name: name.map_or_else(|| format!("f{position}"), str::to_owned),
@@ -202,7 +201,7 @@ mod tests {
     fn a_pickle_is_named_with_what_to_do_instead() {
         let why = reason([&"MLmodel".to_owned(), &"model.pkl".to_owned()].into_iter());
         assert!(
-            why.starts_with("`model.pkl` is a pickle of Python") && why.contains("mlflow.onnx"),
+            why.starts_with("`model.pkl` is a Python pickle") && why.contains("mlflow.onnx"),
             "{why}"
         );
     }

@@ -1,7 +1,7 @@
-//! Refusals as MLflow's clients read them: an error code by name, and a message whose beginning programs match on.
+//! Errors in the MLflow client's format: a named error code, and a message whose prefix callers match on.
 //!
-//! A client repeats any request after 429, but one that makes something only after that: MLflow's own server may have carried out what it
-//! answers with 503. So 429 means here, too, that nothing was done.
+//! Clients retry create calls only after 429, because MLflow's own server may have applied a request that returns 503. So 429
+//! guarantees that the request had no effect here too.
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -12,14 +12,14 @@ use tonic::{Code, Status};
 use crate::api::inference::refused;
 use crate::error::Failure;
 
-/// The reason why a request is not carried out.
+/// An error response.
 #[derive(Debug)]
 pub(super) struct Refused {
     code: ErrorCode,
     status: Status,
 }
 
-/// The error codes of MLflow that this node gives.
+/// The MLflow error codes that this node returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ErrorCode {
     BadRequest,
@@ -38,7 +38,7 @@ pub(super) enum ErrorCode {
 }
 
 impl ErrorCode {
-    /// The code for what gRPC would be told.
+    /// The code for a gRPC status.
     fn of(status: &Status) -> Self {
         match status.code() {
             Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
@@ -58,7 +58,7 @@ impl ErrorCode {
         }
     }
 
-    /// Its name, and the status of the answer.
+    /// The code's name and HTTP status.
     const fn told(self) -> (&'static str, StatusCode) {
         match self {
             Self::BadRequest => ("BAD_REQUEST", StatusCode::BAD_REQUEST),
@@ -84,22 +84,22 @@ impl Refused {
         Status::invalid_argument(reason).into()
     }
 
-    /// The thing does not exist.
+    /// The resource does not exist.
     pub(super) fn missing(reason: impl Into<String>) -> Self {
         Status::not_found(reason).into()
     }
 
-    /// The thing exists already.
+    /// The resource already exists.
     pub(super) fn exists(reason: impl Into<String>) -> Self {
         Status::already_exists(reason).into()
     }
 
-    /// Covey does not do this.
+    /// The operation is not supported.
     pub(super) fn not_done(reason: impl Into<String>) -> Self {
         Status::unimplemented(reason).into()
     }
 
-    /// There is no such call. Clients of some releases try another one then.
+    /// The endpoint does not exist. Some client releases then fall back to another.
     pub(super) fn no_endpoint(reason: impl Into<String>) -> Self {
         Self {
             code: ErrorCode::EndpointNotFound,
@@ -107,12 +107,12 @@ impl Refused {
         }
     }
 
-    /// Why, in words.
+    /// The error message.
     pub(super) fn reason(&self) -> &str {
         self.status.message()
     }
 
-    /// Whether something does not exist.
+    /// Whether the resource does not exist.
     pub(super) fn is_missing(&self) -> bool {
         self.code == ErrorCode::ResourceDoesNotExist
     }
@@ -146,7 +146,7 @@ impl IntoResponse for Refused {
     }
 }
 
-/// The words that programs look for, where MLflow has its own for something.
+/// MLflow's wording for a failure, where callers match on it.
 fn reworded(failure: &Failure) -> Option<String> {
     let (kind, name) = match failure {
         Failure::NotFound { kind, name } => (*kind, name),
@@ -182,7 +182,7 @@ fn reworded(failure: &Failure) -> Option<String> {
     }
 }
 
-/// A refusal in the form of the API, for what refuses requests before they are here.
+/// An MLflow error response, for requests that the middleware rejects.
 pub(in crate::api) fn refusal(status: &Status) -> Response {
     Refused::from(status.clone()).into_response()
 }

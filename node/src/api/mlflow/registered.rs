@@ -1,8 +1,8 @@
 //! A registered model with its versions, as MLflow sees it.
 //!
-//! Covey's registry has the models, the versions and the aliases, whoever made them. What MLflow knows besides stands in the notes on
-//! them: descriptions, tags, stages, sources. Covey deletes neither models nor versions, because deployments, pipelines and the audit trail
-//! refer to them; those that a client of MLflow deletes are hidden from such clients.
+//! Covey's registry holds all models, versions and aliases. MLflow's extra metadata (descriptions, tags, stages, sources) is
+//! stored in notes. Covey never deletes models or versions, because deployments, pipelines and the audit trail refer to them.
+//! Deleting one through MLflow hides it from MLflow clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,45 +22,45 @@ use crate::tracking;
 
 /// The stages of versions.
 pub(super) const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
-/// The tag by which MLflow tells prompts from models. A model without it is no prompt.
+/// The tag that marks an MLflow prompt. Models without it are not prompts.
 const PROMPT_TAG: &str = "mlflow.prompt.is_prompt";
 
-/// The names of notes. Those of tags and aliases go on with the name of the tag or the alias.
+/// Note keys. The tag and alias keys are prefixes, followed by the name.
 pub(super) mod note {
-    /// The name of a model, if Covey has another one for it.
+    /// A model's MLflow name, if it differs from Covey's.
     pub(in crate::api::mlflow) const NAME: &str = "name";
     pub(in crate::api::mlflow) const DESCRIPTION: &str = "description";
     pub(in crate::api::mlflow) const TAG: &str = "tag.";
-    /// The name of an alias, if Covey has another one for it.
+    /// An alias's MLflow name, if it differs from Covey's.
     pub(in crate::api::mlflow) const ALIAS: &str = "alias.";
-    /// Of a model: the number of the next version when it was deleted last. Older ones are hidden.
+    /// A model's next version number at its last deletion. Older versions are hidden.
     pub(in crate::api::mlflow) const FIRST: &str = "first";
     pub(in crate::api::mlflow) const DELETED: &str = "deleted";
-    /// When it was made, in milliseconds, if Covey's record says otherwise: it was deleted and made again, or had another name.
+    /// The creation time in milliseconds, if it differs from Covey's record after a re-creation or rename.
     pub(in crate::api::mlflow) const MADE: &str = "made";
-    /// Of a version: who made it under another name.
+    /// A version's original creator, after a rename.
     pub(in crate::api::mlflow) const MAKER: &str = "maker";
-    /// Of a model: its version that was moved to another stage, or deleted, last.
+    /// The model's version that most recently changed stage or was deleted.
     pub(in crate::api::mlflow) const MOVED: &str = "moved";
     pub(in crate::api::mlflow) const STAGE: &str = "stage";
     pub(in crate::api::mlflow) const SOURCE: &str = "source";
     pub(in crate::api::mlflow) const RUN: &str = "run_id";
     pub(in crate::api::mlflow) const RUN_LINK: &str = "run_link";
     pub(in crate::api::mlflow) const MODEL: &str = "model_id";
-    /// Where the files of a version are, if they are not here.
+    /// The location of a version's files, if they are outside the cluster.
     pub(in crate::api::mlflow) const ELSEWHERE: &str = "elsewhere";
     /// Why a version cannot be served.
     pub(in crate::api::mlflow) const KEPT: &str = "status_message";
 }
 
-/// A model and everything that is known of it.
+/// A model with its aliases, notes and versions.
 #[derive(Debug, Clone)]
 pub(super) struct Registered {
     pub(super) model: Model,
-    /// The numbers that aliases point to, by Covey's names for them.
+    /// Version numbers by Covey's alias name.
     pub(super) aliases: BTreeMap<String, u64>,
     notes: BTreeMap<u64, Notes>,
-    /// Those that are not hidden, oldest first.
+    /// The visible versions, oldest first.
     pub(super) versions: Vec<ModelVersion>,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Version<'r> {
 }
 
 impl Registered {
-    /// The model that clients know by this name.
+    /// Loads a model by its MLflow name.
     pub(super) async fn named(asked: &Asked, name: &str) -> Result<Self, Refused> {
         let missing = || Refused::missing(format!("Registered Model with name={name} not found"));
         let found = registry::model(&asked.context, &asked.caller, &own(name)).await;
@@ -89,7 +89,7 @@ impl Registered {
         }
     }
 
-    /// The model with what else is known of it, deleted or not.
+    /// Loads a model's aliases, notes and versions, even if it is deleted.
     pub(super) async fn of(asked: &Asked, model: Model) -> Result<Self, Refused> {
         let (context, caller) = (&asked.context, &asked.caller);
         let aliases = registry::aliases(context, caller, &model.name).await?;
@@ -109,13 +109,13 @@ impl Registered {
         Ok(found)
     }
 
-    /// The number of the first version since it was deleted last.
+    /// The first version number since the model's last deletion.
     pub(super) fn first(&self) -> u64 {
         let first = self.text(0, note::FIRST);
         first.and_then(|first| first.parse().ok()).unwrap_or(0)
     }
 
-    /// Whether a client of MLflow has deleted it, and nobody has registered a version since.
+    /// Whether an MLflow client deleted the model and no version has been registered since.
     pub(super) fn is_deleted(&self) -> bool {
         self.text(0, note::DELETED).is_some() && self.first() >= self.model.next_version
     }
@@ -131,7 +131,7 @@ impl Registered {
         notes.map(|notes| notes.texts.clone()).unwrap_or_default()
     }
 
-    /// The name that clients have for it.
+    /// The model's MLflow name.
     pub(super) fn name(&self) -> &str {
         self.text(0, note::NAME).unwrap_or(&self.model.name)
     }
@@ -143,7 +143,7 @@ impl Registered {
         notes.filter_map(tag).collect()
     }
 
-    /// When it was made, in milliseconds.
+    /// The creation time in milliseconds.
     pub(super) fn made(&self) -> i64 {
         let again = self.text(0, note::MADE);
         again
@@ -151,7 +151,7 @@ impl Registered {
             .unwrap_or_else(|| millis(self.model.created_at))
     }
 
-    /// When a version was changed last, or the model (0), which a new version changes, too.
+    /// The last update time of a version, or of the model if `number` is 0. A new version also updates the model.
     pub(super) fn changed(&self, number: u64) -> i64 {
         let noted = self.notes.get(&number).map(|notes| millis(notes.changed_at));
         let versions = self
@@ -162,7 +162,7 @@ impl Registered {
         made.chain(noted).fold(self.made(), i64::max)
     }
 
-    /// The name that clients have for an alias.
+    /// An alias's MLflow name.
     fn alias_name<'r>(&'r self, alias: &'r str) -> &'r str {
         self.text(0, &format!("{}{alias}", note::ALIAS)).unwrap_or(alias)
     }
@@ -197,7 +197,7 @@ impl Registered {
         latest
     }
 
-    /// The model as clients read it.
+    /// The model as MLflow JSON.
     pub(super) fn form(&self) -> Json {
         let aliases = self.aliases.iter();
         let aliases = aliases
@@ -223,18 +223,18 @@ impl<'r> Version<'r> {
         self.text(note::STAGE).unwrap_or(STAGES[0])
     }
 
-    /// When it was made, in milliseconds.
+    /// The creation time in milliseconds.
     pub(super) fn made(&self) -> i64 {
         let before = self.text(note::MADE).and_then(|made| made.parse().ok());
         before.unwrap_or_else(|| millis(self.version.created_at))
     }
 
-    /// Who made it.
+    /// The version's creator.
     pub(super) fn maker(&self) -> &'r str {
         self.text(note::MAKER).unwrap_or(&self.version.created_by)
     }
 
-    /// Where its files are.
+    /// The version's artifact URI.
     pub(super) fn files(&self) -> String {
         let here = || places::of_version(&self.of.model.name, self.version.number);
         self.text(note::ELSEWHERE).map_or_else(here, str::to_owned)
@@ -245,7 +245,7 @@ impl<'r> Version<'r> {
             .map_or_else(|| self.files(), str::to_owned)
     }
 
-    /// The version as clients read it.
+    /// The version as MLflow JSON.
     pub(super) fn form(&self) -> Json {
         let number = self.version.number;
         let aliases = self.of.aliases.iter().filter(|(_, version)| **version == number);
@@ -270,7 +270,7 @@ impl<'r> Version<'r> {
     }
 }
 
-/// A tag as searches see it.
+/// A tag's value for searches.
 fn tag<'r>(of: &'r Registered, number: u64, key: &str) -> Option<Value<'r>> {
     let found = of.text(number, &format!("{}{key}", note::TAG));
     let found = found.or_else(|| (key == PROMPT_TAG).then_some("false"));

@@ -1,9 +1,9 @@
-//! Gives a registered model another name.
+//! Renames a registered model.
 //!
 //! Covey's names never change, because deployments, pipelines and the audit trail refer to them. So the versions are registered again under
 //! the new name, with their numbers, notes and aliases, and the old model is hidden as a deleted one is. No file is copied.
-//! Invariant: the old model is shown until the new one has everything. While versions are copied the new one is hidden, and after an
-//! interruption the same request goes on.
+//! Invariant: the old model stays visible until the new one is complete. The new one is hidden during the copy, and retrying an
+//! interrupted request resumes it.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ pub(super) async fn rename(asked: Asked) -> Answer {
     answer(&asked, name).await
 }
 
-/// The model of this name, hidden until it has these versions. Those that it has from an earlier life must be the first of them.
+/// Creates the target model, hidden until it has these versions. Any versions that it already has must be a prefix of them.
 async fn hidden(asked: &Asked, name: &str, versions: &[ModelVersion]) -> Result<Registered, Refused> {
     let (context, caller, own) = (&asked.context, &asked.caller, own(name));
     if former(asked, name).await?.is_some() {
@@ -85,7 +85,7 @@ async fn hidden(asked: &Asked, name: &str, versions: &[ModelVersion]) -> Result<
     Registered::of(asked, model).await
 }
 
-/// Gives the new model a version of the old one, also a deleted one, which keeps the numbers of the later ones in their places.
+/// Copies a version to the new model. Deleted versions are copied too, to preserve the numbering.
 async fn copy(asked: &Asked, old: Version<'_>, new: &Registered) -> Result<(), Refused> {
     let (context, caller, number) = (&asked.context, &asked.caller, old.version.number);
     if number >= new.model.next_version {
@@ -94,7 +94,7 @@ async fn copy(asked: &Asked, old: Version<'_>, new: &Registered) -> Result<(), R
         if made.number != number {
             let name = &new.model.name;
             return Err(Refused::exists(format!(
-                "Somebody has registered a version of '{name}' meanwhile."
+                "A version of '{name}' was registered concurrently."
             )));
         }
     }
@@ -104,7 +104,7 @@ async fn copy(asked: &Asked, old: Version<'_>, new: &Registered) -> Result<(), R
     replace_notes(asked, (new, number), notes).await
 }
 
-/// Lets a version, or the model itself with the number 0, have these notes and no others.
+/// Replaces all notes of a version, or of the model if the number is 0.
 async fn replace_notes(
     asked: &Asked,
     (of, number): (&Registered, u64),

@@ -1,4 +1,4 @@
-//! Answers in JSON.
+//! JSON responses.
 
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
@@ -7,10 +7,10 @@ use serde_json::Value as Json;
 use super::refused::Refused;
 use crate::api::inference::with_length;
 
-/// An answer in JSON.
+/// A JSON response.
 pub(super) struct Reply(Vec<u8>);
 
-/// An answer, or why there is none.
+/// The result of a handler.
 pub(super) type Answer = Result<Reply, Refused>;
 
 impl Reply {
@@ -19,7 +19,7 @@ impl Reply {
         Self(b"{}".to_vec())
     }
 
-    /// This object.
+    /// Serializes an object.
     pub(super) fn new(object: &impl Serialize) -> Self {
         let mut text = Vec::new();
         write(&mut text, object);
@@ -50,7 +50,7 @@ impl Reply {
 
 fn write(text: &mut Vec<u8>, object: &impl Serialize) {
     serde_json::to_writer(text, object)
-        .expect("what is answered has texts as keys, and memory takes all that is written");
+        .expect("responses have string keys, and writing to a Vec cannot fail");
 }
 
 impl IntoResponse for Reply {

@@ -1,4 +1,4 @@
-//! Runs as a whole: they are made, changed, found, deleted and restored.
+//! Creates, updates, searches, deletes and restores runs.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +15,12 @@ use super::reply::{Answer, Reply};
 use super::{importer, location};
 use crate::tracking::{self, PAGE_RUNS_MAX};
 
-/// The tag that is the name of a run, too.
+/// The tag that mirrors a run's name.
 pub(super) const NAME_TAG: &str = "mlflow.runName";
-/// How much of its id a run is called by that has no name.
+/// The number of id characters in a default run name.
 const SHORT_ID: usize = 8;
 
-/// The run that a request names. A model that was logged is none.
+/// Loads the requested run. Logged models do not count as runs.
 pub(super) async fn run_of(asked: &Asked) -> Result<RunContent, Refused> {
     let id = asked.fields.run_id()?;
     let found = tracking::run(&asked.context, &asked.caller, id).await?;
@@ -121,7 +121,7 @@ pub(super) async fn restore(asked: Asked) -> Answer {
     Ok(Reply::empty())
 }
 
-/// The experiments that a search names. An id that cannot be that of one has no runs.
+/// The experiment ids of a search. Malformed ids match no runs.
 pub(super) fn experiments(fields: &Fields) -> Result<Vec<u64>, Refused> {
     let ids = fields.texts("experiment_ids")?;
     Ok(ids.iter().filter_map(|id| id.parse().ok()).collect())

@@ -18,10 +18,10 @@ use super::reply::{Answer, Reply};
 use super::{importer, location};
 use crate::{registry, tracking};
 
-/// The usual page of versions, and the largest.
+/// The default and maximum page sizes.
 const PAGE: usize = 10_000;
 const PAGE_MAX: usize = 200_000;
-/// The stages from which others can be archived.
+/// The stages whose existing versions can be archived by a transition.
 const ACTIVE: [&str; 2] = [STAGES[1], STAGES[2]];
 
 /// The number of the version that a request names.
@@ -40,7 +40,7 @@ async fn answer(asked: &Asked) -> Answer {
     Ok(Reply::new(&json!({"model_version": version.form()})))
 }
 
-/// All files in a folder of a run and below it, by their paths from there.
+/// Lists a run's directory recursively, by relative path.
 pub(super) async fn files(asked: &Asked, id: &str, top: &str) -> Result<BTreeMap<String, Artifact>, Refused> {
     let (context, caller) = (&asked.context, &asked.caller);
     let (mut folders, mut found) = (vec![top.to_owned()], BTreeMap::new());
@@ -58,7 +58,7 @@ pub(super) async fn files(asked: &Asked, id: &str, top: &str) -> Result<BTreeMap
     Ok(found)
 }
 
-/// Whether the source lies outside the cluster, in the folder of the run or the logged model that the request names.
+/// Whether the source is in the external artifact directory of the requested run or logged model.
 async fn is_outside(asked: &Asked, source: &str) -> Result<bool, Refused> {
     for field in ["run_id", "model_id"] {
         let Some(id) = asked.fields.some_text(field)? else {
@@ -76,7 +76,7 @@ async fn is_outside(asked: &Asked, source: &str) -> Result<bool, Refused> {
     Ok(false)
 }
 
-/// What a version of the model `target` from this source is.
+/// Prepares a version of the model `target` from this source.
 async fn made_from(asked: &Asked, source: &str, target: &str) -> Result<Made, Refused> {
     if is_outside(asked, source).await? {
         return elsewhere(asked, source).await;
@@ -122,7 +122,7 @@ async fn made_from(asked: &Asked, source: &str, target: &str) -> Result<Made, Re
 /// A version without files.
 async fn elsewhere(asked: &Asked, source: &str) -> Result<Made, Refused> {
     let why = format!(
-        "there are no files of this cluster at '{source}'; log the model to a run, and register it from there"
+        "this cluster has no files at '{source}'; log the model to a run, and register it from there"
     );
     let made = kept(asked, why, &BTreeMap::new()).await?;
     Ok(Made {
@@ -182,7 +182,7 @@ pub(super) async fn update(asked: Asked) -> Answer {
     answer(&asked).await
 }
 
-/// Hides a version. Its aliases go, unless something is served by them.
+/// Hides a version and removes its aliases. Fails if a deployment uses one.
 pub(super) async fn delete(asked: Asked) -> Answer {
     let found = Registered::named(&asked, asked.fields.text("name")?).await?;
     let gone = found.version(number(&asked.fields)?)?.version.number;
@@ -206,13 +206,13 @@ pub(super) async fn delete_tag(asked: Asked) -> Answer {
     Ok(Reply::empty())
 }
 
-/// Notes on the model that this version of it has another stage, or is gone: the model has changed then.
+/// Records a version's stage change or deletion on the model, which advances the model's update time.
 async fn note_moved(asked: &Asked, (model, number): (&str, u64)) -> Result<(), Refused> {
     let set = BTreeMap::from([(note::MOVED.to_owned(), number.to_string())]);
     annotate(asked, (model, 0), set, Vec::new()).await
 }
 
-/// The stage with this name, in any case.
+/// Parses a stage name, ignoring case.
 fn stage(name: &str) -> Result<&'static str, Refused> {
     let found = STAGES.into_iter().find(|stage| stage.eq_ignore_ascii_case(name));
     found.ok_or_else(|| {
@@ -270,7 +270,7 @@ pub(super) async fn search(asked: Asked) -> Answer {
     );
     let models = candidates(&asked, &clauses).await?;
     let mut all: Vec<Version<'_>> = models.iter().flat_map(Registered::all).collect();
-    // The one that was changed last comes first, unless the order says something else.
+    // The default order is most recently updated first.
     all.sort_by_cached_key(|version| {
         let (number, changed) = (version.version.number, version.of.changed(version.version.number));
         let changed = if order.is_empty() { changed } else { 0 };

@@ -31,7 +31,7 @@ use covey_files::encode::DatasetWriter;
 /// The purpose of the reserved memory, for error messages.
 pub(super) const BUILDING: Purpose = Purpose {
     what: "building this training set",
-    hint: "build it from fewer examples at a time, or of fewer features",
+    hint: "build it from fewer examples at a time, or with fewer features",
 };
 
 /// The memory for the feature vectors of a slice, unless [`SLICE_ROWS_MIN`] rows need more.
@@ -42,7 +42,7 @@ const SLICE_ROWS_MIN: u64 = 1_024;
 const SLICE_ROWS_MAX: u64 = 65_536;
 /// The copies of joined rows that may exist: before and after slices are concatenated, and while they are written.
 const WRITTEN_COPIES: u64 = 3;
-/// The memory for a value that is no text in each of them.
+/// The memory per non-string value in each copy.
 const WRITTEN_BYTES: u64 = 8;
 /// The approximate number of columns besides the features: keys, time and label.
 const OTHER_COLUMNS: usize = 4;
@@ -112,7 +112,7 @@ struct File {
 }
 
 impl File {
-    /// Writes partitions, and tells after each how many rows there are.
+    /// Writes partitions, and reports the row count after each.
     async fn write(
         &mut self,
         ctx: &Context,
@@ -145,14 +145,14 @@ struct Table<'a> {
     layout: Option<Layout>,
     /// Rows that are joined and in no partition yet.
     joined: VecDeque<RecordBatch>,
-    /// The most rows of a slice without texts.
+    /// The maximum rows per slice, ignoring strings.
     slice_rows: u64,
-    /// The most memory that a joined row has taken, on average over a slice; `None` before the first one.
+    /// The highest average row size of any slice so far, or `None` before the first.
     row_bytes: Option<u64>,
     /// The rows of the largest partition.
     partition_rows: u64,
     memory: Lease,
-    /// The reserved memory for a slice and for what is joined, both without texts.
+    /// The memory reserved for a slice and for joined rows, both excluding strings.
     reserved: (u64, u64),
 }
 
@@ -188,7 +188,7 @@ impl<'a> Table<'a> {
         self.memory.settle(BUILDING, self.reserved.0 + self.reserved.1)
     }
 
-    /// Has no slice be longer than so many rows, and works out what has to be reserved then.
+    /// Caps the slice length at `rows`, and recomputes the reservation.
     fn limit_slices(&mut self, rows: u64) {
         let columns = self.fixed.plan.names.len() + OTHER_COLUMNS;
         self.slice_rows = self.slice_rows.min(rows);
@@ -199,7 +199,7 @@ impl<'a> Table<'a> {
         );
     }
 
-    /// Whether the rows so far were short enough to join some while others are written. Long texts go one partition after the other.
+    /// Whether the rows so far are small enough to overlap joining and writing. Long strings are handled one partition at a time.
     fn has_room(&self) -> bool {
         let (vectors, written) = self.reserved;
         self.row_bytes
@@ -227,7 +227,7 @@ impl<'a> Table<'a> {
             if !self.has_room() {
                 self.limit_slices(self.partition_rows);
             }
-            // Texts may need more than was reserved.
+            // Strings may need more than was reserved.
             let (vectors, written) = self.reserved;
             let joined: usize = self.joined.iter().map(RecordBatch::get_array_memory_size).sum();
             self.memory
@@ -244,8 +244,8 @@ impl<'a> Table<'a> {
         self.joined.iter().map(|batch| batch.num_rows() as u64).sum()
     }
 
-    /// The rows of the next slice, if a partition lacks so many. It reaches into later partitions as far as the rows so far were short
-    /// enough: the more examples of an entity are read together, the less each of them costs.
+    /// The size of the next slice when a partition lacks `missing` rows. It extends into later partitions if the rows so far are
+    /// small enough, because an entity's examples are cheaper to read together.
     fn next_slice(&self, missing: u64) -> usize {
         let (vectors, _) = self.reserved;
         let fitting = self
@@ -255,7 +255,7 @@ impl<'a> Table<'a> {
         usize::try_from(missing.max(fitting).min(self.slice_rows)).unwrap_or(usize::MAX)
     }
 
-    /// Takes so many of the joined rows, as one batch.
+    /// Removes `size` joined rows as one batch.
     fn partition(&mut self, size: u64) -> Result<RecordBatch, Failure> {
         let (mut parts, mut missing) = (Vec::new(), usize::try_from(size).unwrap_or(usize::MAX));
         while missing > 0
@@ -307,10 +307,10 @@ impl<'a> Table<'a> {
         self.ctx.compute.run(lay_out).await
     }
 
-    /// The feature vectors of so many examples, read like online features, but only up to the fixed log indexes.
+    /// The feature vectors of `rows` examples, read like online features, but only up to the fixed log indexes.
     async fn vectors(&self, slice: &Arc<(TableRows, Moments)>, rows: usize) -> Result<Vectors, Failure> {
         let (ctx, fixed) = (self.ctx, self.fixed);
-        // The memory that this step reserves for texts is released after it.
+        // The memory that this step reserves for strings is released after it.
         let caller = &unhurried(self.caller);
         let (plan, asked) = (Arc::clone(&fixed.plan), Arc::clone(slice));
         let cut = move || {
@@ -333,7 +333,7 @@ impl<'a> Table<'a> {
                 (Reply::Vectors(values), _) => Ok((reads.places, values)),
                 _ => Err(Failure::internal(
                     "building a dataset",
-                    "a group answered another question",
+                    "unexpected response type from a group",
                 )),
             }
         }))

@@ -1,7 +1,7 @@
 //! Examples from an uploaded Parquet file, in the order of the file.
 //!
-//! The file is read as the examples are requested. Only one page of each needed column is in memory. Texts refer to their page
-//! until they are converted to values, so a short file that repeats a long text takes little memory.
+//! The file is read as the examples are requested. Only one page of each needed column is in memory. Strings refer to their page
+//! until they are converted to values, so a short file that repeats a long string takes little memory.
 
 mod columns;
 
@@ -23,7 +23,7 @@ use columns::{Columns, WantedColumn};
 /// The purpose of the reserved memory, for error messages.
 const READING: Purpose = Purpose {
     what: "reading this file of examples",
-    hint: "write it with smaller row groups and shorter texts",
+    hint: "write it with smaller row groups and shorter strings",
 };
 
 /// The unread part of a file.
@@ -78,8 +78,8 @@ impl FileSpine {
     pub(super) async fn next(&mut self, ctx: &Context, rows: usize) -> Result<Examples, Failure> {
         let columns = self.columns.take();
         let mut columns =
-            columns.ok_or_else(|| Failure::internal("reading a spine", "it has failed before"))?;
-        // The texts of the previous examples have been dropped.
+            columns.ok_or_else(|| Failure::internal("reading a spine", "an earlier read failed"))?;
+        // The strings of the previous examples have been dropped.
         self.memory.shrink_to(self.pages);
         let memory = Arc::clone(&self.memory);
         let read = move || columns.next(rows, &memory).map(|table| (columns, table));
@@ -88,7 +88,7 @@ impl FileSpine {
         let times = table.column(&self.timestamp).unwrap_or_default();
         if let Some(row) = times.iter().position(Value::is_null) {
             let (row, name) = (self.done + row + 1, &self.timestamp);
-            let reason = format!("row {row}, column `{name}` is empty; say as of when the example is meant");
+            let reason = format!("row {row}, column `{name}` is empty; every example needs a timestamp");
             return Err(Failure::invalid("spine.file", reason));
         }
         let at: Vec<Timestamp> = moments("spine.file", &self.timestamp, times)?;

@@ -16,7 +16,7 @@ use covey_files::{arrow_array, arrow_type};
 
 /// The number of rows in a logical partition, unless that would make too many partitions.
 const PARTITION_ROWS: u64 = 8_192;
-/// Limit of logical partitions in a training set.
+/// The maximum number of logical partitions in a training set.
 const PARTITIONS_MAX: u64 = 64;
 
 /// The number of rows in each logical partition. It depends only on the total number of rows, so that later jobs add up the same
@@ -37,7 +37,7 @@ enum Source {
     Moment,
     /// The feature at this position of the vector.
     Feature(usize),
-    /// None: it stays empty.
+    /// A masked column, which is all null.
     Masked,
 }
 
@@ -77,7 +77,7 @@ impl Layout {
         if let Some(label) = &examples.label {
             if columns.iter().any(|(name, _, _)| *name == label.name) {
                 let reason = format!(
-                    "`{}` is an input too: a model would be told the answer",
+                    "`{}` is also an input, which would cause label leakage",
                     label.name
                 );
                 return Err(Failure::invalid("label", reason));
@@ -95,7 +95,7 @@ impl Layout {
         Ok(Self { columns, schema })
     }
 
-    /// The same columns, of which these stay empty.
+    /// Masks the named columns.
     pub(super) fn masked(mut self, names: &[String]) -> Self {
         for (_, _, source) in self
             .columns
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn a_label_that_the_model_would_be_given_is_refused() {
         let error = Layout::new(&plan(), &examples("origin")).unwrap_err();
-        let expected = "label is invalid: `origin` is an input too: a model would be told the answer";
+        let expected = "label is invalid: `origin` is also an input, which would cause label leakage";
         assert_eq!(error.to_string(), expected);
     }
 

@@ -1,4 +1,4 @@
-//! The bodies of requests and answers over HTTP.
+//! HTTP request and response bodies.
 
 use std::io::Write as _;
 
@@ -23,12 +23,12 @@ use crate::error::Failure;
 use crate::memory::{Budget, Purpose};
 use crate::peers::MESSAGE_BYTES_MAX;
 
-/// The length of the JSON object in a body that has bytes after it.
+/// The length of the JSON object in a body that continues with binary data.
 pub(super) const JSON_LENGTH: HeaderName = HeaderName::from_static("inference-header-content-length");
-/// When to try again, in milliseconds, among the metadata of a refusal.
+/// The error metadata key for the retry delay in milliseconds.
 const RETRY_AFTER_MS: &str = "retry-after-ms";
 
-/// Answers below this size are not compressed: it would take longer than sending them.
+/// Responses below this size are not compressed: it would take longer than sending them.
 const COMPRESSED_MIN: usize = 16 << 10;
 
 const RECEIVING: Purpose = Purpose {
@@ -53,7 +53,7 @@ pub(super) async fn receive(
     receive_within(room, caller, headers, body).await
 }
 
-/// The same with memory of this budget, which `caller` holds.
+/// Like [`receive`], with memory from this budget, held by `caller`.
 pub(in crate::api) async fn receive_within(
     (budget, compute): (&Budget, &ComputePool),
     caller: &Caller,
@@ -86,23 +86,23 @@ fn check(length: usize) -> Result<(), Failure> {
     if length <= MESSAGE_BYTES_MAX {
         return Ok(());
     }
-    let reason = format!("it has more than {MESSAGE_BYTES_MAX} bytes; ask for fewer rows at a time");
+    let reason = format!("it has more than {MESSAGE_BYTES_MAX} bytes; send fewer rows at a time");
     Err(Failure::invalid("the request", reason))
 }
 
-/// An answer in JSON.
+/// A JSON response with status 200.
 pub(super) fn reply(json: &Json) -> Response {
     of_json(StatusCode::OK, json)
 }
 
-/// The same with another status code.
+/// A JSON response with the given status.
 pub(super) fn of_json(code: StatusCode, json: &Json) -> Response {
     let mut response = with_length("application/json", json.to_string().into_bytes());
     *response.status_mut() = code;
     response
 }
 
-/// An answer that says how long it is: the first stage wraps it, so that the server cannot tell.
+/// A response with an explicit `Content-Length`. The middleware wraps the body, so the server cannot infer it.
 pub(in crate::api) fn with_length(content_type: &'static str, body: Vec<u8>) -> Response {
     let length = body.len();
     let mut response = Response::new(Body::from(body));
@@ -112,8 +112,8 @@ pub(in crate::api) fn with_length(content_type: &'static str, body: Vec<u8>) -> 
     response
 }
 
-/// The answer to a request for predictions. With a `json_length`, there are bytes after the JSON object. A large answer is compressed
-/// if the client understands it.
+/// An inference response. If `json_length` is set, binary data follows the JSON object. Large responses are compressed if the
+/// client supports it.
 pub(super) fn predictions(asked: &HeaderMap, body: Vec<u8>, json_length: Option<usize>) -> Response {
     let content_type = match json_length {
         None => "application/json",
@@ -131,7 +131,7 @@ pub(super) fn predictions(asked: &HeaderMap, body: Vec<u8>, json_length: Option<
     response
 }
 
-/// The body in the first compression that the client accepts, if that makes it smaller.
+/// Compresses the body with the first encoding that the client accepts, if that makes it smaller.
 pub(in crate::api) fn compressed(accepted: &str, body: Vec<u8>) -> (Option<&'static str>, Vec<u8>) {
     if body.len() < COMPRESSED_MIN {
         return (None, body);
@@ -157,7 +157,7 @@ pub(in crate::api) fn compressed(accepted: &str, body: Vec<u8>) -> (Option<&'sta
     }
 }
 
-/// A refusal in the form of the protocol, with the status codes of Triton.
+/// An error response in the protocol's format, with Triton's status codes.
 pub(in crate::api) fn refusal(status: &Status) -> Response {
     let code = match status.code() {
         Code::Ok => StatusCode::OK,
@@ -174,15 +174,15 @@ pub(in crate::api) fn refusal(status: &Status) -> Response {
     refused(status, code, &json!({ "error": status.message() }))
 }
 
-/// A refusal with this body, and with what clients of HTTP look for in its headers.
+/// An error response with this body and the standard HTTP error headers.
 pub(in crate::api) fn refused(status: &Status, code: StatusCode, body: &Json) -> Response {
     let mut response = of_json(code, body);
     if status.code() == Code::Unauthenticated {
-        // A browser asks for a name and a password then; the token is the password.
+        // Browsers then prompt for credentials. The token is the password.
         let scheme = HeaderValue::from_static("Basic realm=\"covey\"");
         response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
     }
-    // The first stage counts requests by these codes.
+    // The admission middleware counts requests by these codes.
     response.extensions_mut().insert(status.code());
     let pause = status.metadata().get(RETRY_AFTER_MS);
     let pause = pause.and_then(|pause| pause.to_str().ok()?.parse::<u64>().ok());

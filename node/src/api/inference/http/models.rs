@@ -48,7 +48,7 @@ pub(super) async fn config(
     Ok(reply(&json::config(&(&model).into())))
 }
 
-/// Answers with an error if the model is not ready, as Triton does.
+/// Returns an error if the model is not ready, as Triton does.
 pub(super) async fn ready(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
@@ -63,7 +63,7 @@ pub(super) async fn ready(
     Ok(of_json(code, &json!({"name": path.model, "ready": ready})))
 }
 
-/// The same in KServe's version 1, which answers 503 while a model is not ready.
+/// Model readiness in KServe V1, which returns 503 while a model is not ready.
 pub(super) async fn is_ready(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
@@ -122,7 +122,7 @@ pub(super) async fn load(
     };
     let name = repository::to_load(request)?;
     api.load(&caller, &name).await?;
-    // KServe's answer; clients of Triton do not read it.
+    // KServe's response format. Triton clients ignore it.
     Ok(reply(&json!({"name": name, "load": true})))
 }
 

@@ -18,9 +18,9 @@ use crate::api::inference::infer::ELEMENT_BYTES;
 use crate::caller::Caller;
 use crate::error::Failure;
 
-/// A list or an object in JSON takes as much as so many elements, even if it is nearly empty.
+/// The minimum memory of a JSON array or object, in elements.
 const GROUP_ELEMENTS: usize = 5;
-/// So many bytes of texts take as much as an element.
+/// The number of string bytes that count as one element.
 const TEXT_BYTES: usize = 32;
 
 /// Predicts for tensors.
@@ -41,7 +41,7 @@ pub(super) async fn infer(
         written.map(|(body, json_length)| predictions(&headers, body, json_length))
     };
     let written = api.convert(elements, write).await;
-    Ok(written.map_err(|error| Failure::internal("writing the answer", error))?)
+    Ok(written.map_err(|error| Failure::internal("writing the response", error))?)
 }
 
 async fn request(
@@ -62,7 +62,7 @@ async fn request(
     Ok(api.read(caller, elements, read).await?)
 }
 
-/// About how many elements the tensors in a body have, or take as much memory as so many elements.
+/// Estimates the memory of a body's tensors, in elements.
 fn elements(body: &[u8], header: Option<&str>) -> usize {
     let length = header
         .and_then(|header| header.parse().ok())
@@ -81,7 +81,7 @@ fn elements(body: &[u8], header: Option<&str>) -> usize {
     commas + 1 + GROUP_ELEMENTS * groups + json.len() / TEXT_BYTES + raw
 }
 
-/// The size of the smallest elements that tensors with these descriptions may have.
+/// The smallest element size that the tensors in this JSON can have.
 fn smallest(json: &[u8]) -> usize {
     let has = |name: &str| json.windows(name.len()).any(|found| found == name.as_bytes());
     // With escapes, the name of a datatype can be written in other ways.
@@ -94,7 +94,7 @@ fn smallest(json: &[u8]) -> usize {
     }
 }
 
-/// A call of KServe's version 1: the name of a model, a colon and `predict` or `explain`.
+/// A KServe V1 call: a model name, a colon and `predict` or `explain`.
 pub(super) async fn call(
     State(api): State<InferenceApi>,
     Extension(caller): Extension<Caller>,
@@ -104,7 +104,7 @@ pub(super) async fn call(
 ) -> Result<Response, Refused> {
     let (model, verb) = call.rsplit_once(':').unwrap_or((&call, ""));
     if !["predict", "explain"].contains(&verb) {
-        let reason = format!("`{verb}` is no call of a model; there are `predict` and `explain`");
+        let reason = format!("`{verb}` is not a model method; use `predict` or `explain`");
         return Err(Refused(Status::not_found(reason)));
     }
     let body = receive(&api.context, &caller, &headers, body).await?;
@@ -131,7 +131,7 @@ mod tests {
     fn nearly_empty_rows_and_small_elements_are_paid_for_as_well() {
         let paid = |body: &[u8], header: Option<&str>| elements(body, header) * VALUE_BYTES as usize;
         let rows = 1_000;
-        // The room for four values that the first one makes, and a name.
+        // The initial capacity of four values, plus a name.
         let row = 4 * size_of::<(String, Value)>() + 16;
         let json = format!(
             r#"{{"instances": [{}{{"a":1}}]}}"#,

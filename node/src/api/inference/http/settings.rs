@@ -1,4 +1,4 @@
-//! The server and its settings over HTTP, and the shared memory that it does not have.
+//! HTTP routes for server metadata, settings and the unsupported shared memory extension.
 
 use axum::body::Body;
 use axum::extract::{Path, State};
@@ -15,7 +15,7 @@ use crate::api::inference::{InferenceApi, settings};
 use crate::caller::Caller;
 use crate::error::Failure;
 
-/// The largest body with settings. As an object in memory it takes up to a hundred times as much.
+/// The maximum size of a settings body. Parsing can expand it a hundredfold.
 const OBJECT_BYTES_MAX: usize = 64 << 10;
 
 /// The routes for settings and shared memory.
@@ -154,7 +154,7 @@ async fn nothing() -> StatusCode {
     StatusCode::OK
 }
 
-/// The JSON object in a body; empty if the body is.
+/// Parses a body as a JSON object. An empty body gives an empty object.
 pub(super) async fn object(
     api: &InferenceApi,
     caller: &Caller,
@@ -167,7 +167,7 @@ pub(super) async fn object(
     }
     if body.len() > OBJECT_BYTES_MAX {
         let reason = format!(
-            "it has {} bytes, and settings at most {OBJECT_BYTES_MAX}",
+            "it has {} bytes; the limit is {OBJECT_BYTES_MAX}",
             body.len()
         );
         return Err(Failure::invalid("the body", reason).into());

@@ -16,11 +16,11 @@ use crate::memory::{self, Lease};
 use crate::rows::{TableRows, quoted};
 use covey_files::{self, Others, Types, Wanted, cells, own_type};
 
-/// Limit of rows in a file.
+/// The maximum number of rows in a file.
 const FILE_ROWS_MAX: usize = 20_000_000;
-/// Limit for the length of a text. Views do not accept longer texts, so a longer one cannot match anything.
+/// The maximum string length. Views reject longer strings, so these cannot match anything.
 const TEXT_BYTES_MAX: usize = 64 << 10;
-/// A batch ends when its texts have this many bytes; the check happens after each `ROUND_ROWS` rows.
+/// A batch ends when its strings have this many bytes; the check happens after each `ROUND_ROWS` rows.
 const TEXTS_BYTES: u64 = 4 << 20;
 const ROUND_ROWS: usize = 128;
 
@@ -41,8 +41,8 @@ pub(super) struct Columns {
     /// The total number of rows, and the number of rows already read.
     pub(super) rows: usize,
     done: usize,
-    /// The memory that the reader may need: the size of the needed columns in the largest row group, because the file does not
-    /// tell the size of its pages.
+    /// The reader's memory bound: the size of the needed columns in the largest row group, because the metadata has no page
+    /// sizes.
     pub(super) pages: u64,
     batches: Batches,
 }
@@ -81,11 +81,11 @@ impl Columns {
         let column = self.columns.iter().find(|column| column.name == *name);
         ExampleColumn {
             name: name.clone(),
-            data_type: column.expect("every wanted column is read").data_type,
+            data_type: column.expect("every required column is read").data_type,
         }
     }
 
-    /// The next rows: at most `rows`, and fewer if their texts exceed [`TEXTS_BYTES`]. The texts are added to `memory`.
+    /// The next rows: at most `rows`, and fewer if their strings exceed [`TEXTS_BYTES`]. The strings are charged to `memory`.
     pub(super) fn next(&mut self, rows: usize, memory: &Lease) -> Result<TableRows, Failure> {
         let mut values: Vec<Vec<Value>> = vec![Vec::new(); self.columns.len()];
         let (mut missing, before) = (rows, memory.bytes());
@@ -173,12 +173,12 @@ impl Column {
         Ok(())
     }
 
-    /// Reserves memory for texts, each of which becomes a copy from here on.
+    /// Reserves memory for strings, which are about to be copied.
     fn pay(&self, texts: &dyn Array, memory: &Lease) -> Result<(), Failure> {
         let texts = texts.as_string_view();
         if let Some(long) = texts.iter().flatten().find(|text| text.len() > TEXT_BYTES_MAX) {
             let reason = format!(
-                "column `{}` holds a text of {} bytes, more than {TEXT_BYTES_MAX}",
+                "column `{}` holds a string of {} bytes, more than {TEXT_BYTES_MAX}",
                 self.name,
                 long.len()
             );
@@ -215,7 +215,7 @@ mod tests {
         encode::parquet(&[batch.unwrap()]).unwrap()
     }
 
-    /// A file with one long text in every row; because of its dictionary, the file is short.
+    /// A file with the same long string in every row. Dictionary encoding keeps it small.
     fn repeated(bytes: usize, rows: usize) -> Bytes {
         let keys = Int32Array::from(vec![0; rows]);
         let texts = StringArray::from(vec!["k".repeat(bytes)]);
@@ -276,7 +276,7 @@ mod tests {
         let mut columns = open(repeated(60_000, 1_000), &["name"]).unwrap();
         let refused = columns.next(1_000, &memory).unwrap_err().to_string();
         assert!(
-            refused.contains("smaller row groups and shorter texts"),
+            refused.contains("smaller row groups and shorter strings"),
             "{refused}"
         );
     }
@@ -286,7 +286,7 @@ mod tests {
         let mut columns = open(repeated(TEXT_BYTES_MAX + 1, 2), &["name"]).unwrap();
         let refused = columns.next(2, &memory(1 << 30)).unwrap_err().to_string();
         assert!(
-            refused.contains("`name` holds a text of 65537 bytes"),
+            refused.contains("`name` holds a string of 65537 bytes"),
             "{refused}"
         );
     }
