@@ -1,7 +1,6 @@
-//! The client for the Raft groups. Everything durable that a node does is a command that it sends to a group through this client,
-//! and everything that it knows is read from a group through it.
+//! The client for the Raft groups. A node proposes all durable writes and reads all replicated state through it.
 //!
-//! Invariant: a request keeps its id in all attempts, so retrying it is harmless.
+//! Invariant: a request keeps its id in all attempts, so retrying it is safe.
 
 mod led;
 mod nearest;
@@ -37,10 +36,10 @@ use crate::disk::Disks;
 use crate::error::Failure;
 use crate::peers::Peers;
 
-/// The answer to an applied command, and its position in the log of the group.
+/// The response to an applied command, and its position in the log of the group.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answered {
-    /// The answer of the state machine.
+    /// The state machine's response.
     pub answer: Answer,
     /// The position of the command's log entry. A repeated command has its own, later entry.
     pub position: Position,
@@ -54,7 +53,7 @@ pub struct GroupClient {
     reads: Arc<[AtomicU64]>,
 }
 
-/// The parts that the client uses.
+/// The client's dependencies.
 pub struct Parts {
     /// The id of this node.
     pub node: NodeId,
@@ -70,7 +69,7 @@ pub struct Parts {
     pub peers: Peers,
     /// The clock that provides the time of each request.
     pub clock: Clock,
-    /// The room on the disks of the nodes.
+    /// The free disk space of the nodes.
     pub disks: Disks,
     /// The files that commands reference.
     pub artifacts: Artifacts,
@@ -111,10 +110,10 @@ impl GroupClient {
         (1..=self.parts.groups).map(GroupId::new)
     }
 
-    /// Sends a command to a group and waits for the answer. If the state machine refuses the command, the result is
+    /// Proposes a command to a group and waits for the response. If the state machine rejects the command, the result is
     /// [`Failure::Rejected`].
     ///
-    /// The host finds the leader and retries with the same id until the caller's deadline. If this node's clock is doubted,
+    /// The host finds the leader and retries with the same id until the caller's deadline. If this node's clock is untrusted,
     /// nothing is sent, and the result is [`Failure::Clock`]; if too many disks are full, it is [`Failure::NoRoom`].
     ///
     /// A command is proposed only after a majority of the group's voters stores the files that it references.
@@ -126,7 +125,7 @@ impl GroupClient {
         command: Command,
     ) -> Result<Answered, Failure> {
         let mut at = self.parts.clock.stamp().await?;
-        // The other nodes have told about their disks with their clocks.
+        // Peers report their disk usage along with their clocks.
         self.parts.disks.admit(&command, || self.members(group))?;
         let files = command.files();
         if !files.is_empty() {
@@ -175,8 +174,7 @@ impl GroupClient {
         }
     }
 
-    /// What the audit trail gets to know about a command. Rows and labels come in masses, and are counted only if it is proved who
-    /// has sent them.
+    /// The audit log metadata for a command. Rows and labels are high-volume, so they are counted only for authenticated callers.
     fn origin_of(&self, caller: &Caller, command: &Command) -> Option<Origin> {
         let settings = self.parts.control.current().access.settings;
         let origin = caller.origin(settings.audit_kept_micros)?;
@@ -229,7 +227,7 @@ impl GroupClient {
         }
     }
 
-    /// The same for several groups. All views are from a single snapshot, taken after every group has reached its consistency.
+    /// Returns views of several groups, all from a single snapshot, taken after every group has reached its consistency.
     pub async fn views(
         &self,
         wanted: Vec<(GroupId, Consistency)>,
@@ -319,7 +317,7 @@ impl GroupClient {
 
 fn answered(group: GroupId, committed: &covey_cluster::Committed) -> Result<Answered, Failure> {
     let outcome = decode_outcome(&committed.answer)
-        .map_err(|error| Failure::internal("decoding the answer of the state machine", error))?;
+        .map_err(|error| Failure::internal("decoding the state machine response", error))?;
     let position = Position {
         group,
         index: committed.position.index,

@@ -19,18 +19,18 @@ const JOIN_REQUEST: &str = "join-request.json";
 const CERTIFICATE_REQUEST: &str = "certificate-request.json";
 const FORMER_ADDRESSES: &str = "former-addresses.json";
 const LOCK: &str = "lock";
-/// Stands in the directory while a backup is restored into it.
+/// Marker file that exists while a backup is being restored.
 const RESTORING: &str = "restoring";
-/// Stands in the directory while a cluster is made of what its node has.
+/// Marker file that exists while a cluster is being recovered from this node's data.
 const RECOVERING: &str = "recovering";
 
-/// Stands in the directory of a mirror until that is promoted.
+/// Marker file that exists in a mirror's directory until promotion.
 pub const MIRROR: &str = "mirror.json";
 
 /// The number of former addresses that are kept.
 const FORMER_MAX: usize = 64;
 
-/// The task of a node that creates a cluster; kept until the cluster exists.
+/// The settings for creating a cluster, stored until the cluster exists.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Founding {
@@ -48,7 +48,7 @@ pub struct Identity {
     pub cluster_id: Uuid,
     /// The id of the node.
     pub node_id: NodeId,
-    /// The number of this node's starts.
+    /// The number of times this node has started.
     pub incarnation: u64,
     /// The number of data groups in the cluster.
     pub groups: u64,
@@ -56,14 +56,14 @@ pub struct Identity {
     pub founding: Option<Founding>,
     /// The nodes that were known when this one joined. It contacts them until it has the catalog.
     pub seeds: Vec<Peer>,
-    /// The cluster version of the stored data, as far as it was recorded. An older binary must not open the data.
+    /// The last recorded cluster version of the stored data. An older binary must not open the data.
     #[serde(default = "first_version", skip_serializing_if = "is_first_version")]
     pub cluster_version: ClusterVersion,
-    /// Whether the cluster asks everybody who it is, as far as it was recorded. It counts until the node has a copy of the rules.
+    /// Whether the cluster requires authentication, as last recorded. Applies until the node has a copy of the access rules.
     #[serde(default, skip_serializing_if = "is_off")]
     pub authentication: bool,
-    /// Whether the stores are encrypted. Earlier releases do not know the field and refuse the directory, instead of taking its files for
-    /// damaged ones.
+    /// Whether the stores are encrypted. Earlier releases reject the directory because of this unknown field, instead of treating
+    /// its files as corrupt.
     #[serde(default, skip_serializing_if = "is_off")]
     pub encrypted: bool,
 }
@@ -72,7 +72,7 @@ fn is_off(setting: &bool) -> bool {
     !setting
 }
 
-/// Release 0.1 has no cluster versions, and refuses a data directory that names one.
+/// Release 0.1 has no cluster versions, and rejects a data directory that names one.
 const fn first_version() -> ClusterVersion {
     ClusterVersion::V1
 }
@@ -92,7 +92,7 @@ struct Versioned {
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// The lock ends when the file is closed, which also happens if the process crashes.
+    /// The lock is released when the file is closed, which also happens if the process crashes.
     _lock: File,
 }
 
@@ -100,7 +100,7 @@ impl DataDir {
     /// Creates the directory if necessary, and locks it.
     pub fn lock(path: &Path) -> anyhow::Result<Self> {
         let shown = path.display();
-        fs::create_dir_all(path).with_context(|| format!("cannot make the data directory `{shown}`"))?;
+        fs::create_dir_all(path).with_context(|| format!("cannot create the data directory `{shown}`"))?;
         let lock = File::create(path.join(LOCK)).with_context(|| format!("cannot write in `{shown}`"))?;
         match lock.try_lock() {
             Ok(()) => Ok(Self {
@@ -119,64 +119,64 @@ impl DataDir {
         if version > ClusterVersion::CURRENT {
             let (shown, known) = (self.path.display(), ClusterVersion::CURRENT);
             bail!(
-                "`{shown}` belongs to a cluster at version {version}, and this binary understands versions up to {known}: \
+                "`{shown}` belongs to a cluster at version {version}, and this binary supports versions up to {known}: \
                  start a newer release"
             );
         }
         self.read(IDENTITY)
     }
 
-    /// Notes that a backup is being restored into this directory. Refused if the directory holds anything but an interrupted restore.
+    /// Marks a restore as in progress. Fails if the directory holds anything but an interrupted restore.
     pub fn begin_restore(&self, stores: &[&str]) -> anyhow::Result<()> {
         let shown = self.path.display();
         if !self.path.join(RESTORING).exists() {
             let known = [IDENTITY].iter().chain(stores);
             if let Some(found) = known.map(|name| self.path.join(name)).find(|path| path.exists()) {
-                bail!("`{}` is there already; nothing was changed", found.display());
+                bail!("`{}` already exists; nothing was changed", found.display());
             }
         }
         replace(&self.path.join(RESTORING), b"").with_context(|| format!("cannot write in `{shown}`"))
     }
 
-    /// Writes the identity of the restored node, after which its directory is one like any other.
+    /// Writes the restored node's identity and removes the restore marker.
     pub fn end_restore(&self, identity: &Identity) -> anyhow::Result<()> {
         self.store(identity)?;
         let marker = self.path.join(RESTORING);
         fs::remove_file(&marker).with_context(|| format!("cannot remove `{}`", marker.display()))
     }
 
-    /// Notes that a cluster is being made of what this directory has.
+    /// Marks a cluster recovery from this directory as in progress.
     pub fn begin_recovery(&self) -> anyhow::Result<()> {
         let marker = self.path.join(RECOVERING);
         replace(&marker, b"").with_context(|| format!("cannot write `{}`", marker.display()))
     }
 
-    /// Writes the identity of the only node of that cluster, after which its directory is one like any other.
+    /// Writes the identity of the recovered cluster's only node and removes the recovery marker.
     pub fn end_recovery(&self, identity: &Identity) -> anyhow::Result<()> {
         self.store(identity)?;
         let marker = self.path.join(RECOVERING);
         fs::remove_file(&marker).with_context(|| format!("cannot remove `{}`", marker.display()))
     }
 
-    /// Refuses a directory of a mirror, or in which a restore or a recovery was interrupted.
+    /// Rejects a mirror's directory, or one with an interrupted restore or recovery.
     pub fn check_complete(&self) -> anyhow::Result<()> {
         if self.path.join(MIRROR).exists() {
             let shown = self.path.display();
-            bail!("`{shown}` is a mirror: `covey mirror promote` makes a node of it");
+            bail!("`{shown}` is a mirror: `covey mirror promote` converts it to a node");
         }
         if self.path.join(RECOVERING).exists() {
             let shown = self.path.display();
-            bail!("`covey recover --accept-loss` was interrupted in `{shown}`: repeat it");
+            bail!("`covey recover --accept-loss` was interrupted in `{shown}`: run it again");
         }
         self.check_restored()
     }
 
-    /// Refuses a directory into which a backup was not restored completely.
+    /// Rejects a directory with an incomplete restore.
     pub fn check_restored(&self) -> anyhow::Result<()> {
         if self.path.join(RESTORING).exists() {
             let shown = self.path.display();
             bail!(
-                "restoring a backup into `{shown}` was interrupted: repeat `covey restore`, which begins anew"
+                "restoring a backup into `{shown}` was interrupted: rerun `covey restore` to start over"
             );
         }
         Ok(())
@@ -194,7 +194,7 @@ impl DataDir {
         Ok(identity)
     }
 
-    /// Notes that the stores are encrypted, or are going to be.
+    /// Records that the stores are encrypted, or are going to be.
     pub fn note_encrypted(&self) -> anyhow::Result<()> {
         match self.identity()? {
             Some(identity) if !identity.encrypted => self.store(&Identity {
@@ -210,7 +210,7 @@ impl DataDir {
         self.only_request(JOIN_REQUEST)
     }
 
-    /// The id of this directory's only request for a certificate, so that a retry after a crash is the same use of its token.
+    /// The id of this directory's only certificate request, so that a retry after a crash counts as the same use of its token.
     pub fn certificate_request(&self) -> anyhow::Result<Uuid> {
         self.only_request(CERTIFICATE_REQUEST)
     }
@@ -224,7 +224,7 @@ impl DataDir {
         Ok(id)
     }
 
-    /// The former addresses of other nodes for peers, the latest first. The nodes may have returned to them.
+    /// Previous peer addresses of other nodes, most recent first. The nodes may be using them again.
     pub fn former_addresses(&self) -> anyhow::Result<Vec<String>> {
         Ok(self.read(FORMER_ADDRESSES)?.unwrap_or_default())
     }
@@ -248,7 +248,7 @@ impl DataDir {
         match fs::read(&path) {
             Ok(bytes) => {
                 let value =
-                    serde_json::from_slice(&bytes).with_context(|| format!("`{shown}` is damaged"))?;
+                    serde_json::from_slice(&bytes).with_context(|| format!("`{shown}` is corrupt"))?;
                 Ok(Some(value))
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -321,7 +321,7 @@ mod tests {
             refused.contains("version 99") && refused.contains("newer release"),
             "{refused}"
         );
-        // Release 0.1 refuses unknown fields, and cannot read the data of a cluster with a raised version.
+        // Release 0.1 rejects unknown fields, and cannot read the data of a cluster with a raised version.
         let written = |version| {
             serde_json::to_string(&Identity {
                 cluster_version: version,

@@ -1,7 +1,7 @@
-//! Registers models that other libraries have trained, and external ones.
+//! Registers models trained with other libraries, and external models.
 //!
-//! Invariant: a version is registered only if its model can be read and computed, and if its inputs match the feature service. The
-//! process of an external model is started for that, and ends afterwards.
+//! Invariant: a version is registered only if its model can be loaded and evaluated, and its inputs match the feature service. An
+//! external model's process is started for this check and then stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ const READ_FACTOR: u64 = 4;
 pub struct Import {
     /// The model to which the version belongs; it is registered if it does not exist.
     pub model: String,
-    /// The file as the other library has written it.
+    /// The model file in its original format.
     pub file: Artifact,
     /// The feature service that yields the inputs.
     pub service: Option<String>,
@@ -45,7 +45,7 @@ pub struct Import {
     pub reference: Option<Artifact>,
     /// An alias to point to the version.
     pub alias: Option<String>,
-    /// What the process of an external model finds in its folder.
+    /// Additional files for the directory of an external model's process.
     pub files: Vec<Artifact>,
 }
 
@@ -75,7 +75,7 @@ impl Import {
 /// Registers the version and moves the alias.
 pub async fn import(context: &Context, caller: &Caller, import: Import) -> Result<ModelVersion, Failure> {
     check_cluster(context)?;
-    // The groups check them as well, but a wrong alias only when the version is there already.
+    // The groups validate names too, but would reject a bad alias only after the version is registered.
     check_name("model", &import.model)?;
     import
         .alias
@@ -140,13 +140,13 @@ pub async fn import(context: &Context, caller: &Caller, import: Import) -> Resul
 /// The file name of the reference profile.
 const PROFILE_FILE: &str = "profile.json";
 
-/// Refuses files that are not there, and further ones that have one name.
+/// Rejects incomplete uploads and duplicate names among the additional files.
 async fn check_uploaded(context: &Context, import: &Import) -> Result<(), Failure> {
     let mut names = BTreeSet::new();
     if let Some(file) = import.files.iter().find(|file| !names.insert(&file.name)) {
         return Err(Failure::invalid(
             "files",
-            format!("`{}` is there twice", file.name),
+            format!("`{}` is listed twice", file.name),
         ));
     }
     let reference = import.reference.iter().map(|file| ("reference", file));
@@ -160,7 +160,7 @@ async fn check_uploaded(context: &Context, import: &Import) -> Result<(), Failur
     Ok(())
 }
 
-/// The model when it can score: the process of an external one is started.
+/// Makes the model ready to score, which starts an external model's process.
 async fn ready(
     context: &Context,
     caller: &Caller,
@@ -168,7 +168,7 @@ async fn ready(
     scorer: Scorer,
 ) -> Result<Scorer, Failure> {
     if !import.files.is_empty() && !matches!(scorer, Scorer::External(_)) {
-        let reason = "only an external model has further files";
+        let reason = "only an external model can have additional files";
         return Err(Failure::invalid("files", reason));
     }
     let name = format!("the new version of model `{}`", import.model);
@@ -176,9 +176,9 @@ async fn ready(
     let started = async {
         let started = external::started(context, (name.clone(), &import.model), scorer, &files).await;
         let started = started.map_err(|failure| match failure {
-            // The program or image itself has failed, so whoever imports it can mend that.
+            // The executable or image itself failed, which the caller can fix.
             Failure::Internal { what, source } if what == name => {
-                Failure::invalid("file.command", format!("it does not start: {source}"))
+                Failure::invalid("file.command", format!("failed to start: {source}"))
             }
             failure => failure,
         })?;
@@ -206,7 +206,7 @@ fn signature(scorer: &Scorer, given: &[String]) -> Result<Vec<SignatureField>, F
     for (position, (name, kind)) in inputs.into_iter().enumerate() {
         let name = given.get(position).map(String::as_str).or(name);
         let name = name.ok_or_else(|| {
-            let reason = "the file has no names of inputs; give them in the order of the model";
+            let reason = "the file has no input names; specify them in the model's input order";
             Failure::invalid("inputs", reason)
         })?;
         if signature.iter().any(|field| field.name == name) {
@@ -220,7 +220,7 @@ fn signature(scorer: &Scorer, given: &[String]) -> Result<Vec<SignatureField>, F
     Ok(signature)
 }
 
-/// Refuses a model with inputs that the feature service does not yield, and names all of them.
+/// Rejects a model with inputs that the feature service does not provide, and lists them all.
 fn check_service(signature: &[SignatureField], service: &str, plan: &ServicePlan) -> Result<(), Failure> {
     let yielded = plan.signature();
     let unknown: Vec<&str> = signature
@@ -230,7 +230,7 @@ fn check_service(signature: &[SignatureField], service: &str, plan: &ServicePlan
         .collect();
     if !unknown.is_empty() {
         let reason = format!(
-            "the model reads {}, which service `{service}` does not yield; it yields {}. Name the inputs in the order of the model",
+            "the model reads {}, which service `{service}` does not provide; it provides {}. Name the inputs in the model's input order",
             quoted(&unknown),
             quoted(&plan.names)
         );
@@ -245,10 +245,10 @@ fn check_service(signature: &[SignatureField], service: &str, plan: &ServicePlan
     };
     let word = |kind: FeatureKind| match kind {
         FeatureKind::Numeric => "a number",
-        FeatureKind::Categorical => "a text",
+        FeatureKind::Categorical => "a string",
     };
     let reason = format!(
-        "the model reads `{name}` as {}, service `{service}` yields {}",
+        "the model reads `{name}` as {}, but service `{service}` provides {}",
         word(read),
         word(kind)
     );
@@ -285,7 +285,7 @@ fn spec(field: &SignatureField) -> FeatureSpec {
     }
 }
 
-/// The inputs among the columns of the reference rows, in their order.
+/// Selects the input columns from the reference rows, in input order.
 fn select(rows: &Frame, inputs: &[FeatureSpec]) -> Result<Frame, Failure> {
     let column = |input: &FeatureSpec| {
         let column = rows.column(&input.name).cloned();

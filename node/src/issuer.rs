@@ -1,10 +1,10 @@
-//! The identity provider whose signed statements this node believes: JSON Web Tokens, as OpenID Connect has them.
+//! Validates JSON Web Tokens (JWTs) from the OIDC identity provider that this node trusts.
 //!
-//! The provider's keys are in a file, as it publishes them, or at the address where it does. The file is looked at once a second at the most,
-//! so new keys need no restart; the address is asked from time to time, and when a token is signed with a key that is not known. Only the
-//! operator names it.
-//! Invariant: a statement is believed only if one of these keys has signed it, it comes from this issuer and is for this audience, and its
-//! time has come and is not over.
+//! The provider's JWKS comes from a file or a URL, which only the operator configures. The file is checked at most once a second,
+//! so key rotation needs no restart. The URL is fetched periodically, and when a token is signed with an unknown key.
+//!
+//! Invariant: a token is accepted only if one of these keys signed it, its issuer and audience match, and it is within its
+//! validity period.
 
 mod algorithms;
 mod keys;
@@ -26,40 +26,40 @@ pub use source::Source;
 use crate::error::{Failure, chain};
 use keys::{Keys, UNSIGNED};
 
-/// How often the file is looked at.
+/// How often the file is checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often keys are fetched from an address, and the shortest pause between two times, whatever tokens come.
+/// How often keys are fetched from a URL, and the minimum delay between fetches regardless of incoming tokens.
 const FETCH_EVERY: Duration = Duration::from_secs(600);
 const FETCH_PAUSE: Duration = Duration::from_secs(10);
-/// How long that may take, and how large the answer may be.
+/// The timeout and response size limit of a fetch.
 const FETCH_WITHIN: Duration = Duration::from_secs(10);
 const FETCHED_BYTES_MAX: usize = 1 << 20;
 /// How far the provider's clock may differ from this node's.
 const LEEWAY: Duration = Duration::from_secs(60);
-/// The most statements that are remembered as checked: each costs some hundred bytes, and to check one costs as much as a small request.
+/// The maximum number of cached tokens. Each takes a few hundred bytes, and verifying one costs as much as a small request.
 const BELIEVED_MAX: usize = 10_000;
 
-/// Where statements come from, whom they are for, and how they name users.
+/// JWT validation settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// The claim `iss`.
+    /// The expected `iss` claim.
     pub issuer: String,
-    /// One of the claim `aud`.
+    /// A value that the `aud` claim must contain.
     pub audience: String,
-    /// Where the provider's keys are, a JSON Web Key Set.
+    /// The location of the provider's JWKS.
     pub keys: Source,
     /// The claim with the name of the user.
     pub user_claim: String,
 }
 
-/// What the provider says of a user.
+/// The verified claims about a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Statement {
     /// The name of the user.
     pub user: String,
-    /// The claim `groups`.
+    /// The `groups` claim.
     pub groups: BTreeSet<String>,
-    /// When it ends, in seconds since 1970.
+    /// The expiry time, in Unix seconds.
     ends_at: u64,
 }
 
@@ -68,17 +68,17 @@ pub struct Statement {
 pub struct Issuer {
     settings: Arc<Settings>,
     state: Arc<Mutex<State>>,
-    /// Told when a token was signed with a key that is not known.
+    /// Notified when a token is signed with an unknown key.
     has_new_key: Arc<Notify>,
 }
 
 struct State {
-    /// `None` until they have come for the first time.
+    /// `None` until the first successful fetch.
     keys: Option<Arc<Keys>>,
-    /// When the file was changed, and its length.
+    /// The file's modification time and length.
     mark: Option<(SystemTime, u64)>,
     looked_at: Instant,
-    /// The statements that were checked with these keys, by their digests.
+    /// Tokens verified with these keys, by digest.
     believed: HashMap<Digest, Statement>,
 }
 
@@ -88,7 +88,7 @@ impl fmt::Debug for Issuer {
     }
 }
 
-/// Two are equal if they have the same settings.
+/// Issuers are equal if they have the same settings.
 impl PartialEq for Issuer {
     fn eq(&self, other: &Self) -> bool {
         self.settings == other.settings
@@ -98,7 +98,7 @@ impl PartialEq for Issuer {
 impl Eq for Issuer {}
 
 impl Issuer {
-    /// Reads the keys from their file. From an address they come with [`Self::keep_fetching`].
+    /// Reads the keys from their file. Keys at a URL are loaded by [`Self::keep_fetching`].
     pub fn open(settings: Settings) -> Result<Self, Failure> {
         let mark = mark(&settings);
         let keys = match &settings.keys {
@@ -120,17 +120,17 @@ impl Issuer {
         })
     }
 
-    /// Fetches the keys again and again, if they are at an address, until the node stops. While that fails, the ones before stay.
+    /// Refreshes keys from a URL until the node stops. The previous keys stay in use while fetching fails.
     pub async fn keep_fetching(self) {
         let Source::Web(website) = &self.settings.keys else {
             return;
         };
         loop {
             let is_fetched = self.fetch(website).await;
-            // sleep: the provider is not asked more often, whatever tokens come.
+            // sleep: rate-limits requests to the provider, regardless of incoming tokens.
             sleep(FETCH_PAUSE).await;
             if is_fetched {
-                // An error means that the time is over.
+                // An error means that the interval elapsed.
                 let _ = timeout(FETCH_EVERY, self.has_new_key.notified()).await;
             }
         }
@@ -147,19 +147,19 @@ impl Issuer {
             Err(reason) => {
                 tracing::warn!(
                     reason,
-                    "the keys of the identity provider did not come; the former ones stay"
+                    "cannot fetch the identity provider's keys; keeping the previous ones"
                 );
                 false
             }
         }
     }
 
-    /// What it was opened with.
+    /// The settings of this issuer.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// What a token says, or why it is not believed. The reason repeats nothing of it.
+    /// Returns a token's claims, or the reason for rejecting it. The reason never quotes the token.
     pub fn read(&self, token: &str) -> Result<Statement, String> {
         let digest = Digest::of(token.as_bytes());
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -172,7 +172,7 @@ impl Issuer {
                 return Ok(known.clone());
             }
             let keys = state.keys.clone();
-            keys.ok_or("the keys of the identity provider have not come yet")?
+            keys.ok_or("the identity provider's keys have not been fetched yet")?
         };
         let checked = keys.check(token, &self.settings);
         if checked.as_ref().is_err_and(|reason| reason == UNSIGNED) {
@@ -180,7 +180,7 @@ impl Issuer {
         }
         let statement = checked?;
         let mut state = self.state();
-        // Other keys may have come meanwhile.
+        // The keys may have been replaced in the meantime.
         if state
             .keys
             .as_ref()
@@ -200,7 +200,7 @@ impl Issuer {
 }
 
 impl State {
-    /// Reads the keys again if their file has changed. If it cannot be read, the ones before stay.
+    /// Reloads the keys if their file has changed. Keeps the previous keys if it cannot be read.
     fn look(&mut self, settings: &Settings) {
         let Source::File(path) = &settings.keys else {
             return;
@@ -219,13 +219,13 @@ impl State {
             Err(reason) => {
                 tracing::warn!(
                     reason,
-                    "changed keys of the identity provider cannot be used; the former ones stay"
+                    "cannot load the identity provider's changed keys; keeping the previous ones"
                 );
             }
         }
     }
 
-    /// Uses these keys from now on. What was signed with others is checked anew.
+    /// Switches to these keys and clears the token cache.
     fn replace(&mut self, keys: Keys, from: &Source) {
         if self
             .keys
@@ -234,7 +234,7 @@ impl State {
         {
             return;
         }
-        tracing::info!(%from, "new keys of the identity provider are in use");
+        tracing::info!(%from, "loaded new identity provider keys");
         (self.keys, self.believed) = (Some(Arc::new(keys)), HashMap::new());
     }
 }

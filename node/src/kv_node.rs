@@ -1,4 +1,4 @@
-//! A key-value store on the Raft host with the API of etcd. The consensus benchmark runs three of them.
+//! A key-value store on the Raft host with the etcd API. The consensus benchmark runs three of them.
 //!
 //! It has all consensus parts of a node (log, state, transport, quorum reads) and none of the layers above.
 
@@ -30,7 +30,7 @@ use crate::api::{Audience, serve};
 /// The timeout of a request.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// The pause of the simulated slow disk between two checks for new entries.
+/// How often the simulated slow disk checks for new entries.
 const IDLE: Duration = Duration::from_millis(1);
 
 /// What one node is started with.
@@ -64,7 +64,7 @@ pub(crate) async fn run(options: KvNodeOptions) -> Result<()> {
     let place = usize::try_from(options.node).unwrap_or(0).wrapping_sub(1);
     ensure!(
         options.peers.len() == options.clients.len() && place < options.peers.len(),
-        "--node {} is no place in {} peers and {} clients",
+        "--node {} is out of range for {} peers and {} clients",
         options.node,
         options.peers.len(),
         options.clients.len()
@@ -144,7 +144,7 @@ fn open_log(path: &Path, sync_takes: Duration) -> Result<RaftDb> {
     std::thread::spawn(move || {
         loop {
             let written = committer.write();
-            #[allow(clippy::disallowed_methods, reason = "on a thread of its own")]
+            #[allow(clippy::disallowed_methods, reason = "runs on a dedicated thread")]
             // sleep: simulates the slow disk.
             std::thread::sleep(if written.is_some() { sync_takes } else { IDLE });
             if let Some(written) = written {
@@ -190,7 +190,7 @@ impl StateMachine for Pairs {
                 group: at.group,
                 index: at.index,
             },
-            reason: format!("{} bytes are no pair", entry.len()),
+            reason: format!("{} bytes are not a key-value pair", entry.len()),
         })?;
         let record = Record::Plain(value.to_vec());
         batch.stage(Change::Put(Key::Plain(key.to_vec()), record));

@@ -1,7 +1,7 @@
-//! The observations of the control group's leader: which nodes respond, and how large and how busy the groups are.
+//! Node liveness and group size and load, as observed by the control group's leader.
 //!
-//! These observations use the leader's own clock and never enter a decision of the state machine. A new leader starts from the
-//! beginning: it assumes that every node has just responded, and uses the weights of groups only after a while.
+//! These observations use the leader's own clock and never affect the state machine. A new leader starts from scratch: it assumes
+//! that every node has just responded, and uses group weights only after a warm-up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,10 +17,10 @@ use tokio::time::Instant;
 const SILENT_AFTER: Duration = Duration::from_secs(8);
 /// How long a leader observes the groups before their weights count.
 const WARM_AFTER: Duration = Duration::from_secs(30);
-/// The time constant with which old samples lose influence.
+/// The time constant of the exponential moving average.
 const FADE: Duration = Duration::from_secs(60);
 
-/// The observations at one time.
+/// A snapshot of the observations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observed {
     /// The time since each node's last response.
@@ -38,7 +38,7 @@ pub struct Observed {
 pub struct Said<'a> {
     /// The nodes that responded.
     pub answered: BTreeSet<NodeId>,
-    /// The nodes that should not lead, because their clocks are doubted or their disks full.
+    /// The nodes that should not lead, because of clock skew or a full disk.
     pub unfit: BTreeSet<NodeId>,
     /// All replicas, each with its node.
     pub replicas: Vec<(NodeId, &'a Replica)>,
@@ -57,7 +57,7 @@ struct Tally {
     begun: Instant,
     sampled: Instant,
     heard: BTreeMap<NodeId, Instant>,
-    /// Nodes that answer, but should not lead.
+    /// Nodes that respond but should not lead.
     unfit: BTreeSet<NodeId>,
     groups: BTreeMap<GroupId, Watched>,
     /// The read counter of each replica.
@@ -73,7 +73,7 @@ struct Watched {
 }
 
 impl Liveness {
-    /// Begins without observations. Nodes that have not responded for `dead_after` count as dead.
+    /// Starts without observations. Nodes that have not responded for `dead_after` count as dead.
     pub fn new(dead_after: Duration) -> Self {
         Self {
             tally: Arc::default(),

@@ -1,5 +1,5 @@
-//! A node's part in placing the groups: the leader of group 0 decides which nodes hold which group, every node repeats the passes
-//! of [`covey_cluster::Membership`] that carry this out, and the nodes tell each other their addresses and their state.
+//! Group placement and membership: the leader of group 0 assigns groups to nodes, every node runs the reconciliation passes of
+//! [`covey_cluster::Membership`], and the nodes exchange their addresses and state.
 
 pub mod activity;
 mod calls;
@@ -36,14 +36,14 @@ use crate::context::Context;
 use crate::error::chain;
 use crate::supervisor::RootSupervisor;
 
-/// How often each pass is repeated when the catalog does not change: no event tells this node that a replica has caught up, that
-/// a leader answers again, or that damage was found.
+/// How often each pass runs when the catalog does not change. No event signals that a replica has caught up, that a leader is
+/// responding again, or that corruption was found.
 const CHANGE_EVERY: Duration = Duration::from_millis(500);
 const RELEASE_EVERY: Duration = Duration::from_secs(1);
 const REPAIR_EVERY: Duration = Duration::from_secs(1);
 const FOUND_EVERY: Duration = Duration::from_secs(2);
 
-/// This node's part in the membership of groups. Clones share it.
+/// Manages group membership on this node. Clones share state.
 #[derive(Clone)]
 pub struct Membership {
     context: Context,
@@ -67,8 +67,7 @@ impl Membership {
         &self.members
     }
 
-    /// Starts the tasks that keep the groups' members as desired. `places` are addresses at which to ask for the other nodes if
-    /// their own have changed.
+    /// Starts the membership reconciliation tasks. `places` are used to discover the other nodes if their addresses have changed.
     pub fn spawn(&self, root: &RootSupervisor, places: Vec<String>) {
         let this = self.clone();
         root.run("addresses", move || this.clone().keep_addresses());
@@ -86,7 +85,7 @@ impl Membership {
             this.members.change_led()
         });
         self.repeat(root, ("founding", FOUND_EVERY), async |this| {
-            // A catalog that is being read anew passes through the time before a group was made, and its maker would make it again.
+            // A catalog that is being replayed passes through states from before a group existed, which would bootstrap it again.
             if this.context.control.is_caught_up() {
                 this.members.found().await;
             }
@@ -100,7 +99,7 @@ impl Membership {
         });
     }
 
-    /// Repeats a pass when the catalog changes, and after `every` at the latest.
+    /// Runs a pass when the catalog changes, and at least once per `every`.
     fn repeat<F, P>(&self, root: &RootSupervisor, (name, every): (&'static str, Duration), pass: F)
     where
         F: Fn(Self) -> P + Clone + Send + 'static,
@@ -113,7 +112,7 @@ impl Membership {
                 let mut changes = this.context.control.changes();
                 loop {
                     pass(this.clone()).await;
-                    // An error of the channel means that its sender is gone, because the node stops.
+                    // The channel closes when the node shuts down.
                     if let Ok(Err(_)) = timeout(every, changes.changed()).await {
                         return;
                     }
@@ -133,7 +132,7 @@ impl Membership {
         (removed || self.expelled.load(Ordering::Relaxed)).then_some(node)
     }
 
-    /// Brings the gauges of the groups on this node up to date.
+    /// Updates the gauges of the groups on this node.
     pub fn observe(&self) {
         self.context.groups.host().observe();
     }
@@ -141,7 +140,7 @@ impl Membership {
     fn expel(&self) {
         if !self.expelled.swap(true, Ordering::Relaxed) {
             let node = self.context.groups.node();
-            tracing::error!(%node, "this node has been removed from the cluster; its data directory is of no more use");
+            tracing::error!(%node, "this node has been removed from the cluster; its data directory can no longer be used");
         }
     }
 
@@ -165,7 +164,7 @@ impl Membership {
         {
             tracing::debug!(
                 reason = chain(&failure),
-                "the cluster does not say whether this node is removed"
+                "cannot determine whether this node has been removed"
             );
         }
     }

@@ -1,11 +1,11 @@
-//! The memory of a node: how much there is, how it is divided, and which requests have reserved how much of it.
+//! Memory management: the node's limit, its division into pools, and per-request reservations.
 //!
 //! Invariants:
 //! * The parts of a [`Division`] never add up to more than the total, even for the smallest allowed total.
 //! * All leases of a [`Budget`] together never exceed it, and those of one caller never exceed the caller's share.
 //! * A [`Lease`] releases its memory when it is dropped, whatever the outcome of its request.
-//! * Memory is reserved before it is used: by an estimate from the request, not by what it turned out to need.
-//! * A reservation that does not fit is refused at once, with different errors for "may fit later" and "can never fit". A request
+//! * Memory is reserved before use, based on an estimate from the request rather than on actual usage.
+//! * A reservation that does not fit is rejected at once, with different errors for "may fit later" and "can never fit". A request
 //!   that waits for memory does not hold any, so requests cannot block each other.
 
 mod budget;
@@ -27,7 +27,7 @@ pub use weight::{TEXT_COPIES, VALUE_BYTES, of_table, of_texts, text_bytes};
 /// The memory of a running node. Clones share the budgets.
 #[derive(Clone)]
 pub struct Memory {
-    /// The budget of client requests: for the received data, for the processing, and for the answers until they have been sent.
+    /// The budget for client requests: received data, processing, and responses until they are sent.
     /// One caller can reserve at most half of it.
     pub requests: Budget,
     /// The budget of the training worker, for decoded training sets that it caches.
@@ -37,10 +37,10 @@ pub struct Memory {
     statedb: StateDb,
 }
 
-/// The use and the limit of one part of the memory.
+/// The usage and limit of one memory pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Part {
-    /// The name of the part, as in [`Division::parts`]; `total` is the whole process.
+    /// The name of the pool, as in [`Division::parts`]; `total` is the whole process.
     pub name: &'static str,
     /// The bytes in use; `None` if they are not counted.
     pub used: Option<u64>,
@@ -60,7 +60,7 @@ impl Memory {
         }
     }
 
-    /// The current use of every part.
+    /// The current usage of every pool.
     pub fn parts(&self) -> Vec<Part> {
         let (log, state) = (self.raftdb.memory(), self.statedb.memory());
         let used = |name: &str| match name {

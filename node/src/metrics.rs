@@ -32,7 +32,7 @@ pub struct Metrics {
     registry: Registry,
     /// Requests by method and gRPC code.
     pub requests: IntCounterVec,
-    /// Seconds from a request's first byte to its answer's first byte, by method and gRPC code.
+    /// Seconds from a request's first byte to its response's first byte, by method and gRPC code.
     pub request_seconds: HistogramVec,
     /// The metrics of serving and drift monitoring.
     pub serving: ServingMetrics,
@@ -50,15 +50,15 @@ pub struct Metrics {
     pub disk: DiskMetrics,
     /// The metrics of the node's memory.
     pub memory: MemoryMetrics,
-    /// When the node's certificate ends, in seconds since 1970; 0 if it has none.
+    /// When the node's certificate expires, in Unix seconds; 0 if it has none.
     pub certificate_ends_at: IntGauge,
-    /// Stored bytes that are encrypted with older data keys than new files are.
+    /// Stored bytes that are still encrypted with a previous data key.
     pub older_key_bytes: IntGauge,
-    /// What models and views have taken.
+    /// Resource usage by model and view.
     pub spending: Spending,
 }
 
-/// The metrics of the node's memory, by part.
+/// The metrics of the node's memory, by pool.
 #[derive(Debug)]
 pub struct MemoryMetrics {
     used: IntGaugeVec,
@@ -70,16 +70,16 @@ pub struct MemoryMetrics {
 pub struct ClockMetrics {
     /// How far this node's clock is ahead of each other node's clock, in seconds, by node.
     ahead: GaugeVec,
-    /// 1 while this node's clock is doubted, else 0.
+    /// 1 while this node's clock is untrusted, else 0.
     doubted: IntGauge,
 }
 
 /// The metrics of replica comparisons, on the node that runs them.
 #[derive(Debug)]
 pub struct VerifyMetrics {
-    /// The time at which all replicas were last found equal, in seconds since 1970, by group.
+    /// The time at which all replicas were last found equal, in Unix seconds, by group.
     pub last_equal: IntGaugeVec,
-    /// Replicas that were found different, disputed or damaged, by group.
+    /// Replicas that were found divergent, disputed or corrupt, by group.
     pub differences: IntCounterVec,
     /// Compared replicas, by result.
     pub replicas: IntCounterVec,
@@ -92,19 +92,19 @@ pub struct VerifyMetrics {
 pub struct ServingMetrics {
     /// Rows predicted on this node, by deployment and version.
     pub predictions: IntCounterVec,
-    /// Predicted rows that were answered from the cache, by deployment.
+    /// Predicted rows that were served from the cache, by deployment.
     pub cache_hits: IntCounterVec,
     /// Duration of prediction requests that arrived at this node, in seconds, by deployment.
     pub seconds: HistogramVec,
-    /// Requests that were refused because the queues of all local replicas were full, by deployment.
+    /// Requests that were rejected because the queues of all local replicas were full, by deployment.
     pub refused: IntCounterVec,
-    /// Requests that arrived at this node and failed or came too late without a fault of their own, by deployment.
+    /// Valid requests to this node that failed or timed out, by deployment.
     pub failed: IntCounterVec,
-    /// Requests that the fallback of their deployment answered, by deployment.
+    /// Requests served by the fallback, by deployment.
     pub fallbacks: IntCounterVec,
     /// Requests that wait for replicas on this node, by deployment.
     pub queue_depth: IntGaugeVec,
-    /// Replicas that a deployment is to have; only on the leader of the control group.
+    /// The desired replica count per deployment; only on the leader of the control group.
     pub wanted: IntGaugeVec,
     /// Restarts of replicas after a failure, by deployment.
     pub restarts: IntCounterVec,
@@ -189,7 +189,7 @@ impl MemoryMetrics {
         })
     }
 
-    /// Sets the gauges. Parts whose use is not counted have no gauge.
+    /// Sets the gauges. Pools whose usage is not tracked have no gauge.
     pub fn show(&self, parts: &[Part]) {
         let bytes = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
         for Part { name, used, limit } in parts {
@@ -217,7 +217,7 @@ impl ClockMetrics {
         })
     }
 
-    /// Sets the gauges. Nodes without a recent answer have no gauge.
+    /// Sets the gauges. Nodes without a recent response have no gauge.
     pub fn show(&self, offsets: &BTreeMap<NodeId, Offset>, doubted: bool) {
         self.ahead.reset();
         for (node, offset) in offsets {
@@ -323,8 +323,7 @@ impl ServingMetrics {
         })
     }
 
-    /// Creates the counters of a deployment with the value 0, because a rate cannot show the first event of a counter that
-    /// appears with the value one.
+    /// Initializes a deployment's counters to 0, because a rate misses the first event of a counter that first appears as 1.
     pub fn know(&self, deployment: &str) {
         for counter in [
             &self.cache_hits,

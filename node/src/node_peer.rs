@@ -1,4 +1,4 @@
-//! The service that this node offers to the others. It passes every call on to the module that handles it.
+//! The gRPC service for peers. It delegates each call to the module that handles it.
 
 mod records;
 
@@ -57,13 +57,13 @@ impl NodePeerApi {
     }
 }
 
-/// Refuses calls that are meant for another cluster, which can happen when an address is used again. Nodes of release 0.1 do not
-/// name themselves, so calls without a name are accepted until the cluster version rules out that release.
+/// Rejects calls meant for another cluster, which can happen when an address is reused. Release 0.1 nodes do not identify
+/// themselves, so anonymous calls are accepted until the cluster version rules out that release.
 fn check_caller(context: &Context, request: &Request<()>) -> Result<(), Status> {
     let caller = context.groups.host().caller_of(request)?;
     if caller.is_none() && context.control.current().version() >= ClusterVersion::V2 {
         return Err(Status::unauthenticated(
-            "only nodes of this cluster are served here, and the call names none",
+            "only nodes of this cluster are served here, and the call has no node identity",
         ));
     }
     Ok(())
@@ -254,7 +254,7 @@ impl NodePeer for NodePeerApi {
         let node = asked
             .node
             .parse()
-            .map_err(|_| Failure::invalid("node", format!("`{}` is no node", asked.node)))?;
+            .map_err(|_| Failure::invalid("node", format!("`{}` is not a node id", asked.node)))?;
         let part = self
             .membership
             .members()
@@ -272,7 +272,7 @@ impl NodePeer for NodePeerApi {
         let node_v1::DismissRequest { group, node } = request.into_inner();
         let id = node
             .parse()
-            .map_err(|_| Failure::invalid("node", format!("`{node}` is no node")))?;
+            .map_err(|_| Failure::invalid("node", format!("`{node}` is not a node id")))?;
         let members = self.membership.members();
         let dismissed = members.dismiss(GroupId::new(group), id, caller.deadline).await;
         dismissed.map_err(Failure::from)?;

@@ -1,4 +1,4 @@
-//! Access to the other nodes: the host's channels to them, and the client of `NodePeer`.
+//! Access to the other nodes: the host's channels to them, and the `NodePeer` client.
 
 mod acquaintances;
 mod dial;
@@ -25,7 +25,7 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 #[derive(Clone)]
 pub struct Peers {
     host: Host,
-    /// How long each node took to answer lately, smoothed: the time of a round trip and a little work.
+    /// Each node's smoothed response time: one round trip plus a little processing.
     round_trips: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
     /// The lock is held until the host has the new address too, so that an older address cannot overwrite it there.
     acquaintances: Arc<Mutex<Acquaintances>>,
@@ -41,7 +41,7 @@ impl Peers {
         }
     }
 
-    /// Uses the addresses under which a node was met from now on. False if a later start of the node was met before.
+    /// Switches to a node's discovered addresses. Returns false if a later incarnation is already known.
     pub fn met(&self, met: Met) -> Result<bool, Failure> {
         let mut known = self.acquaintances();
         let peer = met.peer.clone();
@@ -52,26 +52,26 @@ impl Peers {
         Ok(is_news)
     }
 
-    /// Uses the addresses of a node in the catalog from now on, or those under which it was met since.
+    /// Switches to a node's catalog addresses, unless newer ones were discovered.
     pub fn listed(&self, node: &Node) -> Result<(), Failure> {
         let mut known = self.acquaintances();
         let peer = known.whereabouts(peer_of(node));
         Ok(self.host.knows(peer)?)
     }
 
-    /// The peer addresses of all nodes that were met since this one started.
+    /// The peer addresses of all nodes discovered since this one started.
     pub fn met_at(&self) -> Vec<String> {
         self.acquaintances().addresses()
     }
 
-    /// Records how long a node took to answer.
+    /// Records a node's response time.
     pub fn took(&self, node: NodeId, time: Duration) {
         let mut known = self.round_trips.lock().unwrap_or_else(PoisonError::into_inner);
         let smoothed = known.entry(node).or_insert(time);
         *smoothed = (*smoothed * 7 + time) / 8;
     }
 
-    /// How long a node took to answer lately; zero if it was not asked.
+    /// A node's smoothed response time; zero if it has not been called.
     pub fn round_trip(&self, node: NodeId) -> Duration {
         let known = self.round_trips.lock().unwrap_or_else(PoisonError::into_inner);
         known.get(&node).copied().unwrap_or_default()

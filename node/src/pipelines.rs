@@ -27,7 +27,7 @@ use crate::declared::wait_until_known;
 use crate::error::Failure;
 use crate::supervisor;
 
-/// The time limit for one part of a run, after which the part is retried.
+/// The timeout for one step of a run, after which the step is retried.
 const PART_LIMIT: Duration = Duration::from_secs(120);
 
 /// Starts the pipeline driver of this node.
@@ -65,7 +65,7 @@ pub(crate) async fn apply(
     Ok(pipeline)
 }
 
-/// Removes a pipeline. Its runs stay.
+/// Removes a pipeline. Its runs are retained.
 pub(crate) async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     let command = Command::Remove(Removable::Pipeline, name);
     let removed = context.groups.ask_unique(caller, GroupId::CONTROL, command);
@@ -77,7 +77,7 @@ pub(crate) fn list(context: &Context) -> Vec<Pipeline> {
     context.control.current().pipelines.values().cloned().collect()
 }
 
-/// Starts a run. Refused while another run is open, and during the cool-down time.
+/// Starts a run. Rejected while another run is open, and during the cooldown.
 pub(crate) async fn start(
     context: &Context,
     caller: &Caller,
@@ -105,13 +105,13 @@ pub(crate) async fn start(
         Answer::Number(number) => run(context, caller, name, number).await,
         other => Err(Failure::internal(
             "starting a pipeline",
-            format!("unexpected answer {other:?}"),
+            format!("unexpected response {other:?}"),
         )),
     }
 }
 
-/// Starts the run that a schedule asks for at this time, unless a run as of then or later is there. Returns false if it has to wait for the
-/// end of another run.
+/// Starts the run scheduled for `due`, unless a run as of that time or later exists. Returns false if another run must finish
+/// first.
 async fn start_scheduled(
     context: &Context,
     (pipeline, schedule): (&Pipeline, &Schedule),
@@ -127,14 +127,14 @@ async fn start_scheduled(
         Some(run) if !run.stage.is_final() => return Ok(false),
         newest => newest.map_or(0, |run| run.number),
     };
-    // Two leaders that follow each other ask the same, and get one run.
+    // Successive leaders derive the same request id, so only one run starts.
     let what = format!("pipeline {name} as of {}us after run {number}", due.micros());
     let caller = deterministic_caller(&what, "schedule");
     let trigger = format!("schedule {} {}", schedule.cron, schedule.time_zone);
     match start(context, &caller, name, due, trigger).await {
         Ok(_) => Ok(true),
         Err(Failure::Rejected(refusal)) => {
-            tracing::info!(pipeline = name, %refusal, "no run at its scheduled time");
+            tracing::info!(pipeline = name, %refusal, "scheduled run skipped");
             Ok(true)
         }
         Err(failure) => Err(failure),
@@ -179,8 +179,7 @@ async fn run(context: &Context, caller: &Caller, name: &str, number: u64) -> Res
     }
 }
 
-/// A caller for a driver, with a request id that is derived from the operation. So a repetition, even by another node, repeats
-/// the same request.
+/// A caller whose request id is derived from the operation, so that a retry, even by another node, is the same request.
 pub(crate) fn deterministic_caller(what: &str, by: &str) -> Caller {
     let digest = Digest::of(what.as_bytes());
     let mut number = [0; 16];

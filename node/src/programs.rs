@@ -1,10 +1,10 @@
-//! Jobs that run a program: a command or a container image.
+//! Custom jobs, which run a command or a container image.
 //!
-//! Nobody deals them out. A node that may run programs and has nothing to do takes the oldest job that is free, and keeps it by writing
-//! its output to the log (ADR 0043).
+//! There is no scheduler. An idle node that may run custom jobs claims the oldest unclaimed one, and renews its lease by writing
+//! the job's output to the log (ADR 0043).
 //!
-//! Invariants: a node runs only what its operator has allowed, only while it asks for authentication, and one program at a time. The
-//! token of a job has a role that the submitter had.
+//! Invariants: a node runs only the job kinds that its operator allows, only while authentication is enabled, and one job at a
+//! time. A job's token has a role that the submitter had.
 
 mod attempt;
 mod log;
@@ -28,12 +28,12 @@ use crate::training::{self, Claim};
 
 pub(crate) use token::{name as token_name, revoke_all as revoke_tokens};
 
-/// How often a node that has nothing to do looks for a job.
+/// How often an idle node polls for jobs.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The name of a node's own requests in the log.
+/// The caller name for the node's own requests in the log.
 const RUNNER: &str = "job runner";
 
-/// Submits a job with a program for `who`. Submitting the same job again returns the existing one.
+/// Submits a custom job for `who`. Submitting the same job again returns the existing one.
 pub(crate) async fn submit(
     context: &Context,
     (caller, who): (&Caller, &Principal),
@@ -48,7 +48,7 @@ pub(crate) async fn submit(
     enter(context, caller, (id, spec), names_role).await
 }
 
-/// Checks that this node would run a program for `who` as this job, or as any, and gives the program its role.
+/// Checks that this node would run `program` for `who`, as this job or any job, and assigns its role.
 pub(crate) fn admit(
     context: &Context,
     who: &Principal,
@@ -60,7 +60,7 @@ pub(crate) fn admit(
     Ok(())
 }
 
-/// Submits a job whose program was admitted. One that is there may have another role, unless the submitter has named it.
+/// Submits an admitted job. An existing job may have a different role, unless the submitter specified one.
 pub(crate) async fn enter(
     context: &Context,
     caller: &Caller,
@@ -87,7 +87,7 @@ pub(crate) async fn enter(
     Ok(known)
 }
 
-/// The role of a job's token: the one that is asked for, or else the one that lets `who` run the job.
+/// The role of a job's token: the requested one, or else the one that lets `who` run the job.
 fn role(rules: &Rules, who: &Principal, job: &Object, asked: &str) -> Result<String, Failure> {
     let name = &who.name;
     let Verdict::Allowed { role, .. } = rules.decide(who, Action::Run, job) else {
@@ -107,38 +107,38 @@ fn role(rules: &Rules, who: &Principal, job: &Object, asked: &str) -> Result<Str
     Err(Failure::Denied { reason })
 }
 
-/// Refuses a program that this node does not run.
+/// Rejects a custom job that this node cannot run.
 fn check_node(context: &Context, program: &Program) -> Result<(), Failure> {
     let (config, is_image) = (&context.config, program.image.is_some());
     let is_guarded =
         context.control.current().access.settings.authentication && !config.without_authentication;
-    // Without TLS the port for peers believes whoever reaches it. A node that runs commands has given that away already.
+    // Without TLS, the peer port trusts any caller. A node that allows job commands already exposes it.
     let reaches_peers =
         program.network == Network::Host && config.tls.is_none() && !config.allow_job_commands;
     let (state, hint) = if !is_image && !config.allow_job_commands {
         (
-            "not allowed to run the commands of jobs",
-            "ask a node that was started with --allow-job-commands",
+            "not allowed to run job commands",
+            "use a node that was started with --allow-job-commands",
         )
     } else if is_image && !config.allow_job_images {
         (
-            "not allowed to run the images of jobs",
-            "ask a node that was started with --allow-job-images",
+            "not allowed to run job images",
+            "use a node that was started with --allow-job-images",
         )
     } else if !is_guarded {
         (
-            "open to everybody",
-            "programs run only while authentication is on",
+            "running without authentication",
+            "custom jobs run only while authentication is on",
         )
     } else if is_image && reaches_peers {
         (
-            "without TLS, so that a container could pass for a node",
-            "give it a certificate, or the job `network: none`",
+            "running without TLS, so a container could impersonate a node",
+            "give the node a certificate, or set `network: none` on the job",
         )
     } else if is_image && !has_container_engine() {
         (
-            "without a program that runs containers",
-            "install Docker or Podman there",
+            "missing a container engine",
+            "install Docker or Podman on the node",
         )
     } else {
         return Ok(());
@@ -151,7 +151,7 @@ fn check_node(context: &Context, program: &Program) -> Result<(), Failure> {
     }))
 }
 
-/// Takes jobs and runs them, one after the other, until the future is dropped.
+/// Claims and runs jobs one at a time, until the future is dropped.
 pub(crate) async fn keep_running(context: Context) {
     if !context.config.allow_job_commands && !context.config.allow_job_images {
         return;
@@ -162,13 +162,13 @@ pub(crate) async fn keep_running(context: Context) {
         match take(&context).await {
             Ok(Some(claim)) => attempt::make(claim).await,
             Ok(None) => {}
-            Err(error) => tracing::debug!(error = chain(&error), "no job taken; it is tried again"),
+            Err(error) => tracing::debug!(error = chain(&error), "cannot claim a job; retrying"),
         }
         looks.tick().await;
     }
 }
 
-/// Claims the oldest job that is free and that this node runs, if there is one.
+/// Claims the oldest unclaimed job that this node can run, if any.
 async fn take(context: &Context) -> Result<Option<Claim>, Failure> {
     let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
     let mut open = Vec::new();

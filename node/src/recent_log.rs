@@ -1,7 +1,7 @@
-//! The last lines of this node's log, for whoever looks for a fault (`covey debug bundle`).
+//! This node's most recent log lines, for troubleshooting (`covey debug bundle`).
 //!
-//! Invariant: they hold no value of a user. Errors and messages quote values between quotation marks, so all quoted text is left out,
-//! and numbers in texts, too; what is kept as it is are the names of nodes and groups and the counts that events carry as numbers.
+//! Invariant: they contain no user data. Messages quote their values, so all quoted text is redacted, as are numbers inside
+//! strings. Node and group names and numeric event fields are kept verbatim.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -14,17 +14,17 @@ use tracing::{Event, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// The lines that are kept.
+/// The number of lines retained.
 const LINES_MAX: usize = 2_000;
-/// The longest line, in bytes.
+/// The maximum line length, in bytes.
 const LINE_MAX: usize = 2_000;
-/// Fields whose texts are names that the cluster itself gives.
+/// Fields whose values the cluster itself assigns.
 const KEPT: [&str; 5] = ["node", "group", "peer", "term", "version"];
 
-/// The lines belong to the subscriber, of which a process has one.
+/// Global, because a process has a single subscriber.
 static LINES: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 
-/// The part of the subscriber that keeps them.
+/// The tracing layer that retains recent lines.
 pub struct RecentLog;
 
 /// The lines, oldest first.
@@ -55,7 +55,7 @@ fn line_of(event: &Event<'_>) -> String {
     text
 }
 
-/// A line that takes the fields of an event.
+/// A visitor that appends an event's fields to a line.
 struct Line(String);
 
 impl Line {
@@ -94,7 +94,7 @@ impl Visit for Line {
     }
 }
 
-/// A text without what stands between quotation marks, and without numbers.
+/// Redacts quoted text and numbers.
 fn without_values(text: &str) -> String {
     let mut kept = String::with_capacity(text.len());
     let mut quoted = None;

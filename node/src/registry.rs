@@ -134,7 +134,7 @@ pub async fn register(
         Answer::Number(number) => version(context, caller, model, number).await,
         other => Err(Failure::internal(
             "registering a version",
-            format!("unexpected answer {other:?}"),
+            format!("unexpected response {other:?}"),
         )),
     }
 }
@@ -203,7 +203,7 @@ pub async fn by_alias(
     }
 }
 
-/// Refuses to delete an alias that deployments serve. The error names these deployments.
+/// Rejects deleting an alias that deployments serve. The error lists those deployments.
 pub async fn check_unserved(context: &Context, caller: &Caller, change: &AliasChange) -> Result<(), Failure> {
     let AliasChange {
         model, alias: name, ..
@@ -220,7 +220,7 @@ pub async fn check_unserved(context: &Context, caller: &Caller, change: &AliasCh
         kind: "alias".to_owned(),
         name: format!("{model}@{name}"),
         state: format!("served by deployment {}", users.join(", ")),
-        hint: "point it to another version or remove the deployment first, or use force: its replicas then stay with the version \
+        hint: "point it to another version or remove the deployment first, or use force: its replicas then keep the version \
                that they have"
             .to_owned(),
     }))
@@ -231,7 +231,7 @@ pub async fn set_alias(context: &Context, caller: &Caller, change: AliasChange) 
     set_alias_as(context, caller, caller.next_request_id(), change).await
 }
 
-/// Protects an alias, sets it free, or approves a move of it.
+/// Protects an alias, unprotects it, or approves a move of it.
 pub async fn protect(context: &Context, caller: &Caller, command: ProtectionCommand) -> Result<(), Failure> {
     let group = context.groups.group_of_name(&command.model);
     context

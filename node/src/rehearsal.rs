@@ -1,6 +1,6 @@
-//! Judges definitions as the control group would, and changes nothing.
+//! Dry run: validates definitions as the control group would, without changing anything.
 //!
-//! Invariant: what the cluster does by itself between two definitions, making groups and installing views, counts as done.
+//! Invariant: the cluster's automatic steps between two definitions, creating groups and installing views, are treated as done.
 
 use covey_cluster::Consistency;
 use covey_state::answer::Answer;
@@ -15,7 +15,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// For each command, why it would be refused after those before it; `None` if it would not.
+/// For each command, why it would be rejected after the preceding ones; `None` if it would be accepted.
 pub(crate) async fn refusals(
     context: &Context,
     caller: &Caller,
@@ -53,7 +53,7 @@ pub(crate) async fn refusals(
     context.compute.run(judge).await
 }
 
-/// A rehearsal, with what its requests have in common.
+/// A dry run and the fields that its requests share.
 struct Stage<'a> {
     rehearsal: Rehearsal<'a>,
     caller: Caller,
@@ -89,7 +89,7 @@ impl Stage<'_> {
         Ok(None)
     }
 
-    /// The commands by which the groups of a namespace are made.
+    /// The commands that create a namespace's groups.
     fn foundings(&self, name: String) -> Result<Vec<Command>, Fault> {
         let namespace = self
             .rehearsal

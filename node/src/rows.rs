@@ -14,7 +14,7 @@ use crate::error::Failure;
 /// Rows with named columns, stored by column.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct TableRows {
-    /// Those of a tensor's columns are made when somebody asks for them.
+    /// A tensor's column names are generated lazily.
     names: OnceLock<Vec<String>>,
     /// The name of the tensor; empty if the columns have names of their own.
     tensor: String,
@@ -52,7 +52,7 @@ impl TableRows {
         })
     }
 
-    /// The columns of a tensor, which have its name and their numbers as in `input[3]`.
+    /// A table of a tensor's columns, which are named by index, as in `input[3]`.
     pub(crate) fn of_tensor(tensor: String, columns: Vec<Vec<Value>>) -> Self {
         Self {
             rows: columns.first().map_or(0, Vec::len),
@@ -62,7 +62,7 @@ impl TableRows {
         }
     }
 
-    /// No columns yet for these names.
+    /// A table with these names and no columns yet.
     fn named(names: Vec<String>) -> Self {
         Self {
             names: names.into(),
@@ -77,7 +77,7 @@ impl TableRows {
         Self::new(field, names, columns)
     }
 
-    /// The same, but keeps numbers that are not finite, for callers that validate each row separately.
+    /// Like `from_wire`, but keeps non-finite numbers, for callers that validate each row separately.
     pub(crate) fn as_given(field: &str, wire: Table) -> Result<Self, Failure> {
         let (names, columns) = table::as_given(wire);
         Self::new(field, names, columns)
@@ -121,7 +121,7 @@ impl TableRows {
         }
     }
 
-    /// The same table with other values in the column of that name, if there is one.
+    /// Maps the values of the named column, if it exists.
     #[must_use]
     pub(crate) fn map_column(mut self, name: &str, change: impl Fn(Value) -> Value) -> Self {
         if let Some(position) = self.names().iter().position(|known| known == name) {
@@ -131,7 +131,7 @@ impl TableRows {
         self
     }
 
-    /// The same table with one more column, which has a value for each row.
+    /// Appends a column, which must have a value for each row.
     pub(crate) fn with_column(mut self, name: &str, values: Vec<Value>) -> Result<Self, Failure> {
         let mut names = self.names().to_vec();
         names.push(name.to_owned());
@@ -162,7 +162,7 @@ impl TableRows {
         Some(&self.columns[position])
     }
 
-    /// The same, found at once if it is at this place.
+    /// The named column, checking index `place` first.
     pub(crate) fn column_near(&self, name: &str, place: usize) -> Option<&[Value]> {
         match self.names().get(place) {
             Some(known) if known == name => Some(&self.columns[place]),
@@ -188,7 +188,7 @@ pub(crate) fn quoted(names: &[impl AsRef<str>]) -> String {
     }
 }
 
-/// The values of a column as timestamps. Nulls and other types are refused; the error has the row's number.
+/// The values of a column as timestamps. Nulls and other types are rejected; the error has the row's number.
 pub(crate) fn moments(field: &str, name: &str, column: &[Value]) -> Result<Vec<Timestamp>, Failure> {
     let moment = |(row, value): (usize, &Value)| match value {
         Value::Timestamp(at) => Ok(*at),

@@ -1,5 +1,4 @@
-//! The life cycle of a node: `init` creates its identity, `start` starts its parts from the bottom up, and stops them from the
-//! top down.
+//! The node lifecycle: `init` creates its identity; `start` starts its components bottom-up and stops them top-down.
 
 mod driver;
 mod encryption;
@@ -47,20 +46,20 @@ pub struct NewCluster {
     pub replication_factor: u32,
 }
 
-/// How a node begins if its data directory is empty.
+/// How a node starts if its data directory is empty.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Beginning {
-    /// It joins a cluster.
+    /// Join a cluster.
     Join {
         /// Nodes of the cluster, separated by commas. A node that already belongs to it uses them to find the other nodes if their
         /// addresses have changed.
         addresses: String,
-        /// The API token, if the cluster asks for one.
+        /// The API token, if the cluster requires one.
         token: Option<String>,
     },
-    /// It creates a new cluster.
+    /// Create a new cluster.
     Found(NewCluster),
-    /// It refuses to start.
+    /// Fail to start.
     Refuse,
 }
 
@@ -157,7 +156,7 @@ pub async fn start(config: Config, beginning: Beginning) -> anyhow::Result<()> {
     };
     tracing::info!("stopping");
     let stopped = tokio::time::timeout(STOP_LIMIT, node.stop()).await;
-    stopped.context("the node did not stop in time and was cut off")?;
+    stopped.context("the node did not stop in time and was aborted")?;
     ended
 }
 
@@ -176,7 +175,7 @@ async fn identify(config: &Config, data: &DataDir, beginning: Beginning) -> anyh
         Beginning::Found(new) => {
             new.validate()?;
             let identity = found(data, new)?;
-            tracing::info!(cluster = %identity.cluster_id, "a new cluster begins with this node");
+            tracing::info!(cluster = %identity.cluster_id, "creating a new cluster on this node");
             Ok(identity)
         }
         Beginning::Refuse => {

@@ -1,7 +1,7 @@
-//! The work that this node currently does for jobs, so that the progress of a job can be reported.
+//! Tracks the jobs running on this node, so that their progress can be reported.
 //!
-//! Invariant: only one model is trained by a library at a time. Each training may need several times the memory of its training
-//! set. Others wait in order of arrival, and report the job for which they wait.
+//! Invariant: only one library-based training runs at a time, because each may need several times the memory of its training set.
+//! Others wait in FIFO order and report which job they are waiting for.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::Failure;
 
-/// The number of concurrent trainings by a library on one node.
+/// The maximum number of concurrent library-based trainings per node.
 const FITS_MAX: usize = 1;
 
 /// The jobs in progress on one node. Clones share them.
@@ -54,7 +54,7 @@ impl Default for RunningJobs {
 }
 
 impl RunningJobs {
-    /// Aborts the trainings in progress, because the node stops. Another node, or this one after its next start, repeats them.
+    /// Aborts running trainings at shutdown. Another node, or this one after a restart, reruns them.
     pub fn stop(&self) {
         self.stopped.cancel();
     }
@@ -70,7 +70,7 @@ impl RunningJobs {
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let done = self.stopped.run_until_cancelled(work).await;
-        done.unwrap_or_else(|| Err(Failure::unavailable("a node that stops")))
+        done.unwrap_or_else(|| Err(Failure::unavailable("a node that is shutting down")))
     }
 
     /// Adds an entry for work on a job.

@@ -16,31 +16,31 @@ use crate::external::{self, Description, ExternalModel};
 /// Time limit for reading a model file.
 pub const READ_LIMIT: Duration = Duration::from_secs(600);
 
-/// The algorithm of versions whose files are only kept: no model among them can be read. The first file says why, and what to do.
+/// The algorithm of versions that only store files and have no readable model. The first file explains why and what to do.
 pub const KEPT: &str = "kept_files";
 
-/// A model of Covey's own trainer, of another library, or in a process of its own.
+/// A native, imported or external model.
 #[derive(Debug)]
 pub enum Scorer {
     /// Trained by Covey.
     Own(Box<Model>),
     /// Read from the file of another library.
     Imported(Box<ImportedModel>),
-    /// A process that speaks the Open Inference Protocol.
+    /// A process that implements the Open Inference Protocol.
     External(Box<ExternalModel>),
 }
 
-/// The answers of a model for a batch of rows.
+/// The outputs of a model for a batch of rows.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Answers {
-    /// One answer per row: a probability, a value, or the number of the cluster or the most probable class.
+    /// One prediction per row: a probability, a value, or the index of the cluster or most probable class.
     pub predictions: Vec<f64>,
-    /// If the model gives several answers for each row, all of them, row by row.
+    /// All outputs in row-major order, if the model has several per row.
     pub all: Vec<f64>,
 }
 
 impl Answers {
-    /// The answers of a model, with the one of each row that counts as its prediction.
+    /// Wraps a model's raw outputs and derives each row's prediction.
     fn of(meaning: Meaning, answers: covey_formats::Answers) -> Self {
         let rows = answers.values.chunks_exact(answers.width.max(1));
         let predictions = rows.map(|row| match (meaning, row) {
@@ -58,7 +58,7 @@ impl Answers {
         }
     }
 
-    /// NaN for so many rows, `width` times for each if it has several answers.
+    /// NaN for `rows` rows, with `width` outputs each for a multi-output model.
     pub fn nothing(rows: usize, width: usize) -> Self {
         Self {
             predictions: vec![f64::NAN; rows],
@@ -66,7 +66,7 @@ impl Answers {
         }
     }
 
-    /// Puts the answers for some rows, `width` for each if there are several, to the places of these rows.
+    /// Copies the scores of some rows to the indexes in `places`. A multi-output model has `width` outputs per row.
     pub fn put(&mut self, places: &[usize], answers: &Self, width: usize) {
         for (from, to) in places.iter().enumerate().take(answers.predictions.len()) {
             self.predictions[*to] = answers.predictions[from];
@@ -75,7 +75,7 @@ impl Answers {
         }
     }
 
-    /// The answers for some of the rows.
+    /// The scores for some of the rows.
     pub fn of_rows(&self, rows: Range<usize>) -> Self {
         let width = self.all.len().checked_div(self.predictions.len()).unwrap_or(0);
         Self {
@@ -84,13 +84,13 @@ impl Answers {
         }
     }
 
-    /// Adds the answers for more rows.
+    /// Adds the scores for more rows.
     pub fn append(&mut self, more: Self) {
         self.predictions.extend(more.predictions);
         self.all.extend(more.all);
     }
 
-    /// Whether these are the same answers, bit for bit.
+    /// Whether the scores are bitwise equal.
     pub fn has_bits_of(&self, others: &Self) -> bool {
         let equal = |these: &[f64], others: &[f64]| {
             let bits = |values: &[f64]| values.iter().map(|value| value.to_bits()).collect::<Vec<_>>();
@@ -99,7 +99,7 @@ impl Answers {
         equal(&self.predictions, &others.predictions) && equal(&self.all, &others.all)
     }
 
-    /// Expands the answers, `width` for each row if there are several, to `rows` rows of which only those at `places` were scored.
+    /// Expands the scores, `width` for each row if there are several, to `rows` rows of which only those at `places` were scored.
     /// The others are NaN.
     pub fn spread(&self, places: &[usize], (rows, width): (usize, usize)) -> Self {
         let mut spread = Self::nothing(rows, width);
@@ -109,7 +109,7 @@ impl Answers {
 }
 
 impl Scorer {
-    /// Reads the model file of a version. `algorithm` is the one of the version; for an imported model, the name of its format.
+    /// Reads the model file of a version. `algorithm` is the version's algorithm; for an imported model, the name of its format.
     pub fn read(algorithm: &str, bytes: &[u8]) -> Result<Self, Failure> {
         if algorithm == external::ALGORITHM {
             return Ok(Self::External(Box::new(ExternalModel::read(bytes)?)));
@@ -125,7 +125,7 @@ impl Scorer {
         Self::import(bytes)
     }
 
-    /// Reads the model file of another library, or the description of an external model, whose process is not started by this.
+    /// Reads another library's model file, or an external model's description without starting its process.
     pub fn import(bytes: &[u8]) -> Result<Self, Failure> {
         match ImportedModel::read(bytes) {
             Ok(model) => Ok(Self::Imported(Box::new(model))),
@@ -175,7 +175,7 @@ impl Scorer {
         }
     }
 
-    /// Refuses a signature that has other inputs than the model. Only the names of Covey's own models cannot be replaced.
+    /// Rejects a signature whose inputs differ from the model's. Inputs can be renamed, except in native models.
     pub fn check_signature(&self, declared: &[SignatureField]) -> Result<(), Failure> {
         let actual = self.inputs();
         if declared.len() != actual.len() {
@@ -197,8 +197,7 @@ impl Scorer {
         Ok(())
     }
 
-    /// What the answers of a row mean together, and the name of each. A model of Covey's own gives one, whose meaning is in its file,
-    /// unless it tells several classes apart.
+    /// The meaning and names of a row's outputs. A native model without classes has one output, whose meaning is in its file.
     fn answers(&self) -> Option<(Meaning, &[String])> {
         match self {
             Self::Own(model) => {
@@ -210,7 +209,7 @@ impl Scorer {
         }
     }
 
-    /// What the first answer of a row means.
+    /// The meaning of a row's first output.
     pub fn output(&self) -> Output {
         match (self, self.answers()) {
             (Self::Own(model), None) => model.artifact().output,
@@ -221,33 +220,33 @@ impl Scorer {
         }
     }
 
-    /// The names of the answers of a row; empty if there is only one.
+    /// The names of a row's outputs; empty if there is only one.
     pub fn outputs(&self) -> &[String] {
         let names = self.answers().map(|(_, names)| names);
         names.filter(|names| names.len() > 1).unwrap_or_default()
     }
 
-    /// Whether these answers are the probabilities of classes.
+    /// Whether the outputs are class probabilities.
     pub fn gives_classes(&self) -> bool {
         matches!(self.answers(), Some((Meaning::Classes, names)) if names.len() > 1)
     }
 
-    /// The names of the classes whose probabilities these answers are; empty if they are something else.
+    /// The class names; empty unless the outputs are class probabilities.
     pub fn class_names(&self) -> &[String] {
         if self.gives_classes() { self.outputs() } else { &[] }
     }
 
-    /// Whether the same inputs always get the same answer, as far as anybody can know.
+    /// Whether the model is known to be deterministic.
     pub fn is_pure(&self) -> bool {
         !matches!(self, Self::External(_))
     }
 
-    /// The names of the margins of a row, which are what can be explained.
+    /// The names of a row's margins, which explanations apply to.
     pub fn margins(&self) -> Vec<String> {
         match self {
             Self::Own(model) => match model.classes() {
                 [] => vec!["prediction".to_owned()],
-                // Two classes have one margin, which speaks for the second.
+                // Two classes have one margin, for the positive class.
                 [_, positive] => vec![positive.clone()],
                 classes => classes.to_vec(),
             },
@@ -256,8 +255,8 @@ impl Scorer {
         }
     }
 
-    /// Explains every row of a frame that has the inputs in their order. Row by row and margin by margin there is one value for each
-    /// input, and the margin that is expected if none is known. A linear model of Covey's own needs its reference profile.
+    /// Explains every row of a frame with the inputs in order. For each row and margin, returns one contribution per input and
+    /// the base value. A native linear model needs its reference profile.
     pub fn explain(&self, inputs: &Frame, profile: Option<&ReferenceProfile>) -> Result<Vec<f64>, Failure> {
         let values = match (self, profile) {
             (Self::Own(model), Some(profile)) => {
@@ -276,7 +275,7 @@ impl Scorer {
         values.map_err(|reason| Failure::invalid("explain", reason))
     }
 
-    /// Whether the model has an answer for a row. NaN is none: no format defines it as one. Of several targets some may be missing.
+    /// Whether a row has a prediction. No format treats NaN as one. With multiple targets, some may be missing.
     pub fn has_answered(&self, answers: &Answers, row: usize) -> bool {
         let width = self.outputs().len();
         let all = &answers.all[row * width..(row + 1) * width];
@@ -287,8 +286,8 @@ impl Scorer {
         }
     }
 
-    /// Scores every row of a frame that has the inputs in their order. For an external model this waits, so that threads of the async
-    /// runtime must [`ask`](Self::ask) instead.
+    /// Scores every row of a frame with the inputs in order. This blocks for an external model, so async code must use
+    /// [`Self::ask`] instead.
     pub fn predict(&self, inputs: &Frame) -> Result<Answers, Failure> {
         let refused = |reason: String| Failure::invalid("rows", reason);
         match self {
@@ -312,12 +311,12 @@ impl Scorer {
         }
     }
 
-    /// Has the process of an external model score the rows, until this time. `None` for models that compute here.
+    /// Scores the rows in an external model's process, with a deadline. `None` for in-process models.
     pub async fn ask(&self, inputs: &Frame, until: Instant) -> Option<Result<Answers, Failure>> {
         let Self::External(model) = self else {
             return None;
         };
-        // In a box, so that calls of other models do not carry its room.
+        // Boxed, so that it does not enlarge the future for other models.
         let answers = Box::pin(model.predict(inputs, until)).await;
         let (meaning, _) = model.description().answers();
         Some(answers.map(|answers| Answers::of(meaning, answers)))
@@ -331,7 +330,7 @@ impl Scorer {
         }
     }
 
-    /// Waits until an external model whose process has ended can be asked again, at most until this time.
+    /// Waits until an external model's exited process is available again, or until the deadline.
     pub async fn recovered(&self, until: Instant) {
         if let Self::External(model) = self {
             Box::pin(model.recovered(until)).await;
@@ -339,7 +338,7 @@ impl Scorer {
     }
 }
 
-/// The position of the greatest value; of equal ones the first. NaN if any of them is missing.
+/// The index of the first maximum; NaN if any value is missing.
 pub fn greatest(classes: &[f64]) -> f64 {
     let mut best = 0;
     for (place, value) in classes.iter().enumerate() {

@@ -27,7 +27,7 @@ pub(crate) struct Reach {
     pub(crate) deployment: String,
     /// The earliest event time.
     pub(crate) from: Timestamp,
-    /// The end of the time range, which is excluded.
+    /// The exclusive end of the time range.
     pub(crate) until: Timestamp,
     /// The last visible log index, for predictions as well as labels.
     pub(crate) through: u64,

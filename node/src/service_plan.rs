@@ -38,10 +38,10 @@ pub(crate) struct ViewPlan {
     pub(crate) first: usize,
 }
 
-/// A transformation with the places of what it reads.
+/// A transformation with the positions of its inputs.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Computed {
-    /// What is computed.
+    /// The expression to evaluate.
     pub(crate) formula: Arc<Formula>,
     /// The positions of its inputs in the vector.
     pub(crate) positions: Vec<usize>,
@@ -149,7 +149,7 @@ impl ServicePlan {
         self.names.iter().position(|known| known == name)
     }
 
-    /// Appends a transformation, if the plan has all that it reads.
+    /// Appends a transformation, if the plan has all its inputs.
     pub(crate) fn compute(&mut self, formula: &Arc<Formula>) {
         let positions = formula.inputs.iter().map(|name| self.position(name));
         if let Some(positions) = positions.collect() {
@@ -185,7 +185,7 @@ impl ServicePlan {
                 let (view, known) = (&selection.view, quoted(&known));
                 Failure::invalid(
                     "service",
-                    format!("`{feature}` is no feature of view `{view}`; known: {known}"),
+                    format!("`{feature}` is not a feature of view `{view}`; known: {known}"),
                 )
             })?;
             let aggregate = position.checked_sub(view.definition.columns.len());
@@ -258,7 +258,7 @@ impl ServicePlan {
         self.typed_inputs().into_iter().map(|(name, _)| name).collect()
     }
 
-    /// The same with the types of the columns.
+    /// The required columns with their types.
     pub(crate) fn typed_inputs(&self) -> Vec<(&str, DataType)> {
         let join_keys = self.views.iter().flat_map(|plan| &plan.keys);
         let join_keys = join_keys.map(|key| (key.name.as_str(), key.data_type));

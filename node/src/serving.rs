@@ -1,11 +1,11 @@
-//! Serving: places deployments on nodes, runs their replicas under supervision, and answers prediction requests.
+//! Serving: places deployments on nodes, runs their replicas under supervision, and handles prediction requests.
 //!
 //! The control group stores the desired state of each deployment. The leader of the control group decides the placement
 //! ([`place`]). Every node reconciles its part into actors: one that follows the target version, and one for each replica. A
 //! prediction reads its features from one snapshot and scores them, on this node if it has a replica, otherwise on a node that
 //! has one.
 //!
-//! Invariant: despite changes of version, restarts and lost nodes, requests are answered as long as one replica can be reached.
+//! Invariant: requests are served as long as one replica is reachable, despite version changes, restarts and node failures.
 
 mod admission;
 mod cache;
@@ -72,7 +72,7 @@ pub(crate) use rollout::steer;
 /// Time limit for a node to report the state of its replicas.
 const REPORT_WITHIN: Duration = Duration::from_secs(1);
 
-/// What nodes report of their replicas; `None` for one that does not answer.
+/// Each node's replica report; `None` if it did not respond.
 type Reports = BTreeMap<NodeId, Option<Vec<node_v1::DeploymentReplicas>>>;
 
 /// Starts the serving actors of this node. `tallies` counts the served rows.
@@ -127,7 +127,7 @@ pub(crate) async fn unwatch(
     monitor: String,
 ) -> Result<(), Failure> {
     let catalog = context.control.current();
-    // The caller has the right to change this deployment, and to no other one.
+    // The caller is authorized to change only this deployment.
     if catalog
         .monitors
         .get(&monitor)
@@ -169,7 +169,7 @@ pub(crate) async fn list(
     Ok(deployments)
 }
 
-/// Predicts with a replica on any node. `replica_table` is the one of this node.
+/// Predicts with a replica on any node. `replica_table` is this node's table.
 pub(crate) async fn predict(
     context: &Context,
     replica_table: &ReplicaTable,
@@ -182,8 +182,7 @@ pub(crate) async fn predict(
     reply
 }
 
-/// Answers the request `NodePeer.Predict` of another node. It is never forwarded to a third one. `replica_table` is the one of this
-/// node.
+/// Serves a peer's `NodePeer.Predict` request without forwarding it again. `replica_table` is this node's table.
 pub(crate) async fn predict_here(
     context: &Context,
     replica_table: &ReplicaTable,
@@ -218,7 +217,7 @@ fn reconciler_name(context: &Context) -> String {
     format!("{}-serving", context.groups.node())
 }
 
-/// The reports of all nodes that should have replicas of these deployments; `None` for a node that does not answer.
+/// The reports of all nodes that should have replicas of these deployments; `None` for a node that does not respond.
 async fn ask_reports(context: &Context, caller: &Caller, records: &[DeploymentRecord]) -> Reports {
     let mut nodes: Vec<NodeId> = records
         .iter()

@@ -1,7 +1,7 @@
-//! Sources: the cluster fetches the rows of views by itself. A source is read by the node that leads the group of its name.
+//! Sources: the cluster ingests the rows of views automatically. A source is read by the leader of the group that owns its name.
 //!
-//! Invariants: a node reads only where its operator allows it; a row is in before a mark says so; a row that is written again, after a
-//! failure or by two nodes that both believe to lead, is stored once.
+//! Invariants: a node reads only locations that its operator allows; a row is stored before its checkpoint is; a row that is
+//! rewritten, after a failure or by two nodes that both consider themselves leader, is stored once.
 
 mod files;
 mod ledger;
@@ -26,18 +26,18 @@ use crate::error::{Failure, chain};
 use crate::features::schema;
 use crate::group_client::same_kind;
 
-/// How often a node looks which sources it has to read, and how soon it tries again when the cluster was in the way.
+/// How often a node checks which sources to read, and the retry delay after a transient cluster error.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The name under which rows of sources are written.
 const READER: &str = "sources";
 
-/// Why reading does not get on.
+/// Why ingestion is not making progress.
 #[derive(Debug, thiserror::Error)]
 enum Trouble {
-    /// It lies with what is read.
+    /// An error in the source.
     #[error(transparent)]
     Outside(#[from] Fault),
-    /// It lies with the cluster.
+    /// An error in the cluster.
     #[error("{}", chain(.0))]
     Inside(Failure),
 }
@@ -48,7 +48,7 @@ impl From<Failure> for Trouble {
     }
 }
 
-/// Declares a source, or changes what is not fixed.
+/// Declares a source, or updates its mutable fields.
 pub(crate) async fn apply(context: &Context, caller: &Caller, source: Source) -> Result<(), Failure> {
     allowed(context, &source.from)?;
     let view = schema::usable(context, caller, &source.view).await?;
@@ -60,7 +60,7 @@ pub(crate) async fn apply(context: &Context, caller: &Caller, source: Source) ->
     change(context, caller, SourceCommand::Put(source)).await
 }
 
-/// Removes a source. Its rows stay.
+/// Removes a source. Its rows are retained.
 pub(crate) async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     change(context, caller, SourceCommand::Remove(name)).await
 }
@@ -83,7 +83,7 @@ fn books(records: Vec<(Key, Record)>) -> Vec<SourceBook> {
     records.filter_map(|(_, record)| record.try_into().ok()).collect()
 }
 
-/// The place behind an address, if this node may read there.
+/// Parses an address, and checks that this node may read from it.
 fn allowed(context: &Context, from: &str) -> Result<Address, Failure> {
     let address: Address = from.parse().map_err(|reason| Failure::invalid("from", reason))?;
     if matches!(&address, Address::Topic(name) if name.topic.is_empty()) {
@@ -95,7 +95,7 @@ fn allowed(context: &Context, from: &str) -> Result<Address, Failure> {
     }
     let node = context.groups.node();
     let reason =
-        format!("node {node} may not read `{from}`; start every node with --allow-source for this place");
+        format!("node {node} may not read `{from}`; start every node with --allow-source for this location");
     Err(Failure::Denied { reason })
 }
 
@@ -130,14 +130,14 @@ async fn led(context: &Context) -> Vec<SourceBook> {
     found
 }
 
-/// Reads one source round after round. Each round begins with what the log says.
+/// Polls one source repeatedly. Each round starts from the state in the log.
 async fn read(context: Context, source: Source, id: u64) {
     let every = Duration::from_micros(source.every_micros.unsigned_abs());
     let mut failed = Failed::default();
     loop {
         let mut next = Instant::now() + every;
         if let Err(trouble) = round(&context, (&source, id), next, &mut failed).await {
-            tracing::warn!(source = source.name, %trouble, "a source does not get on; it is tried again");
+            tracing::warn!(source = source.name, %trouble, "cannot read the source; retrying");
             if matches!(&trouble, Trouble::Inside(failure) if is_brief(failure)) {
                 next = Instant::now() + LOOK_EVERY;
             }
@@ -147,12 +147,12 @@ async fn read(context: Context, source: Source, id: u64) {
     }
 }
 
-/// Whether a failure is likely to be over in a moment. A full disk is not.
+/// Whether a failure is likely to be short-lived. A full disk is not.
 fn is_brief(failure: &Failure) -> bool {
     failure.may_pass() && !matches!(cause(failure), Failure::NoRoom(_))
 }
 
-/// Why a push has failed, of which some rows may be in.
+/// The underlying error of a push that may have partially succeeded.
 fn cause(failure: &Failure) -> &Failure {
     match failure {
         Failure::InPart { source, .. } => cause(source),

@@ -1,8 +1,8 @@
-//! Holds senders to the limit `stored_rows` of their roles.
+//! Enforces each role's `stored_rows` quota.
 //!
-//! Each group counts the rows of each sender as it stores them. A node adds up these counts once a second, and the rows that it has let in
-//! since. So the limit is exact for one push after the other at one node; pushes that are under way at one time, or at other nodes within
-//! that second, can go beyond it. Invariant: a push that does not fit is refused as a whole, before any group hears of it.
+//! Each group counts the rows that it stores per sender. A node sums these counts once a second and adds the rows that it has
+//! admitted since. The quota is therefore exact for sequential pushes to one node; concurrent pushes, or pushes to other nodes
+//! within that second, can exceed it. Invariant: a push over the quota is rejected as a whole, before it reaches any group.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,30 +19,30 @@ use crate::control::ControlState;
 use crate::error::Failure;
 use crate::group_client::{GroupClient, same_named};
 
-/// How long a sum is used.
+/// How long a total is cached.
 const USED_FOR: Duration = Duration::from_secs(1);
-/// The most groups that are read at one time for one sum.
+/// The maximum number of groups read concurrently for one total.
 const GROUPS_AT_ONCE: usize = 16;
-/// The most senders that are remembered without a push in progress.
+/// The maximum number of idle senders that are cached.
 const REMEMBERED_MAX: usize = 10_000;
 
-/// The last sum of a sender. Pushes wait for each other here, so that one of them reads the next sum for all.
+/// A sender's cached total. Pushes serialize on this lock, so that only one refreshes it.
 type Account = Arc<tokio::sync::Mutex<Option<Sum>>>;
 
-/// What this node knows of the rows of senders who have a limit.
+/// The cached row counts of senders with a quota.
 #[derive(Debug, Default)]
 pub struct StoredRows(Mutex<HashMap<String, Account>>);
 
 #[derive(Debug, Clone, Copy)]
 struct Sum {
     rows: u64,
-    /// When the first of them stop counting; [`Timestamp::MAX`] if none ever does.
+    /// When the first rows expire; [`Timestamp::MAX`] if none do.
     first_end: Timestamp,
     read_at: Instant,
 }
 
 impl StoredRows {
-    /// Counts so many more rows for the caller, or refuses them if its limit has no room for them at `now`.
+    /// Charges `rows` to the caller, or rejects them if they exceed its quota at `now`.
     pub async fn admit(
         &self,
         groups: &GroupClient,
@@ -113,7 +113,7 @@ impl Sum {
         if self.first_end < Timestamp::MAX {
             let end = moment_text(self.first_end.micros());
             hint.push_str(&format!(
-                ", or try again when the first of them have expired, at {end}"
+                ", or try again when the oldest rows expire, at {end}"
             ));
         }
         Rejection::WrongState {

@@ -66,7 +66,7 @@ impl RootSupervisor {
                         .await;
                     match ended {
                         None | Some(Ok(())) => return,
-                        Some(Err(_)) => tracing::error!(name, "background loop panicked; it starts again"),
+                        Some(Err(_)) => tracing::error!(name, "background loop panicked; restarting it"),
                     }
                     if stopping
                         // sleep: a loop that panics repeatedly should not fill the log.
@@ -91,9 +91,9 @@ impl RootSupervisor {
             tracing::warn!("background loops did not stop in time");
         }
         self.root
-            .stop_children_and_wait(Some("the node stops".to_owned()), Some(STOP_LIMIT))
+            .stop_children_and_wait(Some("node shutdown".to_owned()), Some(STOP_LIMIT))
             .await;
-        self.root.stop(Some("the node stops".to_owned()));
+        self.root.stop(Some("node shutdown".to_owned()));
     }
 }
 

@@ -1,7 +1,7 @@
-//! Traces for a collector of OpenTelemetry: a span for each request at each node that it reaches, and for each entry that it writes.
+//! OpenTelemetry tracing: a span for each request on each node that it reaches, and for each log entry that it writes.
 //!
-//! Invariants: a span has names of calls, groups and nodes, and nothing that a user has sent but the id of the request. A request never
-//! waits for the collector; what that does not take in time is dropped.
+//! Invariants: spans contain call, group and node names, and no user data except the request id. A request never waits for the
+//! collector; spans that it does not accept in time are dropped.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,32 +20,32 @@ use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, Span};
 
 use crate::error::Failure;
 
-/// The header of W3C Trace Context that names the trace and the span of the caller.
+/// The W3C Trace Context header with the caller's trace and span.
 pub const PARENT: &str = "traceparent";
-/// One of so many requests is traced, unless the operator says otherwise.
+/// By default, one in this many requests is traced.
 const ONE_IN: u32 = 100;
 
-/// Where traces go.
+/// The OTLP collector settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Collector {
     /// Its address.
     pub endpoint: String,
-    /// One of so many requests without a parent is traced; none if this is 0.
+    /// One in this many requests without a parent is traced; none if this is 0.
     pub one_in: u32,
 }
 
-/// Makes the spans of a node, if it has a collector.
+/// Creates the spans of a node, if it has a collector.
 #[derive(Debug, Clone)]
 pub struct Tracer(Option<SdkTracer>);
 
-/// A request that is traced, at this node.
+/// A traced request on this node.
 #[derive(Debug)]
 pub struct Trace {
     tracer: SdkTracer,
     here: Context,
 }
 
-/// A span that has begun. It ends when it is dropped.
+/// An open span, which ends when dropped.
 #[derive(Debug)]
 pub struct Hop(Span);
 
@@ -59,7 +59,7 @@ impl Collector {
         };
         let is_plain = |address: Uri| address.scheme_str() == Some("http") && address.port().is_some();
         if endpoint.contains('@') || !endpoint.parse().is_ok_and(is_plain) {
-            let reason = "it is not http://HOST:PORT; for TLS and passwords, let a collector on this machine pass the traces on";
+            let reason = "expected http://HOST:PORT; for TLS or passwords, forward traces through a local collector";
             return Err(Failure::invalid("otlp-endpoint", reason));
         }
         let one_in = one_in.unwrap_or(ONE_IN);
@@ -68,7 +68,7 @@ impl Collector {
 }
 
 impl Tracer {
-    /// Begins to send the spans of a node. The collector need not be there yet.
+    /// Starts exporting a node's spans. The collector need not be running yet.
     pub fn start(collector: Option<&Collector>, node: NodeId) -> Self {
         let tracer = collector.and_then(|Collector { endpoint, one_in }| {
             let exporter = SpanExporter::builder()
@@ -76,7 +76,7 @@ impl Tracer {
                 .with_endpoint(endpoint)
                 .build();
             let exporter = exporter
-                .inspect_err(|error| tracing::error!(%error, "no traces are sent"))
+                .inspect_err(|error| tracing::error!(%error, "cannot create the trace exporter; tracing is disabled"))
                 .ok()?;
             let share = if *one_in == 0 {
                 0.0
@@ -98,7 +98,7 @@ impl Tracer {
         Self(tracer)
     }
 
-    /// Begins the span of a call with this id, if it is traced. `parent` is what came in the header [`PARENT`].
+    /// Starts the span of a call with this id, if it is sampled. `parent` is the value of the [`PARENT`] header.
     pub fn arrive(&self, method: &str, id: &str, parent: Option<&str>) -> Option<(Hop, Arc<Trace>)> {
         let tracer = self.0.as_ref()?;
         let given = parent.map(|parent| (PARENT.to_owned(), parent.to_owned()));
@@ -124,7 +124,7 @@ impl Trace {
         headers.remove(PARENT)
     }
 
-    /// Begins the span of an entry: its way to the leader and to a quorum, until it is applied.
+    /// Starts the span of a log entry, covering forwarding to the leader, replication and apply.
     pub fn commit(&self, group: GroupId, leader: Option<NodeId>) -> Hop {
         let leader = leader.map(|node| KeyValue::new("covey.leader", node.to_string()));
         let attributes = leader

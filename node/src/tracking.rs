@@ -1,7 +1,7 @@
-//! Experiments and runs, for Covey's own API and for that of MLflow.
+//! Experiments and runs, for Covey's own API and the MLflow API.
 //!
-//! Experiments are in the control group. A run is in the data group of its id, and a search asks all data groups. Every write can be
-//! repeated: a parameter is written once, a tag is set, and a point of a metric is there once.
+//! Experiments are stored in the control group. A run is stored in the data group of its id, and a search queries all data
+//! groups. Every write is idempotent: a parameter is written once, a tag is set, and a metric point is stored once.
 
 mod experiments;
 mod files;
@@ -29,7 +29,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// A new id for a run, or for a model with `m-` before it. The same request gets the same ids when it is repeated.
+/// A new run id, or a model id with the prefix `m-`. A retried request gets the same ids.
 pub fn new_id(caller: &Caller, kind: RunKind) -> String {
     let digest = match caller.next_request_id() {
         RequestId::Unique(request, part) => Digest::of(format!("{request:032x}/{part}").as_bytes()),
@@ -38,7 +38,7 @@ pub fn new_id(caller: &Caller, kind: RunKind) -> String {
     short_id(digest, kind)
 }
 
-/// An id made of a digest.
+/// An id derived from a digest.
 fn short_id(digest: Digest, kind: RunKind) -> String {
     let digits = &digest.to_string()[..32];
     match kind {
@@ -47,7 +47,7 @@ fn short_id(digest: Digest, kind: RunKind) -> String {
     }
 }
 
-/// Makes a run in an experiment that is not deleted, or a model. A run that is there already with this id is returned as it is.
+/// Creates a run or model in an active experiment. An existing run with this id is returned unchanged.
 pub async fn create_run(context: &Context, caller: &Caller, spec: RunSpec) -> Result<RunContent, Failure> {
     experiments::check_active(context, caller, spec.experiment).await?;
     let (id, group) = (spec.id.clone(), context.groups.group_of_name(&spec.id));
@@ -70,13 +70,13 @@ pub async fn run(context: &Context, caller: &Caller, id: &str) -> Result<RunCont
     Ok(found)
 }
 
-/// Adds parameters, tags and points: all or nothing. A parameter that has another value already is refused with
-/// `Rejection::WrongState` of the kind `parameter`, and a deleted run with that of the kind `run`.
+/// Atomically adds parameters, tags and points. A parameter that already has another value is rejected with
+/// `Rejection::WrongState` of kind `parameter`, and a deleted run with kind `run`.
 pub async fn log(context: &Context, caller: &Caller, run: &str, batch: Batch) -> Result<(), Failure> {
     change(context, caller, run, RunChange::Log(batch)).await
 }
 
-/// Changes status, end or name of a run, and returns it.
+/// Updates a run's status, end time or name, and returns the run.
 pub async fn update_run(
     context: &Context,
     caller: &Caller,
@@ -87,7 +87,7 @@ pub async fn update_run(
     Ok(run(context, caller, id).await?.run)
 }
 
-/// Takes a tag away. One that is not there is `Rejection::NotFound` of the kind `tag`.
+/// Removes a tag. A missing tag is `Rejection::NotFound` of kind `tag`.
 pub async fn remove_tag(context: &Context, caller: &Caller, run: &str, name: &str) -> Result<(), Failure> {
     change(context, caller, run, RunChange::RemoveTag(name.to_owned())).await
 }

@@ -4,7 +4,7 @@
 //! order of the partitions, and commits every step. After a change of leader, the new leader of the job's group continues from
 //! there.
 //!
-//! Invariants: each epoch has one coordinator; the state machine refuses an older one, which then stops. The result of a job
+//! Invariants: each epoch has one coordinator; the state machine rejects an older one, which then stops. The result of a job
 //! depends only on its specification and its dataset.
 
 mod checkpoint;
@@ -51,7 +51,7 @@ pub use worker::train;
 const MODEL_PART: u32 = 0;
 const JOB_PART: u32 = 1;
 
-/// Validates and submits a job. Submitting the same job again returns the existing one; another job with the same id is refused.
+/// Validates and submits a job. Submitting the same job again returns the existing one; another job with the same id is rejected.
 pub async fn submit(context: &Context, caller: &Caller, id: &str, mut spec: JobSpec) -> Result<Job, Failure> {
     if let Ok(known) = job(context, caller, id).await {
         return same_job(known, &spec);

@@ -21,7 +21,7 @@ use crate::membership::operate::fresh_catalog;
 /// How often to check whether every node runs a newer release, if the operator has enabled automatic finalization.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// The state of an upgrade, with the definitions whose values finalizing it changes.
+/// The upgrade status, with the definitions whose values change on finalization.
 pub async fn status(context: &Context, caller: &Caller) -> Result<v1::Upgrade, Failure> {
     let copy = fresh_catalog(context, caller).await?;
     let changes = changes::list(context, caller, &copy).await;
@@ -37,12 +37,12 @@ pub async fn finalize(context: &Context, caller: &Caller) -> Result<v1::Upgrade,
     if copy.version() >= ClusterVersion::CURRENT {
         return Ok(describe(&copy));
     }
-    // The state machine makes the same check. But an old release could not even decode the log entry of the refused command.
+    // The state machine makes the same check. But an old release could not even decode the log entry of the rejected command.
     if let Some(behind) = behind(&copy) {
         return Err(Failure::Rejected(Rejection::WrongState {
             kind: "cluster version".to_owned(),
             name: copy.version().to_string(),
-            state: format!("all that {behind} understands"),
+            state: format!("the newest that {behind} supports"),
             hint: "start the new release there, or remove the node; then finalize again".to_owned(),
         }));
     }
@@ -50,7 +50,7 @@ pub async fn finalize(context: &Context, caller: &Caller) -> Result<v1::Upgrade,
     groups
         .ask_unique(caller, GroupId::CONTROL, Command::RaiseVersion)
         .await?;
-    tracing::info!(version = %ClusterVersion::CURRENT, by = %caller.by, "the cluster version is raised");
+    tracing::info!(version = %ClusterVersion::CURRENT, by = %caller.by, "raised the cluster version");
     Ok(describe(&fresh_catalog(context, caller).await?))
 }
 

@@ -1,8 +1,8 @@
-//! Compares the replicas of groups, on request of an operator and periodically on every leader.
+//! Compares the replicas of groups, on an operator's request and periodically on every leader.
 //!
-//! A replica with a damaged store detects this itself and is rebuilt in any case, by the membership module. A replica that
-//! differs from the majority although all of its checksums are valid is a different matter: this is a bug in the program, and its
-//! state is the evidence. So it is reported as an error, and rebuilt only on request of an operator.
+//! A replica with a corrupt store detects this itself and is always rebuilt by the membership module. A replica that differs from
+//! the majority despite valid checksums indicates a bug, and its state is the evidence. It is reported as an error, and rebuilt
+//! only on an operator's request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -85,7 +85,7 @@ async fn verify_artifacts(context: &Context, compared: &Verification) -> Result<
     }
 }
 
-/// Compares the groups that this node leads, each once in every interval and one after the other, until the node stops.
+/// Compares each group that this node leads once per interval, sequentially, until the node stops.
 pub async fn keep_verified(context: Context, stop: CancellationToken) {
     let every = context.config.verify_every;
     if every.is_zero() {
@@ -143,7 +143,7 @@ async fn compare(
             Finding::Different { place } | Finding::Disputed { place } | Finding::Damaged { place } => {
                 metrics.differences.with_label_values(&[&name]).inc();
                 let verdict = kind(finding);
-                tracing::error!(%group, %node, verdict, place, index = found.position.index, "a replica is not as it should be");
+                tracing::error!(%group, %node, verdict, place, index = found.position.index, "a replica failed verification");
             }
         }
     }
@@ -178,7 +178,7 @@ async fn report_damage(context: &Context, caller: &Caller, found: &Verification)
             continue;
         };
         let reason = format!("it differs from the majority: {place}");
-        tracing::warn!(group = %found.position.group, %node, reason, "a damaged replica is rebuilt on an operator's word");
+        tracing::warn!(group = %found.position.group, %node, reason, "rebuilding a corrupt replica at an operator's request");
         if *node == context.groups.node() {
             let host = context.groups.host();
             host.condemn(found.position.group, &reason);

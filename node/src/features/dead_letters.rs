@@ -10,9 +10,9 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::features::group::{self, Bounds, FoundLetter, Query, Reply};
 
-/// The default number of dead letters in an answer.
+/// The default number of dead letters in a response.
 pub(crate) const LETTERS_DEFAULT: usize = 100;
-/// The largest number of dead letters in an answer.
+/// The maximum number of dead letters in a response.
 pub(crate) const LETTERS_MAX: usize = 10_000;
 
 /// A rejected row in readable form.
@@ -30,7 +30,7 @@ pub(crate) struct Letter {
     pub(crate) values: Vec<Value>,
 }
 
-/// The newest `limit` dead letters of a view over all groups; the newest one is the last.
+/// The newest `limit` dead letters of a view across all groups, oldest first.
 pub(crate) async fn list(
     ctx: &Context,
     caller: &Caller,
@@ -64,7 +64,7 @@ pub(crate) async fn list(
                 .collect::<Vec<_>>()),
             _ => Err(Failure::internal(
                 "listing dead letters",
-                "a group answered another question",
+                "unexpected reply type from a group",
             )),
         }
     }))

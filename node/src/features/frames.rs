@@ -1,6 +1,6 @@
-//! Converts training sets to frames for the models: text remains text, every other value becomes a number.
+//! Converts training sets to model input frames: strings stay strings, and all other values become numbers.
 //!
-//! Invariant: serving converts a value to the same number or text.
+//! Invariant: serving converts a value to the same number or string.
 
 use std::ops::Range;
 
@@ -41,7 +41,7 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     pub(crate) fn partitions(self, sizes: &[u64]) -> Result<Vec<Frame>, Failure> {
         let (rows, found) = (sizes.iter().sum::<u64>(), self.rows());
         if rows != found {
-            let source = format!("the manifest names {rows} rows, the file holds {found}");
+            let source = format!("the manifest lists {rows} rows, but the file has {found}");
             return Err(Failure::internal("reading a dataset", source));
         }
         read(self.0, sizes)
@@ -52,7 +52,7 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
         let rows = self.rows();
         self.partitions(&[rows])?
             .pop()
-            .ok_or_else(|| unreadable("there is no frame".into()))
+            .ok_or_else(|| unreadable("no frame was read".into()))
     }
 
     /// A frame with some of the rows.
@@ -66,7 +66,7 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
         let count = |rows: u64| usize::try_from(rows).unwrap_or(usize::MAX);
         let builder = self.0.with_offset(count(rows.start)).with_limit(count(size));
         let mut frames = read(builder, &[size])?;
-        frames.pop().ok_or_else(|| unreadable("there is no frame".into()))
+        frames.pop().ok_or_else(|| unreadable("no frame was read".into()))
     }
 
     /// The smallest and the largest value of a time column, if the file has statistics.
@@ -86,8 +86,8 @@ impl<T: ChunkReader + 'static> DatasetFile<T> {
     }
 }
 
-/// The memory of a column: none for lists, which no model reads; 8 bytes for a number; 24 for a text, plus its length. Files that Covey has written tell the total
-/// length of the texts; for other files it is a lower bound.
+/// The memory size of a column: 0 for lists, which no model reads; 8 bytes per number; 24 per string, plus its length. Files
+/// written by Covey record the total string length; for other files this is a lower bound.
 fn column_weight(column: &ColumnChunkMetaData) -> u64 {
     let is_list = column.column_path().parts().len() > 1;
     if is_list {
@@ -129,7 +129,7 @@ fn read<T: ChunkReader + 'static>(
         let mut missing = size;
         while missing > 0 {
             let batch = batches.next(missing).map_err(|error| unreadable(error.into()))?;
-            let batch = batch.ok_or_else(|| unreadable("it ends too early".into()))?;
+            let batch = batch.ok_or_else(|| unreadable("unexpected end of file".into()))?;
             for (column, array) in columns.iter_mut().zip(batch.columns()) {
                 column.add(array).map_err(|error| unreadable(error.into()))?;
             }

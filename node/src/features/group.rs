@@ -1,7 +1,7 @@
-//! The queries of the feature store to a single group, whose replica may be on this node or on another one.
+//! Feature store queries against a single group, served by a local or remote replica.
 //!
-//! A query is answered from one consistent view of the group. Invariant: every replica gives the same answer, provided that it
-//! has applied the log up to the bound of the query.
+//! A query is served from one consistent view of the group. Invariant: every replica returns the same result, provided that it
+//! has applied the log up to the query's bound.
 
 mod books;
 mod bounds;
@@ -46,7 +46,7 @@ use crate::peers::MESSAGE_BYTES_MAX;
 /// The purpose of the reserved memory, for error messages.
 pub(crate) const READING: Purpose = Purpose {
     what: "reading these features",
-    hint: "ask for fewer rows or features at a time",
+    hint: "request fewer rows or features at a time",
 };
 
 /// The size of a reply to another node without its values.
@@ -65,12 +65,12 @@ pub(crate) enum Query {
     Letters {
         /// The view.
         view: ViewId,
-        /// The largest number of dead letters in the answer.
+        /// The maximum number of dead letters to return.
         limit: usize,
     },
-    /// What the group holds of some entities.
+    /// The group's stored data for some entities.
     Traces(Search),
-    /// What the current rows of a view look like.
+    /// A summary of a view's current rows.
     Current(ViewId),
     /// The entities with the nearest vectors.
     Nearest(Nearest),
@@ -78,7 +78,7 @@ pub(crate) enum Query {
     Newest(SpinePage),
 }
 
-/// The answer of a group, of the same kind as the query.
+/// A group's reply. The variant matches the query.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Reply {
     /// See [`Query::Point`].
@@ -87,7 +87,7 @@ pub(crate) enum Reply {
     Vectors(Vec<ViewValues>),
     /// See [`Query::Spine`] and [`Query::Newest`].
     Spine(SpineRows),
-    /// See [`Query::Letters`]; the newest is the last.
+    /// See [`Query::Letters`]; oldest first.
     Letters(Vec<FoundLetter>),
     /// See [`Query::Traces`].
     Traces(Found),
@@ -97,8 +97,8 @@ pub(crate) enum Reply {
     Nearest(Neighbours),
 }
 
-/// Queries a group. The replica on this node answers, whether it is a voter or a learner, if it can provide the consistency and
-/// its store works; otherwise the nearest other replica does.
+/// Queries a group. Uses the local replica, voter or learner, if it can provide the consistency level and its store is healthy;
+/// otherwise uses the nearest remote replica.
 pub(crate) async fn ask(
     ctx: &Context,
     caller: &Caller,
@@ -109,11 +109,11 @@ pub(crate) async fn ask(
     let mut answers = ask_each(ctx, caller, vec![(group, bounds, query)]).await?;
     answers
         .pop()
-        .ok_or_else(|| Failure::internal("asking a group", "there was no answer"))
+        .ok_or_else(|| Failure::internal("querying a group", "no reply"))
 }
 
-/// Queries several groups and returns the answers in the same order. All groups with a replica on this node are read from one
-/// snapshot of the store, so their answers are consistent with each other.
+/// Queries several groups and returns the replies in the same order. All groups with a local replica are read from one store
+/// snapshot, so their replies are mutually consistent.
 pub(crate) async fn ask_each(
     ctx: &Context,
     caller: &Caller,
@@ -135,7 +135,7 @@ pub(crate) async fn ask_each(
     Ok(answers)
 }
 
-/// Has one replica of each group answer.
+/// Queries one replica of each group.
 async fn ask_replicas(
     ctx: &Context,
     caller: &Caller,
@@ -167,7 +167,7 @@ async fn ask_replicas(
             answers.extend(there.next());
             continue;
         };
-        answers.push(match here.next().expect("every query has an answer") {
+        answers.push(match here.next().expect("every query has a reply") {
             Ok(reply) => (reply, *point),
             Err(Failure::Storage(error)) => {
                 ctx.groups.not_here(*group, &error);
@@ -179,7 +179,7 @@ async fn ask_replicas(
     Ok(answers)
 }
 
-/// Answers the query of another node to a group of this node.
+/// Serves a peer's query to a local group.
 pub(crate) async fn serve(
     ctx: &Context,
     caller: &Caller,
@@ -205,7 +205,7 @@ pub(crate) async fn serve(
     let values = group_client::encode(&reply);
     if values.len() > MESSAGE_BYTES_MAX - ENVELOPE_BYTES {
         let what = format!(
-            "an answer of {} bytes from one node to another (ask for fewer rows or features at a time)",
+            "a response of {} bytes between nodes (request fewer rows or features at a time)",
             values.len()
         );
         let limit = MESSAGE_BYTES_MAX as u64;
@@ -234,11 +234,11 @@ async fn here(
         query: Arc::new(query),
     };
     let mut answers = hosted::read(ctx, caller, vec![asked]).await;
-    let reply = answers.pop().expect("the query has an answer")?;
+    let reply = answers.pop().expect("the query has a reply")?;
     Ok((reply, point))
 }
 
-/// Queries the replicas on other nodes, the nearest first, until one answers.
+/// Queries remote replicas, nearest first, until one responds.
 async fn elsewhere(
     ctx: &Context,
     caller: &Caller,
@@ -289,7 +289,7 @@ fn point_of(group: GroupId, wire: Option<&v1::ReadPoint>) -> ReadPoint {
 }
 
 impl Query {
-    /// An upper bound for the memory of the answer, without texts.
+    /// An upper bound on the reply's memory, excluding strings.
     fn weight(&self) -> u64 {
         match self {
             Self::Vectors(reads) => {
@@ -302,7 +302,7 @@ impl Query {
         }
     }
 
-    /// The ids whose rows answer it. An erasure looks under any id, whatever is left there.
+    /// The ids of the views that the query reads. An erasure may search any id for leftover data.
     fn views(&self) -> Vec<ViewId> {
         match self {
             Self::Vectors(reads) => reads.iter().map(|read| read.view.id).collect(),
@@ -313,7 +313,7 @@ impl Query {
         }
     }
 
-    /// How many rows are read, if that is known beforehand.
+    /// The number of rows to read, if known in advance.
     fn rows(&self) -> Option<usize> {
         match self {
             Self::Point => Some(0),
@@ -331,7 +331,7 @@ impl Query {
 /// Reserves this many more bytes; an error stops the read.
 type Pay<'a> = &'a dyn Fn(u64) -> Result<(), Fault>;
 
-/// Answers a query from a view of the group.
+/// Executes a query against a view of the group.
 fn answer(view: &dyn StateReader, query: &Query, through: Option<u64>, pay: Pay<'_>) -> Result<Reply, Fault> {
     for id in query.views() {
         if Retired::of(view, id)? == Some(Retired::Cleared) {

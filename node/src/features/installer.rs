@@ -1,8 +1,7 @@
 //! The schema installer runs on the leader of the control group. It installs accepted schemas in every data group of their
 //! namespace, and then marks the views as active.
 //!
-//! Invariant: a view becomes active only after every group of its namespace has its schema in the log. Repeating a step changes
-//! nothing.
+//! Invariant: a view becomes active only after every group of its namespace has its schema in the log. All steps are idempotent.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Bulk loads: their beginning and their end. The rows come as pushes; see [`covey_state::load`].
+//! Begins and ends bulk loads. The rows arrive as pushes; see [`covey_state::load`].
 //!
-//! Invariant: once the end of a load is answered, no push is acknowledged under the id that it has retired.
+//! Invariant: once the end of a load is acknowledged, no push is acknowledged under the id that it retired.
 
 pub(crate) mod clearing;
 
@@ -21,18 +21,18 @@ use crate::declared::wait_until_known;
 use crate::error::Failure;
 use crate::features::group::{self, Bounds, Query};
 
-/// Opens a load, and returns its id when every group takes its rows.
+/// Opens a load, and returns its id once every group accepts its rows.
 pub(crate) async fn begin(ctx: &Context, caller: &Caller, name: &str) -> Result<ViewId, Failure> {
     check_no_source(ctx, caller, name).await?;
     let Answer::View(load, _) = decide(ctx, caller, LoadCommand::Begin(name.to_owned())).await? else {
-        return Err(Failure::internal("beginning a load", "the answer names none"));
+        return Err(Failure::internal("beginning a load", "the response has no load id"));
     };
     let schema = declared(ctx, caller, name).await?.loading(load)?;
     tell_groups(ctx, &schema, &Command::InstallSchema(schema.clone())).await?;
     Ok(load)
 }
 
-/// Makes the rows of a load those of its view. Returns the schema version that has them.
+/// Replaces a view's rows with those of a load. Returns the schema version that has them.
 pub(crate) async fn switch(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<u32, Failure> {
     let span = declared(ctx, caller, name).await?.span;
     let points = try_join_all(span.iter().map(async |group| {
@@ -43,7 +43,7 @@ pub(crate) async fn switch(ctx: &Context, caller: &Caller, name: &str, load: Vie
     let whole_from: BTreeMap<GroupId, u64> = points.await?.into_iter().collect();
     let switch = LoadCommand::Switch(name.to_owned(), load, whole_from);
     let Answer::View(_, version) = decide(ctx, caller, switch).await? else {
-        return Err(Failure::internal("ending a load", "the answer names no version"));
+        return Err(Failure::internal("ending a load", "the response has no version"));
     };
     let view = declared(ctx, caller, name).await?;
     for retired in view.loads.retired.keys() {
@@ -52,7 +52,7 @@ pub(crate) async fn switch(ctx: &Context, caller: &Caller, name: &str, load: Vie
     Ok(version)
 }
 
-/// Throws the rows of a load away, if it is open.
+/// Discards the rows of a load if it is open.
 pub(crate) async fn abandon(ctx: &Context, caller: &Caller, name: &str, load: ViewId) -> Result<(), Failure> {
     decide(ctx, caller, LoadCommand::Abandon(name.to_owned(), load))
         .await
@@ -74,12 +74,12 @@ pub(super) async fn schema(
         .map(|view| view.loading(load));
     Ok(Arc::new(match known {
         Some(Ok(schema)) => schema,
-        // This node may not have heard of it yet.
+        // This node's catalog may be stale.
         Some(Err(_)) | None => declared(ctx, caller, name).await?.loading(load)?,
     }))
 }
 
-/// A source does not read again what it has read, so its rows would be lost.
+/// A source never rereads its input, so a load would lose its rows.
 async fn check_no_source(ctx: &Context, caller: &Caller, view: &str) -> Result<(), Failure> {
     let records = ctx.groups.list(caller, Key::Source(String::new())).await?;
     let mut books = records
@@ -90,13 +90,13 @@ async fn check_no_source(ctx: &Context, caller: &Caller, view: &str) -> Result<(
         Some(book) => Err(Failure::Rejected(Rejection::WrongState {
             kind: "feature view".to_owned(),
             name: view.to_owned(),
-            state: "fed by a source, whose rows a load would take away".to_owned(),
+            state: "fed by a source, whose rows a load would discard".to_owned(),
             hint: format!("remove it first with `covey source remove {}`", book.source.name),
         })),
     }
 }
 
-/// Has the control group decide a step, and waits until the nodes know of it.
+/// Commits a step to the control group and waits until the nodes have applied it.
 async fn decide(ctx: &Context, caller: &Caller, step: LoadCommand) -> Result<Answer, Failure> {
     let answered = ctx
         .groups
@@ -106,7 +106,7 @@ async fn decide(ctx: &Context, caller: &Caller, step: LoadCommand) -> Result<Ans
     Ok(answered.answer)
 }
 
-/// A view as the control group has it now.
+/// Reads a view's current definition from the control group.
 async fn declared(ctx: &Context, caller: &Caller, name: &str) -> Result<InstalledView, Failure> {
     let key = Key::View(name.to_owned());
     match ctx
@@ -119,7 +119,7 @@ async fn declared(ctx: &Context, caller: &Caller, name: &str) -> Result<Installe
     }
 }
 
-/// Has every group of a view carry out a command that may be repeated.
+/// Proposes an idempotent command to every group of a view.
 async fn tell_groups(ctx: &Context, view: &InstalledView, command: &Command) -> Result<(), Failure> {
     let caller = &driver();
     let told = view
@@ -129,7 +129,7 @@ async fn tell_groups(ctx: &Context, view: &InstalledView, command: &Command) -> 
     try_join_all(told).await.map(drop)
 }
 
-/// The cluster itself, for one step.
+/// The internal caller for one step.
 fn driver() -> Caller {
     Caller::internal("loads")
 }

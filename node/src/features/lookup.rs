@@ -1,4 +1,4 @@
-//! Splits a table of join keys into one request for each group, and assembles the answers to feature vectors. Pure.
+//! Splits a table of join keys into one request for each group, and assembles the replies into feature vectors. Pure.
 //!
 //! Online reads and training sets both use this module, with the same plan and the same steps.
 
@@ -20,7 +20,7 @@ use crate::rows::TableRows;
 use crate::service_plan::{ServicePlan, ViewPlan};
 use keys::{KeyColumns, RowKey, key_columns};
 
-/// The most keys of a table for which there is room from the beginning.
+/// The maximum number of keys to preallocate for.
 const KEYS_EXPECTED: usize = 1_024;
 
 /// The times as of which the rows of a table are read.
@@ -58,7 +58,7 @@ impl Moments {
     }
 }
 
-/// The request to one group, and the destinations of its answers.
+/// The request to one group, and the destinations of its results.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct GroupReads {
     /// The group.
@@ -104,7 +104,7 @@ pub(crate) fn cut(
     let mut position_of_group: Vec<Option<usize>> = vec![None; usize::try_from(end).unwrap_or(0)];
     for view in &plan.views {
         let keys = key_columns(view, table)?;
-        // For each key that has come up, the position of its group and its place among the entities there.
+        // For each key seen so far: the position of its group and its entity index there.
         let mut known: HashMap<RowKey<'_>, (usize, usize)> =
             HashMap::with_capacity(range.len().min(KEYS_EXPECTED));
         for row in range.clone() {
@@ -137,10 +137,9 @@ impl GroupReads {
         }
     }
 
-    /// Adds an entity of a view, and returns its place in the read.
+    /// Adds an entity of a view, and returns its index in the read.
     fn add_entity(&mut self, plan: &ViewPlan, entity: EntityKey) -> usize {
-        // The views are processed one after the other, so a read for this view is the last one of the group, or does not exist
-        // yet.
+        // Views are processed sequentially, so this view's read is either the group's last one or does not exist yet.
         if self.places.last().is_none_or(|places| places.first != plan.first) {
             let (view, sources) = (Arc::clone(&plan.view), Arc::clone(&plan.sources));
             self.reads.push(ViewRead::of_rows(view, sources, Vec::new()));
@@ -149,7 +148,7 @@ impl GroupReads {
                 rows: Vec::new(),
             });
         }
-        let read = self.reads.last_mut().expect("the read of this view is there");
+        let read = self.reads.last_mut().expect("the read for this view exists");
         read.entities.push(entity);
         read.entities.len() - 1
     }
@@ -164,7 +163,8 @@ impl GroupReads {
 }
 
 impl Vectors {
-    /// Vectors for the rows in `range`. The request features are filled in, the stored ones missing, the computed ones not there yet.
+    /// Vectors for the rows in `range`. Request features are filled in, stored features are not found, and computed ones are
+    /// absent.
     pub(crate) fn new(plan: &ServicePlan, table: &TableRows, range: Range<usize>) -> Result<Self, Failure> {
         let ViewValues {
             mut columns,
@@ -178,7 +178,7 @@ impl Vectors {
         Ok(Self { columns, statuses })
     }
 
-    /// Fills in the answers of a group.
+    /// Fills in the results of a group.
     pub(crate) fn place(&mut self, places: Vec<Places>, answers: Vec<ViewValues>) {
         for (places, values) in places.into_iter().zip(answers) {
             let features = values.columns.into_iter().zip(values.statuses);
@@ -214,7 +214,7 @@ fn request_column(
         .collect()
 }
 
-/// For each row the error in its values, if there is one. A missing column is an error of the whole request.
+/// The validation error of each row, if any. A missing column fails the whole request.
 pub(crate) fn faults(plan: &ServicePlan, table: &TableRows) -> Result<Vec<Option<Failure>>, Failure> {
     let keys = plan.views.iter().map(|view| key_columns(view, table));
     let keys: Vec<KeyColumns<'_>> = keys.collect::<Result<_, _>>()?;

@@ -16,11 +16,11 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::rows::TableRows;
 
-/// How many entities are found if the request does not say it, and at most.
+/// The default and maximum number of entities to return.
 const COUNT_DEFAULT: usize = 10;
 const COUNT_MAX: usize = 1_000;
 
-/// Compares the vectors of all current rows with the one that the request gives or names.
+/// Compares the vectors of all current rows with the request's vector, or that of its entity.
 pub(crate) async fn find(
     ctx: &Context,
     caller: &Caller,
@@ -32,7 +32,7 @@ pub(crate) async fn find(
         0 => COUNT_DEFAULT,
         count if count <= COUNT_MAX => count,
         count => {
-            let reason = format!("{count} entities are wanted, at most {COUNT_MAX} can be");
+            let reason = format!("{count} entities requested, the limit is {COUNT_MAX}");
             return Err(Failure::invalid("count", reason));
         }
     };
@@ -91,7 +91,7 @@ fn similarity(number: i32) -> Result<Similarity, Failure> {
         Ok(v1::Similarity::Unspecified | v1::Similarity::Cosine) => Ok(Similarity::Cosine),
         Ok(v1::Similarity::DotProduct) => Ok(Similarity::DotProduct),
         Ok(v1::Similarity::Euclidean) => Ok(Similarity::Euclidean),
-        Err(_) => Err(Failure::invalid("similarity", format!("`{number}` is not known"))),
+        Err(_) => Err(Failure::invalid("similarity", format!("unknown value `{number}`"))),
     }
 }
 
@@ -125,7 +125,7 @@ async fn stored(
 ) -> Result<Vector, Failure> {
     let group = view.span.group_of_entity(entity);
     let key = Key::Latest(entity.clone(), view.id);
-    // Only the leader is sure to have all of a load.
+    // Only the leader is guaranteed to have all rows of a bulk load.
     let consistency = match view.loads.since_version {
         0 => freshness.of(group),
         _ => Consistency::Linearizable,
@@ -157,12 +157,12 @@ async fn search(
         let Reply::Nearest(neighbours) = reply else {
             return Err(Failure::internal(
                 "searching vectors",
-                "a group answered another question",
+                "unexpected reply type from a group",
             ));
         };
         if neighbours.is_cut {
             let what = format!(
-                "rows in group {}, all of which a search looks at (keep the view's entity in a namespace of its own, with more groups)",
+                "rows scanned by a search in group {} (move the view's entity to its own namespace with more groups)",
                 point.group
             );
             let limit = LOOKED_AT_MAX;

@@ -18,7 +18,7 @@ use crate::memory;
 use crate::rows::TableRows;
 use crate::service_plan::ServicePlan;
 
-/// The largest number of entities in a request.
+/// The maximum number of entities in a request.
 pub(crate) const READ_ROWS_MAX: usize = 10_000;
 
 /// A read of a feature service.
@@ -68,7 +68,7 @@ pub(crate) async fn read(
     read_planned(ctx, caller, plan, (rows, as_of, consistency)).await
 }
 
-/// The same by a plan that need not be that of a declared service.
+/// Reads feature vectors with a given plan, which need not belong to a declared service.
 pub(crate) async fn read_planned(
     ctx: &Context,
     caller: &Caller,
@@ -97,7 +97,7 @@ pub(crate) async fn read_planned(
         let Reply::Vectors(values) = reply else {
             return Err(Failure::internal(
                 "reading features",
-                "a group answered another question",
+                "unexpected reply type from a group",
             ));
         };
         vectors.place(places, values);

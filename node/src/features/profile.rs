@@ -1,4 +1,4 @@
-//! What the current rows of a view look like: how new they are, and how the values of each column are distributed.
+//! Profiles a view's current rows: their freshness and the value distribution of each column.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,14 +15,14 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// Ranges into which numbers are sorted.
+/// The number of histogram bins for numeric columns.
 const BINS: usize = 24;
-/// Values of other columns that are named, the most frequent ones.
+/// The number of most frequent values reported for other columns.
 const FREQUENT: usize = 10;
-/// The share of the numbers at each end that does not widen the ranges.
+/// The fraction of values in each tail that is ignored when choosing the bin width.
 const TAIL: f64 = 0.01;
 
-/// Looks at the rows of a view in all of its groups. Columns are left out that `is_hidden` names.
+/// Profiles a view across all its groups. Columns for which `is_hidden` is true are masked.
 pub(crate) async fn of(
     ctx: &Context,
     caller: &Caller,
@@ -38,8 +38,8 @@ pub(crate) async fn of(
         match reply {
             Reply::Current(rows) => Ok(rows),
             _ => Err(Failure::internal(
-                "looking at the rows of a view",
-                "a group answered another question",
+                "profiling a view",
+                "unexpected reply type from a group",
             )),
         }
     });
@@ -71,7 +71,7 @@ fn profile(
     }
 }
 
-/// The values of a column in all samples, with the number of rows for which each stands. Rows of before the column was added have none.
+/// A column's sampled values, each with the number of rows it represents. Rows that predate the column yield null.
 fn weighed(groups: &[CurrentRows], position: usize) -> Vec<(&Value, u64)> {
     let mut values = Vec::new();
     for rows in groups {
@@ -101,10 +101,10 @@ fn describe(column: &Column, values: &[(&Value, u64)]) -> v1::ColumnProfile {
     }
 }
 
-/// Sorts numbers into ranges of one width; the first and the last one reach to the ends, however far these are.
+/// Builds an equal-width histogram whose first and last bins extend to the minimum and maximum.
 fn bins(values: &[(&Value, u64)]) -> Vec<Bin> {
     let number = |value: &Value| match value {
-        // Microseconds of this age are exact in a float.
+        // Present-day timestamps in microseconds are exact in an f64.
         #[allow(clippy::cast_precision_loss, reason = "see above")]
         Value::Timestamp(at) => Some(at.micros() as f64),
         other => other.as_number(),
@@ -121,7 +121,7 @@ fn bins(values: &[(&Value, u64)]) -> Vec<Bin> {
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         clippy::cast_precision_loss,
-        reason = "a hundredth of the length of a list"
+        reason = "1% of a list's length"
     )]
     let tail = (numbers.len() as f64 * TAIL) as usize;
     let (low, high) = (numbers[tail].0, numbers[numbers.len() - 1 - tail].0);

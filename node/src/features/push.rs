@@ -1,8 +1,8 @@
 //! The push gateway: sends rows of a view to the groups of their entities.
 //!
-//! Invariants: a request that is refused as a whole has changed nothing, and an error after a partial write tells how many rows
-//! were written. Repeating a request with the same id changes nothing more. The answer counts every row exactly once: as
-//! accepted, refused, or already present.
+//! Invariants: a request that is rejected as a whole changes nothing, and an error after a partial write reports how many rows
+//! were written. Retries with the same id are idempotent. The response counts every row exactly once: as accepted, rejected, or
+//! already present.
 
 mod limit;
 mod mapping;
@@ -33,11 +33,11 @@ use mapping::Mapped;
 use routing::Part;
 use warnings::{AffectedRows, Warnings};
 
-/// The largest number of rows in a request.
+/// The maximum number of rows in a request.
 pub(crate) const PUSH_ROWS_MAX: usize = 100_000;
-/// The largest number of commands of a request that are in flight at the same time.
+/// The maximum number of in-flight commands per request.
 const PARTS_IN_FLIGHT_MAX: usize = 16;
-/// The largest number of batches of a stream that are in flight at the same time.
+/// The maximum number of in-flight batches per stream.
 const BATCHES_IN_FLIGHT_MAX: usize = 8;
 
 /// The purpose of the reserved memory, for error messages.
@@ -50,7 +50,7 @@ const PUSHING: Purpose = Purpose {
 const ROW_BYTES: u64 = 96;
 const VALUE_BYTES: u64 = 24;
 
-/// The identity of a push, by which a repeat is recognised.
+/// The idempotency key of a push.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PushId {
     /// A random id for this request.
@@ -89,7 +89,7 @@ pub(crate) struct Push {
     pub(crate) copies: Vec<u32>,
     /// The open load that the rows belong to; `None` for rows of the view itself.
     pub(crate) load: Option<ViewId>,
-    /// The identity of the push.
+    /// The idempotency key.
     pub(crate) id: PushId,
 }
 
@@ -180,7 +180,7 @@ async fn write(ctx: &Context, caller: &Caller, push: Push) -> Result<Pushed, Fai
 }
 
 /// Writes many batches, a limited number of them at a time. Each one begins when there is free memory for it. The row numbers in
-/// the answer count over all batches.
+/// the response span all batches.
 pub(crate) async fn push_all(
     ctx: &Context,
     caller: &Caller,
@@ -212,7 +212,7 @@ pub(crate) async fn push_all(
             Ok((start, pushed)) => totals.add(pushed, start),
             Err(failure) if totals.is_nothing() => return Err(failure),
             Err(failure) => {
-                let next = "send the batches again that were not answered, each with the identity it had";
+                let next = "resend the unacknowledged batches with their original ids";
                 return Err(failure.in_part(totals.accepted, next.to_owned()));
             }
         }
@@ -220,7 +220,7 @@ pub(crate) async fn push_all(
     Ok(totals)
 }
 
-/// Information about individual rows besides their values, by row number.
+/// Per-row metadata, by row number.
 struct Marks {
     faults: BTreeMap<usize, String>,
     deleted: BTreeSet<usize>,
@@ -280,7 +280,7 @@ async fn ask(
         present,
     } = answered.answer
     else {
-        let source = format!("{:?} is no answer to rows", answered.answer);
+        let source = format!("unexpected response to a push: {:?}", answered.answer);
         return Err(Failure::internal("pushing rows", source));
     };
     let origin = |ordinal: u32| {
@@ -302,7 +302,7 @@ async fn ask(
 }
 
 impl Pushed {
-    /// Whether no group has answered for any row.
+    /// Whether no group has acknowledged any row.
     fn is_nothing(&self) -> bool {
         self.positions.is_empty()
     }

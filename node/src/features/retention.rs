@@ -1,6 +1,6 @@
 //! Views with limited retention: checks which times can still be read, and removes expired rows.
 //!
-//! Invariant: a read as of a time that needs expired rows is refused, instead of returning wrong features.
+//! Invariant: a read as of a time that needs expired rows is rejected instead of returning wrong features.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use covey_files::moment_text;
 /// How often the compaction filters are updated with the expired times.
 const EXPIRE_EVERY: Duration = Duration::from_secs(600);
 
-/// Refuses times for which a view of the plan no longer has all rows.
+/// Rejects timestamps for which a view of the plan no longer has all rows.
 pub(crate) fn check(
     plan: &ServicePlan,
     moments: &Moments,
@@ -36,7 +36,7 @@ pub(crate) fn check(
     }
 }
 
-/// If a training set has no beginning, begins it at the earliest time for which all views have their rows.
+/// Defaults a training set's start to the earliest time for which all views have their rows.
 pub(crate) fn begin(spine: &mut Spine, schemas: &Schemas, now: Timestamp) {
     if let Spine::View { from, .. } = spine
         && *from <= Timestamp::default()
@@ -46,7 +46,7 @@ pub(crate) fn begin(spine: &mut Spine, schemas: &Schemas, now: Timestamp) {
     }
 }
 
-/// Refuses a training set that begins before the views have all their rows.
+/// Rejects a training set that begins before the views have all their rows.
 pub(crate) fn check_spine<'a>(
     spine: &Spine,
     views: impl Iterator<Item = &'a InstalledView>,
@@ -71,7 +71,7 @@ fn told_since<'a>(
 
 fn gone(field: &str, at: Timestamp, view: &str, since: Timestamp) -> Failure {
     let reason = format!(
-        "view `{view}` keeps its rows for a time only, and its features can be told as of {} or later, not as of {}",
+        "view `{view}` has limited retention: its features can be read as of {} or later, not as of {}",
         moment_text(since.micros()),
         moment_text(at.micros())
     );
@@ -95,8 +95,8 @@ pub(crate) async fn run(ctx: Context, stop: CancellationToken) {
         let statedb = ctx.groups.statedb().clone();
         match tokio::task::spawn_blocking(move || statedb.let_expire()).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "expired rows stay for now"),
-            Err(error) => tracing::error!(%error, "expired rows stay for now"),
+            Ok(Err(error)) => tracing::warn!(%error, "cannot delete expired rows yet"),
+            Err(error) => tracing::error!(%error, "cannot delete expired rows yet"),
         }
     }
 }

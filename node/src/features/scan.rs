@@ -1,6 +1,7 @@
 //! The stored rows of a view as a stream of tables, group by group.
 //!
-//! Invariant: no row comes twice, and every row that was acknowledged before the scan began comes, unless a later one has replaced it.
+//! Invariant: no row is returned twice, and every row acknowledged before the scan began is returned unless a later row replaced
+//! it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::memory::Lease;
 
-/// A table ends with the row at which it has so many bytes in memory, which is well within what clients of gRPC take.
+/// A table ends once it reaches this size in memory, which is well within gRPC client message limits.
 const TABLE_BYTES: usize = 1 << 20;
 
 /// Which rows are read.
@@ -27,22 +28,22 @@ const TABLE_BYTES: usize = 1 << 20;
 pub(crate) enum Extent {
     /// The newest one of each entity.
     Newest,
-    /// All, as they were corrected last.
+    /// All rows, with their latest corrections.
     History,
 }
 
-/// A scan that has not ended.
+/// A scan in progress.
 pub(crate) struct Scan {
     ctx: Context,
     caller: Caller,
     view: Arc<InstalledView>,
     extent: Extent,
-    /// The groups that are not finished, the present one last.
+    /// The remaining groups, with the current one last.
     groups: Vec<GroupId>,
-    /// The position in its log at which the present group was met.
+    /// The log index at which the current group is read.
     index: Option<u64>,
     page: SpinePage,
-    /// Rows that were read and not given out yet, and their memory.
+    /// Rows that were read but not returned yet, and their memory.
     rows: vec::IntoIter<SpineRow>,
     memory: Lease,
 }
@@ -58,7 +59,7 @@ pub(crate) fn columns(view: &InstalledView) -> Vec<(String, DataType)> {
 }
 
 impl Scan {
-    /// A scan of the rows with these event times. The columns that are hidden are not read, and are null.
+    /// A scan of the rows with these event times. Hidden columns are not read, and are null.
     pub(crate) async fn begin(
         ctx: &Context,
         caller: &Caller,
@@ -110,7 +111,7 @@ impl Scan {
         })
     }
 
-    /// Reads the next page of the present group.
+    /// Reads the next page of the current group.
     async fn read(&mut self) -> Result<(), Failure> {
         let Some(group) = self.groups.last().copied() else {
             return Ok(());
@@ -131,7 +132,7 @@ impl Scan {
         else {
             return Err(Failure::internal(
                 "reading rows",
-                "a group answered another question",
+                "unexpected reply type from a group",
             ));
         };
         let bytes: usize = found.rows.iter().map(SpineRow::bytes).sum();

@@ -52,7 +52,7 @@ pub(crate) async fn version(
                 "gone: its rows were replaced by those of version {}",
                 view.loads.since_version
             ),
-            hint: "build a new version of what was made of them".to_owned(),
+            hint: "build a new version of anything derived from them".to_owned(),
         }));
     }
     let group = view.span.iter().find(|group| ctx.groups.hosts(*group));

@@ -1,4 +1,4 @@
-//! Computes the transformations of a service from the vectors that were read. Online reads and training sets both end here.
+//! Computes the transformations of a service from the vectors that were read. Online reads and training sets both use this.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use crate::error::Failure;
 use crate::memory;
 use crate::service_plan::{Computed, ServicePlan};
 
-/// So many operations are done by the thread that asks: the way to another one would take longer.
+/// Up to this many operations run inline, because a thread handoff would take longer.
 const INLINE_OPERATIONS_MAX: u64 = 10_000;
-/// So many bytes of a text or a vector take as long as one operation on numbers.
+/// The number of string or vector bytes that cost as much as one numeric operation.
 const OPERATION_BYTES: u64 = 16;
-/// The clock is read after so many rows.
+/// The number of rows between deadline checks.
 const ROWS_PER_LOOK: usize = 64;
 
-/// The vectors of so many rows, with the computed features behind the others.
+/// Appends the computed features to the vectors.
 pub(super) async fn complete(
     ctx: &Context,
     caller: &Caller,

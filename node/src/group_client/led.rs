@@ -11,7 +11,7 @@ use super::GroupClient;
 /// interrupted.
 const LOOKS_PER_FULL_PASS: u64 = 25;
 
-/// What one actor has seen of the groups that this node leads. For an unchanged group this costs only one comparison.
+/// Tracks, for one actor, changes in the groups that this node leads. An unchanged group costs one comparison.
 pub struct LedGroups {
     groups: GroupClient,
     looks: u64,
@@ -19,7 +19,7 @@ pub struct LedGroups {
 }
 
 impl LedGroups {
-    /// Begins without any seen group.
+    /// Creates a tracker that has seen no groups.
     pub fn new(groups: GroupClient) -> Self {
         Self {
             groups,

@@ -1,4 +1,4 @@
-//! Selects the replica that answers a read: the one on this node if it may, otherwise the nearest.
+//! Selects the replica that serves a read: the local one if eligible, otherwise the nearest.
 //!
 //! The order is: same zone, same region, and then the shortest response time. The leader comes first only for reads that have to
 //! involve it anyway.
@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::GroupClient;
 
 impl GroupClient {
-    /// Whether the replica on this node may answer a read with this consistency. A replica that is still being filled cannot tell
-    /// how much it lacks, so it does not answer reads with local consistency.
+    /// Whether the local replica may serve a read with this consistency. A replica that is still being initialized does not know
+    /// its lag, so it does not serve reads with local consistency.
     pub async fn serves(&self, group: GroupId, consistency: Consistency) -> bool {
         if !self.hosts(group) {
             return false;

@@ -1,4 +1,4 @@
-//! Reads many records of one group, page by page, so that their number does not matter.
+//! Paginated reads of any number of records from one group.
 
 use covey_cluster::Consistency;
 use covey_state::{GroupId, Key, Record};
@@ -11,7 +11,7 @@ use crate::error::Failure;
 /// The number of records in a page.
 const PAGE_RECORDS: usize = 1_000;
 
-/// Records of one group in key order. Each page is read when it is asked for, with at least the given consistency.
+/// Records of one group in key order. Each page is read on demand, with at least the given consistency.
 pub struct Pages<'a> {
     pub(super) groups: &'a GroupClient,
     pub(super) caller: &'a Caller,

@@ -13,7 +13,7 @@ use super::pages::Pages;
 use crate::caller::Caller;
 use crate::error::{Failure, chain};
 
-/// Limit of records in a list. A longer list is refused rather than truncated.
+/// The maximum number of records in a list. A longer list is rejected rather than truncated.
 const LIST_RECORDS_MAX: usize = 100_000;
 
 /// Whether the second key still belongs to a scan that began at the first.
@@ -97,7 +97,7 @@ impl GroupClient {
     }
 
     /// All records of one group, in key order, beginning at `from` and ending when `same` is false. They are read page by page,
-    /// and each page has at least the given consistency. More than [`LIST_RECORDS_MAX`] records are refused.
+    /// and each page has at least the given consistency. More than [`LIST_RECORDS_MAX`] records are rejected.
     #[allow(clippy::too_many_arguments, reason = "a range has a start and an end")]
     pub async fn scan_all(
         &self,
@@ -118,7 +118,7 @@ impl GroupClient {
         Ok(found)
     }
 
-    /// The same records page by page, however many there are.
+    /// Reads a range page by page, with no limit on the number of records.
     pub fn pages<'a>(
         &'a self,
         caller: &'a Caller,
@@ -183,17 +183,17 @@ pub fn collect(
 }
 
 impl GroupClient {
-    /// Handles an error of this node's store: the read goes to another member, and a damaged replica is rebuilt.
+    /// Handles a local storage error: the read goes to another member, and a corrupt replica is rebuilt.
     pub(crate) fn not_here(&self, group: GroupId, error: &covey_storage::Error) {
         let reason = chain(error);
-        tracing::error!(%group, error = reason, "group cannot be read on this node; another member is asked");
+        tracing::error!(%group, error = reason, "group cannot be read on this node; trying another member");
         if error.is_corruption() {
             self.parts.host.found_damaged(group, &reason);
         }
     }
 }
 
-/// Runs a read of RocksDB on a thread for blocking work.
+/// Runs a RocksDB read on a blocking thread.
 async fn blocking<T, F>(read: F, view: GroupView) -> Result<T, Failure>
 where
     T: Send + 'static,

@@ -13,7 +13,7 @@ use super::read::Scan;
 use crate::caller::Caller;
 use crate::error::Failure;
 
-/// The largest number of records in a page from another node.
+/// The maximum number of records in a page from another node.
 pub const PAGE_RECORDS_MAX: usize = 10_000;
 
 impl GroupClient {
@@ -62,7 +62,7 @@ impl GroupClient {
         Ok(found)
     }
 
-    /// Sends the request to the replicas, the nearest first, until one answers.
+    /// Sends the request to the replicas, nearest first, until one responds.
     async fn read_from_member(
         &self,
         caller: &Caller,
@@ -156,23 +156,23 @@ const NUMBERED: u8 = 0xff;
 /// Encodes a key or a feature read for another node.
 pub fn encode<T: serde::Serialize>(value: &T) -> Bytes {
     Bytes::from(
-        postcard::to_allocvec(value).expect("what nodes exchange holds only types that postcard can write"),
+        postcard::to_allocvec(value).expect("peer messages are serializable with postcard"),
     )
 }
 
 /// The inverse of [`encode`].
 pub fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
-    postcard::from_bytes(bytes).map_err(|error| Failure::internal("decoding what a peer has sent", error))
+    postcard::from_bytes(bytes).map_err(|error| Failure::internal("decoding a peer message", error))
 }
 
 /// Encodes a record for another node, with numbered fields if that node supports them.
 pub fn encode_record(record: &Record, numbered: bool) -> Bytes {
     if !numbered {
         let bytes = postcard::to_allocvec(record);
-        return Bytes::from(bytes.expect("records hold only types that postcard can write"));
+        return Bytes::from(bytes.expect("records are serializable with postcard"));
     }
     let mut bytes = vec![NUMBERED];
-    minicbor::encode(record, &mut bytes).expect("a vector takes all bytes");
+    minicbor::encode(record, &mut bytes).expect("writing to a Vec cannot fail");
     Bytes::from(bytes)
 }
 

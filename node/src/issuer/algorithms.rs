@@ -1,4 +1,4 @@
-//! The algorithms that sign JSON Web Tokens, by `ring`, which TLS uses, too.
+//! JWT signature algorithms, implemented with `ring`, which TLS also uses.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{ErrorKind, new_error};
@@ -28,13 +28,13 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Has the library use these algorithms. Only the first call counts.
+/// Registers these algorithms with the JWT library. Only the first call has an effect.
 pub(super) fn install() {
-    // An error means that they are in use already.
+    // An error means that they are already registered.
     let _ = PROVIDER.install_default();
 }
 
-/// Checks signatures by one algorithm with one key.
+/// Verifies signatures for one algorithm and key.
 struct Check {
     algorithm: Algorithm,
     how: How,
@@ -59,7 +59,7 @@ impl How {
             Algorithm::ES256 => Self::Other(&ECDSA_P256_SHA256_FIXED),
             Algorithm::ES384 => Self::Other(&ECDSA_P384_SHA384_FIXED),
             Algorithm::EdDSA => Self::Other(&ED25519),
-            // With a secret that both sides share, who can check a token can also make one.
+            // With a shared secret, anyone who can verify a token can also forge one.
             _ => return None,
         })
     }

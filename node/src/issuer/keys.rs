@@ -1,4 +1,4 @@
-//! The keys of an identity provider, and what they have signed.
+//! Parses an identity provider's JWKS and verifies tokens against it.
 
 use std::fs;
 use std::path::Path;
@@ -13,25 +13,25 @@ use serde_json::{Map, Value as Json};
 use super::{LEEWAY, Settings, Statement, algorithms};
 use crate::error::chain;
 
-/// The most keys of a file. Each that fits a token is tried.
+/// The maximum number of keys in a set. Every key that matches a token is tried.
 const KEYS_MAX: usize = 100;
-/// The longest name of a user or a group, as in the audit trail.
+/// The maximum length of a user or group name, as in the audit log.
 const NAME_BYTES_MAX: usize = 255;
-const UNREADABLE: &str = "it is no JSON Web Token";
-/// Why a token is refused that may be signed with a new key.
+const UNREADABLE: &str = "it is not a JSON Web Token";
+/// The rejection reason for a token that may be signed with a new key.
 pub(super) const UNSIGNED: &str = "none of the identity provider's keys has signed it";
 
-/// The public keys that sign.
+/// The public signing keys.
 pub(super) struct Keys {
     keys: Vec<Key>,
-    /// What they were read from.
+    /// The digest of the JWKS document.
     pub(super) text: Digest,
 }
 
 struct Key {
     id: Option<String>,
     key: DecodingKey,
-    /// What it may sign with.
+    /// The algorithms allowed for this key.
     algorithms: Vec<Algorithm>,
 }
 
@@ -43,12 +43,11 @@ impl Keys {
         Self::parse(&text, &shown)
     }
 
-    /// Reads a JSON Web Key Set, which is `shown` in errors. Keys of kinds that are not known, and secrets that both sides share, are
-    /// passed over.
+    /// Parses a JWKS, which errors refer to as `shown`. Skips unknown key types and shared secrets.
     pub(super) fn parse(text: &[u8], shown: &str) -> Result<Self, String> {
         algorithms::install();
         let set: JwkSet = serde_json::from_slice(text)
-            .map_err(|error| format!("`{shown}` is no JSON Web Key Set: {error}"))?;
+            .map_err(|error| format!("`{shown}` is not a JSON Web Key Set: {error}"))?;
         let signing = set
             .keys
             .into_iter()
@@ -70,17 +69,17 @@ impl Keys {
             .collect();
         match keys.len() {
             0 => Err(format!(
-                "`{shown}` has no key that signs with RSA, ECDSA or EdDSA"
+                "`{shown}` has no RSA, ECDSA or EdDSA signing key"
             )),
             1..=KEYS_MAX => Ok(Self {
                 keys,
                 text: Digest::of(text),
             }),
-            many => Err(format!("`{shown}` has {many} keys, at most {KEYS_MAX} are taken")),
+            many => Err(format!("`{shown}` has {many} keys, at most {KEYS_MAX} are allowed")),
         }
     }
 
-    /// What a token says, if one of the keys has signed it and it is good here and now.
+    /// Verifies a token's signature, issuer, audience and validity period, and returns its claims.
     pub(super) fn check(&self, token: &str, settings: &Settings) -> Result<Statement, String> {
         let header = decode_header(token).map_err(|_| UNREADABLE.to_owned())?;
         let may_have_signed = |key: &&Key| {
@@ -110,8 +109,8 @@ fn wanted(algorithm: Algorithm, settings: &Settings) -> Validation {
 
 fn reason(error: &Error, settings: &Settings) -> String {
     match error.kind() {
-        ErrorKind::ExpiredSignature => "it has ended".to_owned(),
-        ErrorKind::ImmatureSignature => "its time has not come yet".to_owned(),
+        ErrorKind::ExpiredSignature => "it has expired".to_owned(),
+        ErrorKind::ImmatureSignature => "it is not valid yet".to_owned(),
         ErrorKind::InvalidIssuer => format!("it is not from `{}`", settings.issuer),
         ErrorKind::InvalidAudience => format!("it is not for `{}`", settings.audience),
         ErrorKind::MissingRequiredClaim(claim) => format!("it has no claim `{claim}`"),
@@ -124,7 +123,7 @@ fn statement(claims: &Map<String, Json>, settings: &Settings) -> Result<Statemen
     let user = claims.get(claim).and_then(Json::as_str);
     let user = user
         .filter(|user| is_name(user))
-        .ok_or_else(|| format!("its claim `{claim}` is no name of a user"))?;
+        .ok_or_else(|| format!("its claim `{claim}` is not a valid user name"))?;
     check_verified(claims, user, claim)?;
     let groups = match claims.get("groups") {
         Some(Json::Array(groups)) => groups.iter().filter_map(Json::as_str).collect(),

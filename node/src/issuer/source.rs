@@ -1,4 +1,4 @@
-//! Where the keys of an identity provider are.
+//! The location of an identity provider's JWKS.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -7,12 +7,12 @@ use covey_tls::Website;
 
 use crate::error::{Failure, chain};
 
-/// A file, or the address where the provider publishes them.
+/// A JWKS file or URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     /// A file, which is read again when it changes.
     File(PathBuf),
-    /// An https address, which is asked from time to time.
+    /// An HTTPS URL, which is fetched periodically.
     Web(Website),
 }
 
@@ -26,7 +26,7 @@ impl fmt::Display for Source {
 }
 
 impl Source {
-    /// What an operator has given as `--jwt-keys` and `--jwt-keys-ca`.
+    /// Parses `--jwt-keys` and `--jwt-keys-ca`.
     pub fn given(keys: &Path, ca: Option<PathBuf>) -> Result<Self, Failure> {
         let address = keys.to_str().filter(|text| text.contains("://"));
         match (address, ca) {
@@ -35,7 +35,7 @@ impl Source {
                 .map_err(|error| Failure::invalid("jwt-keys", chain(&error))),
             (None, None) => Ok(Self::File(keys.to_owned())),
             (None, Some(_)) => {
-                let reason = "it is for keys at an https address, and --jwt-keys names a file";
+                let reason = "it applies only to an https URL, but --jwt-keys is a file";
                 Err(Failure::invalid("jwt-keys-ca", reason))
             }
         }

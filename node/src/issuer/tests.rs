@@ -1,4 +1,4 @@
-//! Tokens as identity providers sign them, and everything that can be wrong with them.
+//! Tests for valid and invalid tokens.
 
 use std::path::PathBuf;
 
@@ -136,7 +136,7 @@ fn a_user_is_named_by_a_token_that_the_provider_has_signed() {
     let issuer = Issuer::open(provider.settings()).unwrap();
     for signed in [EDWARDS, r#"{"alg": "ES256", "kid": "p"}"#, r#"{"alg": "ES256"}"#] {
         let token = provider.token(&header(signed), &provider.claims());
-        // The second answer is remembered.
+        // The second result comes from the cache.
         for _ in 0..2 {
             let statement = issuer.read(&token).unwrap();
             assert_eq!(statement.user, "ada@example.org");
@@ -150,9 +150,9 @@ fn a_token_that_is_not_meant_for_here_and_now_is_refused_with_the_reason() {
     let provider = Provider::new();
     let issuer = Issuer::open(provider.settings()).unwrap();
     for (claim, value, told) in [
-        ("exp", json!(now() - 120), "it has ended"),
+        ("exp", json!(now() - 120), "it has expired"),
         ("exp", Json::Null, "no claim `exp`"),
-        ("nbf", json!(now() + 120), "its time has not come"),
+        ("nbf", json!(now() + 120), "it is not valid yet"),
         (
             "iss",
             json!("https://other.example.org"),
@@ -161,8 +161,8 @@ fn a_token_that_is_not_meant_for_here_and_now_is_refused_with_the_reason() {
         ("iss", Json::Null, "no claim `iss`"),
         ("aud", json!("other"), "not for `covey`"),
         ("aud", Json::Null, "no claim `aud`"),
-        ("email", json!(""), "claim `email` is no name"),
-        ("email", json!("a\nb"), "claim `email` is no name"),
+        ("email", json!(""), "claim `email` is not a valid user name"),
+        ("email", json!("a\nb"), "claim `email` is not a valid user name"),
     ] {
         let mut claims = provider.claims();
         claims[claim] = value;
@@ -195,7 +195,7 @@ fn what_others_have_signed_or_changed_is_refused() {
     for token in [none.as_str(), "a.b.c", "..", &good[..good.len() / 2]] {
         assert_eq!(
             issuer.read(token).unwrap_err(),
-            "it is no JSON Web Token",
+            "it is not a JSON Web Token",
             "{token}"
         );
     }
@@ -205,7 +205,7 @@ fn what_others_have_signed_or_changed_is_refused() {
 fn a_file_without_a_public_key_is_refused_by_name() {
     let provider = Provider::new();
     let secret = json!({"keys": [provider.keys()["keys"][2]]});
-    for (keys, told) in [(secret, "no key that signs"), (json!({}), "no JSON Web Key Set")] {
+    for (keys, told) in [(secret, "no RSA, ECDSA or EdDSA signing key"), (json!({}), "not a JSON Web Key Set")] {
         provider.publish(&keys);
         let refused = Issuer::open(provider.settings()).unwrap_err().to_string();
         assert!(

@@ -1,4 +1,4 @@
-//! Asks the nodes what they have done since they were started.
+//! Collects each node's activity since it started.
 
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
@@ -11,10 +11,10 @@ use super::operate::REPORT_LIMIT;
 use crate::caller::Caller;
 use crate::context::Context;
 
-/// The unit of processor time in the kernel's tables, the same on all platforms that Rust has.
+/// The unit of CPU time in procfs, which is the same on all platforms that Rust supports.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What every node has done that answers.
+/// The activity of every node that responds.
 pub async fn everywhere(context: &Context, caller: &Caller) -> Vec<v1::NodeActivity> {
     let copy = context.control.current();
     let here_id = context.groups.node();
@@ -35,7 +35,7 @@ async fn ask(context: &Context, caller: &Caller, node: NodeId) -> Option<v1::Nod
     Some(told.into_inner())
 }
 
-/// What this node has done.
+/// This node's activity.
 pub fn here(context: &Context) -> v1::NodeActivity {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     let times = Times::of(&read("/proc/self/stat"), &read("/proc/uptime")).unwrap_or_default();
@@ -52,7 +52,7 @@ pub fn here(context: &Context) -> v1::NodeActivity {
     }
 }
 
-/// For how many seconds a process has run, and how much processor time it has taken.
+/// A process's uptime and CPU time, in seconds.
 #[derive(Debug, Default, Clone, Copy, PartialEq)]
 struct Times {
     running: f64,
@@ -60,9 +60,9 @@ struct Times {
 }
 
 impl Times {
-    /// Reads the kernel's line about a process, and how long the machine has been up.
+    /// Parses `/proc/self/stat` and `/proc/uptime`.
     fn of(stat: &str, uptime: &str) -> Option<Self> {
-        // The name of the program may contain spaces and brackets; the third field is the first after it.
+        // The process name may contain spaces and parentheses; the third field is the first after it.
         let (_, fields) = stat.rsplit_once(')')?;
         let fields: Vec<&str> = fields.split_whitespace().collect();
         let seconds = |field: usize| {

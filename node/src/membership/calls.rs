@@ -144,7 +144,7 @@ impl PeerCalls for NodeCalls {
     fn note(&self, _: GroupId, _: &Act) {}
 }
 
-/// Asks a node that may lead a group to remove the damaged replica of another node from it.
+/// Asks a node that may lead a group to remove another node's corrupt replica from it.
 pub async fn ask_dismissal(
     peers: &Peers,
     leader: NodeId,
@@ -158,7 +158,7 @@ pub async fn ask_dismissal(
     });
     let mut peer = peers.node_peer(leader).map_err(|failure| obstacle(&failure))?;
     let asked = timeout_at(deadline, peer.dismiss(request)).await;
-    let asked = asked.map_err(|_| Obstacle::Waits(format!("an answer of node {leader}")))?;
+    let asked = asked.map_err(|_| Obstacle::Waits(format!("a response from node {leader}")))?;
     asked
         .map(drop)
         .map_err(|status| obstacle(&Failure::from_peer(leader, status)))

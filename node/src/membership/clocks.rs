@@ -1,5 +1,5 @@
-//! The nodes compare their clocks and hear whose disks are full. A node whose clock may be wrong, or whose disk is full while others
-//! have room, hands over the groups that it leads.
+//! Nodes compare clocks and exchange disk status. A node transfers leadership if its clock may be wrong, or if its disk is full
+//! while others have free space.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use super::Membership;
 use crate::caller::Caller;
 
-/// How often all other nodes are asked for the time.
+/// How often peer clocks are polled.
 const ASK_EVERY: Duration = Duration::from_secs(2);
-/// How long a node may take to answer.
+/// How long a node may take to respond.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
-/// How long handing over may take; what is left is tried again at the next pass.
+/// The timeout for transferring leadership; remaining groups are retried on the next pass.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(2);
 
 impl Membership {
-    /// Compares this node's clock with those of all others, repeatedly.
+    /// Periodically compares this node's clock with those of its peers.
     pub(super) async fn keep_clocks_compared(self) {
         let mut copies = self.context.control.changes();
-        // Before the node knows the cluster, it knows no other nodes to ask.
+        // There are no peers to poll until the catalog has the cluster.
         if copies.wait_for(|copy| copy.cluster.is_some()).await.is_err() {
             return;
         }
@@ -46,7 +46,7 @@ impl Membership {
                         ahead_micros,
                         differing,
                         heard,
-                        "the clocks of other nodes differ from this node's; it writes nothing until they agree"
+                        "the clocks of other nodes differ from this node's; rejecting writes until they agree"
                     );
                 }
                 (true, false) => {
@@ -79,7 +79,7 @@ impl Membership {
         join_all(asked).await;
     }
 
-    /// Asks one node for the time. If it does not answer, it is left out.
+    /// Polls one node's clock. Skips the node if it does not respond.
     async fn ask_one(&self, node: NodeId) {
         let Ok(mut peer) = self.context.peers.node_peer(node) else {
             return;

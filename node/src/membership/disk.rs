@@ -1,4 +1,4 @@
-//! Every node watches the room on its disk.
+//! Monitors this node's free disk space.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::Membership;
 
-/// How often the room is measured: much can be written in a second.
+/// How often free space is measured. A lot can be written in a second.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl Membership {
-    /// Measures the room on this node's disk, repeatedly, and says when the disk is full and when it has room again.
+    /// Periodically measures free disk space, and logs when the disk fills up or recovers.
     pub(super) async fn keep_disk_watched(self) {
         let mut ticks = interval(LOOK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -25,9 +25,9 @@ impl Membership {
                 (false, true) => tracing::error!(
                     free_bytes = volume.free,
                     of_bytes = volume.bytes,
-                    "the disk is full: this node takes no more data until there is room, and answers reads"
+                    "the disk is full: this node rejects new data until space is freed, but still serves reads"
                 ),
-                (true, false) => tracing::info!(free_bytes = volume.free, "the disk has room again"),
+                (true, false) => tracing::info!(free_bytes = volume.free, "the disk has free space again"),
                 (false, false) | (true, true) => {}
             }
             was_full = is_full;

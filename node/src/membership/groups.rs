@@ -1,4 +1,4 @@
-//! Requests of operators about groups: showing one, moving a replica, choosing a leader, and planning all of them again.
+//! Admin operations on groups: show, move a replica, transfer leadership and rebalance.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::control::ControlState;
 use crate::error::Failure;
 
-/// Describes one group: its placement and its replicas as they are.
+/// Describes one group: its placement and current replicas.
 pub async fn show(context: &Context, caller: &Caller, group: GroupId) -> Result<v1::GroupDetail, Failure> {
     let copy = fresh_catalog(context, caller).await?;
     let placement = placement_of(&copy, group)?;
@@ -129,7 +129,7 @@ pub async fn transfer_leader(
     set(context, caller, group, (known.revision, led)).await
 }
 
-/// Plans all groups again. Returns what moves and why; unless it is a dry run, the plan is carried out.
+/// Replans all groups. Returns the moves with their reasons, and applies them unless this is a dry run.
 pub async fn rebalance(
     context: &Context,
     caller: &Caller,
@@ -141,7 +141,7 @@ pub async fn rebalance(
         .observed()
         .ok_or_else(|| Failure::unavailable("the leader of the control group"))?;
     let problem =
-        problem(&copy, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being made,"))?;
+        problem(&copy, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))?;
     let before = copy.placements;
     let loose = |(group, known): (&GroupId, &Placement)| {
         let weight = problem

@@ -1,4 +1,4 @@
-//! Joins a cluster, and tells it the addresses of this node at each start.
+//! Joins a cluster, and announces this node's addresses on every start.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -27,11 +27,11 @@ use crate::error::{Failure, chain};
 use crate::identity::{DataDir, Identity};
 use crate::peers::peer_of;
 
-/// The first pause after all nodes were asked without success; it doubles up to [`PAUSE_MAX`].
+/// The initial backoff after all nodes were tried; it doubles up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(200);
-/// The longest such pause.
+/// The maximum backoff.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// How long one member may take to answer.
+/// How long one member may take to respond.
 const ASK_LIMIT: Duration = Duration::from_secs(10);
 
 /// How this node describes itself to the cluster.
@@ -48,8 +48,7 @@ pub fn spec_of(config: &Config) -> NodeSpec {
     }
 }
 
-/// Asks the nodes at `addresses`, separated by commas, to admit this one, until one does or refuses for good. `token` is shown to
-/// them.
+/// Sends join requests with `token` to the comma-separated `addresses`, until a node admits this one or rejects it permanently.
 pub async fn join(
     config: &Config,
     data: &DataDir,
@@ -61,7 +60,7 @@ pub async fn join(
         for address in each_address(addresses) {
             match ask(config, (address, token), request).await {
                 Ok(reply) => {
-                    return identity_of(reply).with_context(|| format!("{address} answered nonsense"));
+                    return identity_of(reply).with_context(|| format!("{address} returned an invalid response"));
                 }
                 Err(status) if is_final(&status) => {
                     bail!("{address} does not let this node join: {}", status.message());
@@ -69,7 +68,7 @@ pub async fn join(
                 Err(status) => {
                     let hint = match config.tls {
                         None if hangs_up(&status) => {
-                            "; if that node speaks TLS, this one needs --tls-ca, --tls-cert and --tls-key"
+                            "; if that node uses TLS, this one needs --tls-ca, --tls-cert and --tls-key"
                         }
                         _ => "",
                     };
@@ -78,13 +77,13 @@ pub async fn join(
                 }
             }
         }
-        // sleep: no node could be reached, and no event tells when that changes.
+        // sleep: no node could be reached, and no event signals when that changes.
         sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
     }
 }
 
-/// The addresses in a list with commas.
+/// Splits a comma-separated list of addresses.
 pub fn each_address(addresses: &str) -> impl Iterator<Item = &str> {
     let addresses = addresses.split(',').map(str::trim);
     addresses.filter(|address| !address.is_empty())
@@ -119,7 +118,7 @@ async fn ask(
         .map(tonic::Response::into_inner)
 }
 
-/// Whether asking again cannot help.
+/// Whether a retry cannot help.
 fn is_final(status: &Status) -> bool {
     matches!(
         status.code(),
@@ -153,8 +152,7 @@ fn identity_of(reply: v1::JoinReply) -> anyhow::Result<Identity> {
     })
 }
 
-/// Saves the addresses of the other nodes, the cluster's version and whether it asks for authentication in the identity, whenever they
-/// change.
+/// Saves the peer addresses, cluster version and authentication setting in the identity whenever they change.
 pub async fn keep_seeds(
     mut changes: watch::Receiver<Arc<ControlState>>,
     data: Arc<DataDir>,
@@ -192,10 +190,10 @@ pub async fn keep_seeds(
                 Ok(Err(error)) => {
                     tracing::warn!(
                         reason = format!("{error:#}"),
-                        "where the other nodes are could not be stored"
+                        "cannot store the peer addresses"
                     )
                 }
-                Err(error) => tracing::error!(%error, "storing where the other nodes are"),
+                Err(error) => tracing::error!(%error, "the task that stores the peer addresses failed"),
             }
         }
         if changes.changed().await.is_err() {
@@ -205,8 +203,8 @@ pub async fn keep_seeds(
 }
 
 impl Membership {
-    /// Tells the cluster the addresses of this node and which binary it runs, and learns whether the node still belongs to the
-    /// cluster. Until that succeeds, it searches for the other nodes, at `places` too.
+    /// Announces this node's addresses and binary version, and learns whether it is still a member. Until that succeeds, runs
+    /// peer discovery, which also tries `places`.
     pub(super) async fn announce(self, places: Vec<String>) {
         let meeting = Meeting::new(self.context.clone());
         tokio::select! {
@@ -216,7 +214,7 @@ impl Membership {
         self.announce_certificate().await;
     }
 
-    /// Tells the cluster the name in this node's certificate again once it can record it: at cluster version 1 it could not.
+    /// Announces the name in this node's certificate again once the cluster can record it, which version 1 cannot.
     async fn announce_certificate(&self) {
         let node = self.context.groups.node();
         let is_wanted = |copy: &Arc<ControlState>| {
@@ -224,7 +222,7 @@ impl Membership {
             copy.version() >= ClusterVersion::V2 && known == Some(&None)
         };
         let mut changes = self.context.control.changes();
-        // An error means that the node stops.
+        // An error means that the node is shutting down.
         if spec_of(&self.context.config).certificate.is_some() && changes.wait_for(is_wanted).await.is_ok() {
             self.keep_announcing().await;
         }
@@ -235,14 +233,14 @@ impl Membership {
         while let Err(failure) = self.announce_once().await {
             let reason = chain(&failure);
             if matches!(failure, Failure::Rejected(_)) && !replace(&mut is_told, true) {
-                tracing::warn!(reason, "the cluster refuses this node as it is; trying again");
+                tracing::warn!(reason, "the cluster rejected this node's announcement; trying again");
             } else {
                 tracing::debug!(
                     reason,
-                    "the cluster has not heard of this start yet; trying again"
+                    "cannot announce this node to the cluster yet; trying again"
                 );
             }
-            // sleep: there is no leader, and no event tells when there is one.
+            // sleep: there is no leader, and no event signals when there is one.
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }

@@ -1,4 +1,4 @@
-//! What a node tells about its machine and its settings, for the operators' eyes.
+//! The machine details and settings that a node reports to operators.
 
 use covey_proto::node::v1 as node_v1;
 

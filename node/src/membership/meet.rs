@@ -1,8 +1,8 @@
-//! Finds the other nodes after their addresses have changed: each node asks at the last known addresses of the others and at
-//! those that the operator names, until the cluster has recorded its start.
+//! Peer discovery after address changes: each node probes its peers' last known addresses and those given by the operator, until
+//! the cluster has recorded its start.
 //!
-//! Invariant: the address of a node is accepted only if the node itself answers there, as a member of this cluster and with its
-//! own id. What a node says about the addresses of others only tells where to ask next.
+//! Invariant: an address is accepted only if the node itself responds there, as a member of this cluster and with its own id.
+//! Addresses reported by other nodes are only hints for further probes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,37 +22,37 @@ use crate::peers::{Met, dial};
 const ASK_AROUND_AFTER: Duration = Duration::from_secs(1);
 /// How often the search is repeated.
 const ASK_AROUND_EVERY: Duration = Duration::from_secs(1);
-/// Number of rounds without success after which a warning is logged, each time.
+/// The number of unsuccessful rounds between warnings.
 const TELL_EVERY: u64 = 15;
-/// How long a node may take to answer.
+/// How long a node may take to respond.
 const ASK_LIMIT: Duration = Duration::from_secs(2);
-/// Addresses that are asked in one round, and at one time.
+/// The maximum number of addresses probed per round, and concurrently.
 const PLACES_MAX: usize = 1_024;
 const PLACES_AT_ONCE: usize = 16;
 
-/// Why an answer is not accepted.
+/// Why a reply is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum Stranger {
     #[error("it belongs to cluster `{0}`")]
     OtherCluster(String),
-    #[error("it says that it is `{0}`, which is no other node")]
+    #[error("it identifies as `{0}`, which is not a valid peer id")]
     NoOtherNode(String),
-    #[error("at its own address `{address}` somebody else answers")]
+    #[error("it advertises a different address, `{address}`")]
     Elsewhere { address: String },
 }
 
-/// Searches for other nodes, and answers their searches.
+/// Discovers other nodes and responds to their probes.
 pub struct Meeting {
     context: Context,
 }
 
 impl Meeting {
-    /// The search of the node to which `context` belongs.
+    /// Creates the peer discovery for this node.
     pub fn new(context: Context) -> Self {
         Self { context }
     }
 
-    /// Repeats the search until it is cancelled. `places` are the first addresses to ask.
+    /// Runs discovery until cancelled, starting with `places`.
     pub(super) async fn keep_asking(&self, places: &[String]) {
         // sleep: most starts are recorded before that.
         sleep(ASK_AROUND_AFTER).await;
@@ -73,20 +73,19 @@ impl Meeting {
             }
             let asked = futures::stream::iter(all).map(|place| self.look_at(place));
             asked.buffer_unordered(PLACES_AT_ONCE).collect::<()>().await;
-            // sleep: no event tells when another node has started.
+            // sleep: no event signals when another node has started.
             sleep(ASK_AROUND_EVERY).await;
         }
     }
 
-    /// Answers a node that searches for others, and records its address.
+    /// Handles a discovery probe and records the sender's address.
     pub async fn answer(&self, request: v1::MeetRequest) -> Result<v1::MeetReply, Failure> {
         if request.cluster_id != self.cluster_id() {
             let reason = format!("`{}` is not this cluster", request.cluster_id);
             return Err(Failure::invalid("cluster_id", reason));
         }
         if let Some(asking) = request.asking {
-            // This node asks back at that address, but does not introduce itself there: otherwise the other one would ask back,
-            // too.
+            // Probe back anonymously, because otherwise the peer would probe back again.
             self.look_up(asking.peer_addr).await;
         }
         Ok(v1::MeetReply {
@@ -96,7 +95,7 @@ impl Meeting {
         })
     }
 
-    /// Introduces this node at an address, and records the node that answers and those that it has met.
+    /// Introduces this node at an address, and records the responder and the peers that it has discovered.
     async fn look_at(&self, place: String) {
         let asking = Some(self.own_whereabouts());
         let Ok(reply) = self.ask_at(&place, asking).await else {
@@ -108,7 +107,7 @@ impl Meeting {
         }
     }
 
-    /// Records the node at a peer address, unless it was met there before.
+    /// Records the node at a peer address, unless it was already discovered there.
     async fn look_up(&self, address: String) {
         let own = self.context.config.peer_advertise == address;
         if own || address.is_empty() || self.context.peers.met_at().contains(&address) {
@@ -120,17 +119,17 @@ impl Meeting {
         let here = self.own_whereabouts();
         match believe(reply, &self.cluster_id(), &here.node, &address) {
             Ok(met) => self.has_met(met),
-            Err(stranger) => tracing::warn!(address, reason = %stranger, "passed over a node that was found"),
+            Err(stranger) => tracing::warn!(address, reason = %stranger, "ignoring a discovered node"),
         }
     }
 
     fn has_met(&self, met: Met) {
         let peer = met.peer.clone();
         match self.context.peers.met(met) {
-            Ok(true) => tracing::info!(%peer, "found a node where it is now"),
+            Ok(true) => tracing::info!(%peer, "discovered a node's current address"),
             Ok(false) => {}
             Err(failure) => {
-                tracing::warn!(%peer, reason = chain(&failure), "a node that was found has no usable address")
+                tracing::warn!(%peer, reason = chain(&failure), "a discovered node has no usable address")
             }
         }
     }
@@ -145,11 +144,11 @@ impl Meeting {
             ClusterClient::new(channel).meet(request).await
         };
         let answer = timeout(ASK_LIMIT, asked).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")));
-        // Logged at debug level only: often no node answers there, or one of an older release, which does not know this request.
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")));
+        // Debug level only: often nothing is listening, or the node runs an older release without this RPC.
         answer
             .map(tonic::Response::into_inner)
-            .inspect_err(|status| tracing::debug!(address, reason = status.message(), "found nobody"))
+            .inspect_err(|status| tracing::debug!(address, reason = status.message(), "no node found"))
     }
 
     fn cluster_id(&self) -> String {
@@ -166,7 +165,7 @@ impl Meeting {
     }
 }
 
-/// Checks an answer that came from `address`, for the node `own` of `cluster`.
+/// Validates a reply from `address`, for the node `own` of `cluster`.
 fn believe(reply: v1::MeetReply, cluster: &str, own: &str, address: &str) -> Result<Met, Stranger> {
     if reply.cluster_id != cluster {
         return Err(Stranger::OtherCluster(reply.cluster_id));

@@ -1,4 +1,4 @@
-//! Requests of operators about namespaces: which there are, which failures they must survive, and whether they would.
+//! Admin operations on namespaces: listing them, and setting and checking their survival policies.
 
 use covey_proto::convert::cluster::policy;
 use covey_proto::v1;
@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::control::ControlState;
 use crate::error::Failure;
 
-/// All namespaces, with everything that was decided before the call.
+/// Lists all namespaces with linearizable consistency.
 pub async fn list(context: &Context, caller: &Caller) -> Result<v1::ListNamespacesReply, Failure> {
     let copy = fresh_catalog(context, caller).await?;
     let namespaces = copy
@@ -83,6 +83,6 @@ fn broken(copy: &ControlState, namespace: &Namespace) -> Option<String> {
             Policy::SurviveZone { .. } => at_home == wanted && within >= 3,
             Policy::SurviveRegion { .. } => at_home == 2 && within == placed.voters.len(),
         };
-        (!kept || placed.voters.len() < wanted).then(|| format!("group {group} is not placed so yet"))
+        (!kept || placed.voters.len() < wanted).then(|| format!("group {group} is not yet placed according to the policy"))
     })
 }

@@ -1,4 +1,4 @@
-//! Requests of operators about the cluster: its status, the admission and removal of nodes, and the replicas on each node.
+//! Admin operations on the cluster: status, node admission and removal, and the replicas on each node.
 
 use std::time::Duration;
 
@@ -24,12 +24,12 @@ pub(super) const REPORT_LIMIT: Duration = Duration::from_secs(1);
 /// The part of a join request that registers the node: fixed, so that a repeated join gets the same id.
 const REGISTER_PART: u32 = 0;
 
-/// The status of the cluster, with everything that was decided before the call.
+/// The cluster status, based on a linearizable read of the catalog.
 pub async fn status(context: &Context, caller: &Caller) -> Result<v1::ClusterStatus, Failure> {
     let copy = fresh_catalog(context, caller).await?;
     let cluster = made(&copy)?;
     let reports = Reports::gather(context, caller, &copy, REPORT_LIMIT).await;
-    // A node that just joins may take a second to answer. Meanwhile its groups were placed, and they have not moved yet.
+    // A joining node may take a second to respond. Groups may have been assigned to it meanwhile, but not moved yet.
     let copy = fresh_catalog(context, caller).await?;
     let leaders = reports.leaders();
     let leaderless = copy
@@ -72,7 +72,7 @@ pub async fn admit(context: &Context, caller: &Caller, spec: NodeSpec) -> Result
     let Answer::Node(node) = answered.answer else {
         return Err(Failure::internal(
             "joining",
-            format!("unexpected answer {:?}", answered.answer),
+            format!("unexpected response {:?}", answered.answer),
         ));
     };
     let copy = fresh_catalog(context, caller).await?;
@@ -81,7 +81,7 @@ pub async fn admit(context: &Context, caller: &Caller, spec: NodeSpec) -> Result
         .nodes
         .values()
         .filter(|other| other.id != node && other.state != NodeState::Removed);
-    tracing::info!(%node, "a node joins");
+    tracing::info!(%node, "a node is joining");
     Ok(v1::JoinReply {
         cluster_id: Uuid::from_u128(cluster.id).to_string(),
         node_id: node.to_string(),
@@ -117,7 +117,7 @@ pub async fn set_node_state(
     Ok(found.clone().into())
 }
 
-/// The replicas on every node that answers.
+/// The replicas on every node that responds.
 pub async fn replicas_everywhere(context: &Context, caller: &Caller) -> Vec<Replica> {
     let copy = context.control.current();
     Reports::gather(context, caller, &copy, REPORT_LIMIT)
@@ -125,7 +125,7 @@ pub async fn replicas_everywhere(context: &Context, caller: &Caller) -> Vec<Repl
         .into_replicas()
 }
 
-/// Describes the answering node.
+/// Describes this node.
 pub fn describe(context: &Context) -> v1::GetNodeReply {
     let cluster = context
         .control
@@ -154,10 +154,10 @@ pub async fn take_snapshot(context: &Context, group: GroupId) -> Result<u64, Fai
 fn made(copy: &ControlState) -> Result<&Cluster, Failure> {
     copy.cluster
         .as_ref()
-        .ok_or_else(|| Failure::unavailable("the cluster, which is being made,"))
+        .ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))
 }
 
-/// The state of the control group, with everything that was decided before the call.
+/// Reads the control group's state with linearizable consistency.
 pub async fn fresh_catalog(context: &Context, caller: &Caller) -> Result<ControlState, Failure> {
     let read = context
         .groups

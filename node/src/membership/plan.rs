@@ -19,11 +19,11 @@ use crate::liveness::Observed;
 /// How often the placement is checked when the catalog does not change.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// A problem and placements that are its solution: planning again would change nothing.
+/// A placement problem and its solution, which replanning would not change.
 type Solved = (Problem, BTreeMap<GroupId, Placement>);
 
 impl Membership {
-    /// Checks the placement repeatedly, and plans it again if necessary.
+    /// Periodically checks the placement and replans if necessary.
     pub(super) async fn keep_placed(self) {
         let mut changes = self.context.control.changes();
         let mut solved = None;
@@ -44,7 +44,7 @@ impl Membership {
         }
     }
 
-    /// Takes the next step with each dead node that only served: it leaves, and is removed when it follows the control group no more.
+    /// Advances the removal of each dead serve-only node: it is decommissioned, then removed once it has left the control group.
     async fn let_go(&self, copy: &ControlState, observed: &Observed) -> Result<(), Failure> {
         let control = copy.placements.get(&GroupId::CONTROL);
         for node in copy.nodes.values().filter(|node| node.serves_only) {
@@ -55,7 +55,7 @@ impl Membership {
                 NodeState::Decommissioning if !follows => NodeState::Removed,
                 NodeState::Decommissioning | NodeState::Removed => continue,
             };
-            tracing::info!(node = %node.id, state = %next, "a node that only served is dead");
+            tracing::info!(node = %node.id, state = %next, "a serve-only node is dead");
             let (caller, command) = (
                 Caller::internal("placement"),
                 Command::SetNodeState(node.id, next),
@@ -91,8 +91,8 @@ impl Membership {
     }
 }
 
-/// Proposes every placement that differs from the one before it. A group whose placement is refused does not hold up the others; the
-/// first refusal is returned after them.
+/// Proposes every placement that changed. A rejected placement does not block the others; the first rejection is returned at the
+/// end.
 pub(super) async fn decide(
     context: &Context,
     caller: &Caller,
@@ -124,7 +124,7 @@ pub(super) async fn decide(
     refused
 }
 
-/// What has to be placed on which nodes, according to the catalog and to what was observed; `None` before the cluster exists.
+/// The placement problem for the catalog and liveness observations; `None` before the cluster exists.
 pub(super) fn problem(copy: &ControlState, observed: &Observed) -> Option<Problem> {
     let cluster = copy.cluster.as_ref()?;
     let demand = |group: GroupId| {

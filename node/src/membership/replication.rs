@@ -1,6 +1,6 @@
-//! Changes the replication factor. The control group decides what it can know; what only the nodes can tell is checked here.
+//! Changes the replication factor. Checks that need node reports run here; the control group validates the rest.
 //!
-//! Invariant: no replica is given up while one that may be all that is left of its group is damaged or out of reach.
+//! Invariant: no replica is dropped while one that may become its group's last is corrupt or unreachable.
 
 use covey_proto::v1;
 use covey_state::placement::{Problem, place};
@@ -14,7 +14,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// Sets the replication factor. The leader of the control group then places the groups anew.
+/// Sets the replication factor. The leader of the control group then replans the groups.
 pub async fn set_factor(
     context: &Context,
     caller: &Caller,
@@ -26,7 +26,7 @@ pub async fn set_factor(
     let observed = reports.observed();
     let observed = observed.ok_or_else(|| Failure::unavailable("the leader of the control group"))?;
     let mut problem =
-        problem(&copy, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being made,"))?;
+        problem(&copy, &observed).ok_or_else(|| Failure::unavailable("the cluster, which is being created,"))?;
     let previous = problem.replication_factor;
     if factor < previous {
         if factor == 1 && !request.force {
@@ -54,7 +54,7 @@ pub async fn set_factor(
     Ok(v1::SetReplicationFactorReply { previous, voters })
 }
 
-/// Refuses while the planner might keep a replica that is of no use. It keeps none on nodes that are dead or leave.
+/// Fails if the planner might keep an unusable replica. It keeps none on dead or departing nodes.
 fn check_sound(problem: &Problem, reports: &Reports) -> Result<(), Failure> {
     let mut staying = problem.nodes.iter().filter(|node| {
         matches!(node.state, NodeState::Active | NodeState::Draining)
@@ -62,14 +62,14 @@ fn check_sound(problem: &Problem, reports: &Reports) -> Result<(), Failure> {
             && !problem.dead.contains(&node.id)
     });
     if let Some(node) = staying.find(|node| !reports.has(node.id)) {
-        let hint = "start it, or wait until `covey status` calls it dead; then lower the replication factor";
-        return Err(refusal(("node", &node.id.to_string()), "not answering", hint));
+        let hint = "start it, or wait until `covey status` reports it as dead; then lower the replication factor";
+        return Err(refusal(("node", &node.id.to_string()), "not responding", hint));
     }
     let mut replicas = reports.replicas();
     match replicas.find(|(_, replica)| !replica.fault.is_empty() || !replica.damaged.is_empty()) {
         Some((node, replica)) => Err(refusal(
             ("group", &GroupId::new(replica.group).to_string()),
-            &format!("damaged or stopped on node {node}"),
+            &format!("corrupt or stopped on node {node}"),
             "see `covey group list --all-nodes`, and lower the replication factor when it is rebuilt",
         )),
         None => Ok(()),

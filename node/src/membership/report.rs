@@ -20,19 +20,19 @@ use crate::context::Context;
 use crate::control::ControlState;
 use crate::liveness::{Observed, Said};
 
-/// The shortest silence of a node that is shown. A shorter one is only the time between two requests.
+/// The minimum silence that is reported for a node. Anything shorter is just the polling interval.
 const UNHEARD_MIN: Duration = Duration::from_secs(4);
 
-/// What every reachable node reports.
+/// The reports of all reachable nodes.
 #[derive(Debug, Clone, Default)]
 pub struct Reports {
     by_node: BTreeMap<NodeId, node_v1::ReportReply>,
-    /// What the leader of the control group has observed.
+    /// The control group leader's liveness observations.
     observed: Option<Observed>,
 }
 
 impl Reports {
-    /// Asks every node of the catalog at once; a node that does not answer within `limit` is left out.
+    /// Queries all nodes in the catalog concurrently, omitting those that do not respond within `limit`.
     pub async fn gather(context: &Context, caller: &Caller, copy: &ControlState, limit: Duration) -> Self {
         let here = context.groups.node();
         let caller = caller.clone().by_deadline(Instant::now() + limit);
@@ -52,7 +52,7 @@ impl Reports {
         reports
     }
 
-    /// The facts from which liveness is judged.
+    /// The input for liveness tracking.
     pub fn said(&self) -> Said<'_> {
         let unfit = self.by_node.iter().filter(|(_, report)| !may_lead(report));
         Said {
@@ -62,7 +62,7 @@ impl Reports {
         }
     }
 
-    /// What the leader of the control group has observed, if it has answered.
+    /// The control group leader's liveness observations, if it responded.
     pub fn observed(&self) -> Option<Observed> {
         self.observed.clone()
     }
@@ -73,7 +73,7 @@ impl Reports {
         reports.flat_map(|(node, report)| report.groups.iter().map(|replica| (*node, replica)))
     }
 
-    /// The number of members that the groups should have, and of those among them that have nearly the whole log.
+    /// The desired number of members across all groups, and how many of them have caught up.
     pub fn progress(&self, placements: &BTreeMap<GroupId, Placement>) -> (u64, u64) {
         let leaders = self.leaders();
         let (mut wanted, mut there) = (0, 0);
@@ -87,7 +87,7 @@ impl Reports {
         (wanted, there)
     }
 
-    /// Whether the node has answered.
+    /// Whether the node responded.
     pub fn has(&self, node: NodeId) -> bool {
         self.by_node.contains_key(&node)
     }
@@ -107,7 +107,7 @@ impl Reports {
         self.by_node.values().filter_map(|report| report.artifacts).sum()
     }
 
-    /// What a node reports about its machine; `None` if it has not answered, or runs an older release.
+    /// A node's machine details; `None` if it did not respond or runs an older release.
     pub fn machine(&self, node: NodeId) -> Option<&node_v1::Machine> {
         self.by_node.get(&node)?.machine.as_ref()
     }
@@ -118,7 +118,7 @@ impl Reports {
         reports.flat_map(|report| report.groups).collect()
     }
 
-    /// The leader's report of every group that has one; of two that claim to lead, the one of the later term.
+    /// Each group's leader replica. If two claim leadership, the higher term wins.
     pub fn leaders(&self) -> BTreeMap<GroupId, &Replica> {
         let mut leaders: BTreeMap<GroupId, &Replica> = BTreeMap::new();
         let replicas = self.replicas().map(|(_, replica)| replica);
@@ -181,7 +181,7 @@ pub fn is_settled(leader: &Replica, placement: &Placement) -> bool {
     same(&leader.voters, &placement.voters) && same(&leader.learners, &placement.learners) && !leader.joint
 }
 
-/// What this node reports to the others, but for the deployments.
+/// This node's report, without deployments.
 pub fn of_this_node(context: &Context) -> node_v1::ReportReply {
     let clock = context.clock.judgement();
     node_v1::ReportReply {
@@ -196,12 +196,12 @@ pub fn of_this_node(context: &Context) -> node_v1::ReportReply {
     }
 }
 
-/// Whether a node that reports this should lead groups: its clock is trusted, and its disk has room.
+/// Whether a node that reports this should lead groups: its clock is trusted, and its disk is not full.
 pub fn may_lead(report: &node_v1::ReportReply) -> bool {
     !report.clock_doubted && report.machine.as_ref().is_none_or(|machine| !machine.disk_full)
 }
 
-/// When the certificate of this node ends, in microseconds since 1970; 0 if it has none.
+/// When this node's certificate expires, in Unix microseconds; 0 if it has none.
 pub fn certificate_ends_at(config: &Config) -> i64 {
     let subject = config.tls.as_ref().and_then(Identity::subject);
     subject.map_or(0, |subject| subject.ends_at.saturating_mul(1_000_000))

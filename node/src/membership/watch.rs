@@ -1,4 +1,4 @@
-//! Collects reports from all nodes, repeatedly, while this node leads the control group.
+//! Polls all nodes for reports while this node leads the control group.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use super::Membership;
 use super::report::Reports;
 use crate::caller::Caller;
 
-/// How often all nodes are asked.
+/// How often all nodes are polled.
 const ASK_EVERY: Duration = Duration::from_secs(2);
-/// How long a node may take to answer.
+/// How long a node may take to respond.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// Collects reports from all nodes, repeatedly, for as long as this node leads the control group.
+    /// Polls all nodes for reports whenever this node leads the control group.
     pub(super) async fn keep_watched(self) {
         let mut ticks = interval(ASK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

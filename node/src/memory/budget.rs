@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::byte_count::ByteCount;
 use crate::error::Failure;
 
-/// The pause before a client should retry a request for which there was not enough memory.
+/// How long a client should wait before retrying a request that was rejected for lack of memory.
 const ROOM_AFTER: Duration = Duration::from_millis(200);
 /// How often a waiting request checks for free memory.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -280,7 +280,7 @@ mod tests {
         let taken = budget.taken();
         assert!(
             taken.callers.is_empty() && taken.requests.is_empty(),
-            "nobody is remembered"
+            "no entries remain"
         );
     }
 

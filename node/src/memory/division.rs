@@ -1,23 +1,23 @@
 //! How the memory of a node is divided. Pure.
 //!
-//! Every part gets a fixed share of the total, within limits: below the lower limit it would not work, and above the upper limit
-//! more memory would be useless. The remaining memory is for the program itself, its threads and its groups.
+//! Each pool gets a fixed fraction of the total, clamped between the minimum that it needs and the most that it can use. The rest
+//! is for the process itself, its threads and its groups.
 
 use std::fmt;
 
 use crate::byte_count::ByteCount;
 
-/// The smallest memory limit for a node. With less, the lower limits of the parts would not fit.
+/// The smallest memory limit for a node. With less, the lower limits of the pools would not fit.
 pub const MEMORY_MIN: ByteCount = ByteCount(512 << 20);
 
 const MIB: u64 = 1 << 20;
 
-/// The parts of a node's memory, in bytes.
+/// The sizes of a node's memory pools, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Division {
     /// The total.
     pub total: u64,
-    /// The budget of client requests: for received data, processing, and answers until they have been sent.
+    /// The budget for client requests: received data, processing, and responses until they are sent.
     pub requests: u64,
     /// The budget for decoded training sets that the worker caches.
     pub jobs: u64,
@@ -31,7 +31,7 @@ pub struct Division {
     pub log_queue: u64,
     /// Recent log entries that are cached for readers.
     pub log_tails: u64,
-    /// Proposals that wait for their answer.
+    /// Proposals awaiting a response.
     pub proposals: u64,
 }
 
@@ -53,7 +53,7 @@ impl Division {
         }
     }
 
-    /// The parts with their names, in the order in which they are printed.
+    /// The pools with their names, in display order.
     pub fn parts(&self) -> [(&'static str, u64); 8] {
         [
             ("requests", self.requests),

@@ -1,5 +1,5 @@
-//! The resources of the machine, or of the cgroup of the process. They are read from files of the Linux kernel. On other systems,
-//! or if the files cannot be read, conservative defaults apply.
+//! The resources of the machine or of the process's cgroup, read from Linux kernel files. On other systems, or if the files
+//! cannot be read, conservative defaults apply.
 
 use std::fs;
 use std::path::Path;
@@ -60,14 +60,14 @@ fn default_of(machine: Option<u64>, group: Option<u64>) -> u64 {
     wanted.max(MEMORY_MIN.0)
 }
 
-/// The value of a field in one of the kernel's tables, in bytes.
+/// The value of a field in a procfs file, in bytes.
 fn kibibytes(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kibibytes << 10)
 }
 
-/// The smallest memory limit of the process's cgroup and of the groups above it, for version 1 or 2 of cgroups.
+/// The smallest memory limit of the process's cgroup and its ancestors, for cgroup v1 or v2.
 fn limit_of_group(root: &Path, membership: &str) -> Option<u64> {
     let limits = membership.lines().filter_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);

@@ -3,15 +3,15 @@
 use covey_state::Value;
 use covey_state::value::Content;
 
-/// An upper bound for a value on its way from a group into an answer: 24 bytes and a status in the group's answer, the same in
-/// the feature vectors, and up to 12 bytes encoded, in a buffer that grows by doubling.
+/// An upper bound per value in a read: 24 bytes and a status in the group's reply, the same in the feature vectors, and up to 12
+/// encoded bytes in a buffer that grows by doubling.
 pub const VALUE_BYTES: u64 = 64;
 
-/// The number of copies of a text that exist at the same time: the value itself, and its encoding in a buffer that grows by
+/// The number of copies of a string that exist at the same time: the value itself, and its encoding in a buffer that grows by
 /// doubling.
 pub const TEXT_COPIES: u64 = 3;
 
-/// The total length of the texts among the values, in bytes.
+/// The total length of the strings among the values, in bytes.
 pub fn text_bytes<'a>(values: impl IntoIterator<Item = &'a Value>) -> u64 {
     let text = |value: &Value| match value.content() {
         Content::Text(text) => text.len() as u64,
@@ -21,12 +21,12 @@ pub fn text_bytes<'a>(values: impl IntoIterator<Item = &'a Value>) -> u64 {
     values.into_iter().map(text).sum()
 }
 
-/// The memory of the texts among the values, in addition to [`VALUE_BYTES`] for each value.
+/// The memory of the strings among the values, in addition to [`VALUE_BYTES`] for each value.
 pub fn of_texts<'a>(values: impl IntoIterator<Item = &'a Value>) -> u64 {
     TEXT_COPIES * text_bytes(values)
 }
 
-/// The memory of feature vectors with this number of rows and columns, without texts.
+/// The memory of feature vectors with this number of rows and columns, excluding strings.
 pub fn of_table(rows: usize, columns: usize) -> u64 {
     (rows as u64)
         .saturating_mul(columns as u64)

@@ -1,4 +1,4 @@
-//! What the metrics say of requests and predictions, in the form in which nodes tell it to each other and to clients.
+//! Summarizes request and prediction metrics in the form that nodes report to peers and clients.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +11,7 @@ use super::Metrics;
 /// The service that only nodes use.
 const OF_NODES: &str = "covey.node.v1.";
 
-/// Questions about the health of a node. They are no work of it, and a busy node has to answer them, too: who asks them starts a node anew
-/// that does not.
+/// Health probes. They do not count as load, and a busy node must still respond, or the prober restarts it.
 pub const PROBES: [&str; 8] = [
     "health",
     "inference.GRPCInferenceService/ServerLive",
@@ -24,7 +23,7 @@ pub const PROBES: [&str; 8] = [
     "v2/models/{model}/versions/{version}/ready",
 ];
 
-/// What clients have asked of this node, and what its replicas have answered.
+/// The client requests and predictions that this node has served.
 #[derive(Debug, Default, PartialEq)]
 pub struct Served {
     /// By call.
@@ -34,7 +33,7 @@ pub struct Served {
 }
 
 impl Metrics {
-    /// What clients have asked of this node since it was started.
+    /// The client activity on this node since it started.
     pub fn served(&self) -> Served {
         Served::of(&self.registry.gather())
     }
@@ -101,7 +100,7 @@ fn count_prediction(deployments: &mut BTreeMap<String, v1::DeploymentActivity>, 
     }
 }
 
-/// What is known of the version that a metric is about.
+/// The entry for the version in a metric's labels.
 fn version<'a>(of: &'a mut v1::DeploymentActivity, metric: &Metric) -> &'a mut v1::VersionActivity {
     let number = label(metric, "version").parse().unwrap_or(0);
     let place = match of.versions.binary_search_by_key(&number, |known| known.version) {
@@ -125,7 +124,7 @@ fn label<'a>(metric: &'a Metric, name: &str) -> &'a str {
         .map_or("", |label| label.value())
 }
 
-/// Adds the requests of a histogram, whose counts include those of all shorter ranges.
+/// Adds the requests of a cumulative histogram.
 fn add(durations: &mut v1::Durations, histogram: &Histogram) {
     durations.seconds += histogram.get_sample_sum();
     let ranges = histogram.get_bucket().iter();
@@ -155,7 +154,7 @@ fn add(durations: &mut v1::Durations, histogram: &Histogram) {
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a count is a whole number and not negative, and a float holds it"
+    reason = "a count is a non-negative integer stored in a float"
 )]
 fn whole(count: f64) -> u64 {
     count as u64

@@ -6,7 +6,7 @@ use super::failed;
 use crate::disk::Volume;
 use crate::error::Failure;
 
-/// What is shown of the volume.
+/// Gauges for the data volume.
 #[derive(Debug)]
 pub struct DiskMetrics {
     bytes: IntGauge,

@@ -1,9 +1,8 @@
-//! The metrics of predictions under the names of the Triton Inference Server, so that its dashboards and tools work with Covey. The
-//! label `model` is the deployment.
+//! Prediction metrics under Triton Inference Server names, so that its dashboards and tools work with Covey. The `model` label is
+//! the deployment.
 //!
-//! Invariants: what was answered from the cache counts as a request, with its duration and its time in the queue, but neither as an
-//! inference nor as an execution, and it has no time of computation. Requests that were computed together are one execution, and each
-//! of them took the whole time of it.
+//! Invariants: a cache hit counts as a request, with its duration and queue time, but not as an inference or execution, and has
+//! no compute time. Batched requests count as one execution, and each is charged its full duration.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,11 +23,11 @@ const LABELS: [&str; 2] = ["model", "version"];
 pub enum Reason {
     /// The queues were full.
     Rejected,
-    /// The time was up.
+    /// The request timed out.
     Canceled,
     /// The replica or the store has failed.
     Backend,
-    /// Everything else, above all errors in the request.
+    /// Everything else, mainly invalid requests.
     Other,
 }
 
@@ -75,7 +74,7 @@ pub struct InferenceMetrics {
     failure: IntCounterVec,
     inferences: IntCounterVec,
     executions: IntCounterVec,
-    /// Requests of which rows were computed; only for the statistics of the protocol.
+    /// Requests with at least one computed row; used only for the protocol's statistics.
     computed: IntCounterVec,
     pending: IntGaugeVec,
     cache_hits: IntCounterVec,
@@ -83,7 +82,7 @@ pub struct InferenceMetrics {
     durations: [CounterVec; Part::ALL.len()],
 }
 
-/// A part of the time that a request takes.
+/// A timed phase of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
     Request,
@@ -154,33 +153,33 @@ pub struct Meter {
     computed: IntCounter,
     /// The time that failed requests took, in nanoseconds.
     failed: AtomicU64,
-    /// The time of the last prediction, in milliseconds since 1970.
+    /// The time of the last prediction, in Unix milliseconds.
     last: AtomicU64,
 }
 
-/// A request that is being answered. If it is dropped before it has ended, it counts as cancelled.
+/// An in-flight request. It counts as cancelled if dropped before it finishes.
 #[derive(Debug)]
 pub struct Answering {
     meter: Option<Arc<Meter>>,
     begun: Instant,
 }
 
-/// What a replica has done for a request.
+/// A replica's work for one request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Effort {
     /// The rows.
     pub rows: u64,
-    /// The rows that the cache answered.
+    /// The rows served from the cache.
     pub cached: u64,
-    /// The executions of the model that are counted with this request: none if another request of the same call has it.
+    /// The model executions attributed to this request: 0 if another request in the batch counts the execution.
     pub executions: u64,
     /// The time in the queue.
     pub queued: Duration,
-    /// The time in which the inputs were prepared.
+    /// The time spent preparing inputs.
     pub prepared: Duration,
-    /// The time in which the cache was asked; `None` if it was not.
+    /// The time spent on the cache lookup; `None` without one.
     pub looked: Option<Duration>,
-    /// The time in which the model computed.
+    /// The time spent executing the model.
     pub computed: Duration,
 }
 
@@ -230,7 +229,7 @@ impl InferenceMetrics {
         Ok(())
     }
 
-    /// The metrics of a version, which begin with zero.
+    /// The metrics of a version, initialized to zero.
     pub fn meter(&self, model: &str, version: u64) -> Meter {
         let version = version.to_string();
         let labels = [model, version.as_str()];
@@ -257,7 +256,7 @@ impl InferenceMetrics {
 }
 
 impl Meter {
-    /// Counts the work of a replica for an answered request.
+    /// Counts the work of a replica for a completed request.
     pub fn worked(&self, effort: &Effort) {
         self.add(Part::Queue, effort.queued);
         if let Some(looked) = effort.looked {
@@ -294,12 +293,12 @@ impl Meter {
         self.failed.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// Sets the number of requests that wait.
+    /// Sets the number of pending requests.
     pub fn wait(&self, requests: u32) {
         self.pending.set(i64::from(requests));
     }
 
-    /// The counts and durations in the form of the protocol.
+    /// The counts and durations as a protocol message.
     pub fn statistics(&self, model: &str, version: u64) -> ModelStatistics {
         let duration = |count: u64, part: Part| {
             let ns = (self.durations[part as usize].get() * 1e3).round();
@@ -351,7 +350,7 @@ impl Answering {
         }
     }
 
-    /// Counts it by its outcome.
+    /// Records the request's outcome.
     pub fn ended<T>(mut self, outcome: &Result<T, Failure>, now: Timestamp) {
         if let Some(meter) = self.meter.take() {
             meter.ended(outcome, self.begun.elapsed(), now);

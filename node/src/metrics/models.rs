@@ -1,11 +1,11 @@
-//! The metrics of the models in the memory of this node.
+//! Metrics for the models loaded on this node.
 
 use prometheus::{IntCounterVec, IntGauge, Opts, Registry};
 
 use super::failed;
 use crate::error::Failure;
 
-/// What is counted of models.
+/// Counts of loaded models and model faults.
 #[derive(Debug)]
 pub struct ModelMetrics {
     loaded: IntGauge,
@@ -16,14 +16,14 @@ pub struct ModelMetrics {
 #[derive(Debug)]
 pub struct InMemory(IntGauge);
 
-/// What a model has done wrong.
+/// The kind of a model fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ModelFault {
     /// A call has panicked.
     Panicked,
-    /// A call went on when nobody waited for it any more.
+    /// A call was still running after all callers stopped waiting.
     Overdue,
-    /// A row got NaN as its answer.
+    /// A row's prediction was NaN.
     NotANumber,
 }
 

@@ -1,7 +1,7 @@
-//! What models and views have taken of this node since it was started. It is not among the metrics for Prometheus, whose readers need no
-//! right to know the names of views.
+//! Resource usage per model and view since this node started. It is not exported to Prometheus, because scrapers need not have
+//! permission to see view names.
 //!
-//! Invariant: counting takes no lock and no memory; finding an account that exists takes a lock for reading.
+//! Invariant: recording neither locks nor allocates; looking up an existing account takes a read lock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use covey_proto::v1;
 use covey_state::Value;
 use covey_state::value::Content;
 
-/// The most accounts of one kind; further names are not counted.
+/// The maximum number of accounts of one kind; further names are not counted.
 const ACCOUNTS_MAX: usize = 100_000;
 
 /// The accounts of a node.
@@ -32,7 +32,7 @@ pub struct Spending {
 #[derive(Debug, Default)]
 pub struct Accounts(RwLock<BTreeMap<String, Arc<Account>>>);
 
-/// What one object has taken.
+/// The resource usage of one object.
 #[derive(Debug, Default)]
 pub struct Account {
     nanos: AtomicU64,
@@ -52,7 +52,7 @@ impl Spending {
 }
 
 impl Accounts {
-    /// The account of an object, which begins with nothing.
+    /// The account of an object, created empty on first use.
     pub fn of(&self, name: &str) -> Arc<Account> {
         let accounts = self.0.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = accounts.get(name) {
@@ -66,7 +66,7 @@ impl Accounts {
         }
     }
 
-    /// What all of them have counted.
+    /// The totals of all accounts.
     pub fn spent(&self) -> BTreeMap<String, v1::Spent> {
         let spent = |account: &Account| v1::Spent {
             processor_seconds: Duration::from_nanos(account.nanos.load(Ordering::Relaxed)).as_secs_f64(),
@@ -82,7 +82,7 @@ impl Accounts {
 }
 
 impl Account {
-    /// What a number counts as among moved bytes.
+    /// The transferred bytes counted per number.
     pub const NUMBER_BYTES: u64 = 8;
 
     /// Counts a request.
@@ -90,23 +90,23 @@ impl Account {
         self.requests.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts the time of a thread.
+    /// Records thread time.
     pub fn worked(&self, took: Duration) {
         let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         self.nanos.fetch_add(nanos, Ordering::Relaxed);
     }
 
-    /// The time of threads that was counted, in microseconds.
+    /// The recorded thread time, in microseconds.
     pub fn worked_micros(&self) -> u64 {
         self.nanos.load(Ordering::Relaxed) / 1_000
     }
 
-    /// Counts bytes that went in or out.
+    /// Records bytes received or sent.
     pub fn moved(&self, bytes: u64) {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Counts values that went in or out.
+    /// Records values received or sent.
     pub fn moved_values<'a>(&self, values: impl Iterator<Item = &'a Value>) {
         let bytes = |value: &Value| match value.content() {
             Content::Nothing => 0,

@@ -1,4 +1,4 @@
-//! Reading records for a peer: by key, or a page of one kind of key.
+//! Reads records for a peer: by key, or a page of one kind of key.
 
 use bytes::Bytes;
 use covey_cluster::ReadPoint;
@@ -13,13 +13,13 @@ use crate::group_client::{
     GroupClient, PAGE_RECORDS_MAX, collect, consistency_of, decode, encode, encode_record, same_kind,
 };
 
-/// What is read.
+/// The records to read.
 enum Wanted {
     Keys(Vec<Key>),
     Page(Key, usize),
 }
 
-/// Answers from the replica on this node.
+/// Serves the read from the local replica.
 pub(super) async fn read(
     groups: &GroupClient,
     caller: &Caller,

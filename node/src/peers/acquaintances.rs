@@ -1,36 +1,35 @@
-//! The addresses under which other nodes were met since this one started.
+//! The peer addresses discovered since this node started.
 //!
-//! The catalog has the addresses of all nodes. But when most of them get new addresses at one time, there is no quorum to record
-//! these. Then the nodes search for each other (`membership/meet.rs`), and the address under which a node was met counts until
-//! the catalog has a new one for it.
+//! The catalog has the addresses of all nodes, but if most of them change at once, there is no quorum to record the new ones. The
+//! nodes then discover each other (`membership/discovery.rs`), and a discovered address applies until the catalog has a new one.
 
 use std::collections::BTreeMap;
 
 use covey_cluster::Peer;
 use covey_state::NodeId;
 
-/// A node that has given its addresses itself.
+/// A node that reported its own addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Met {
     /// The node and its addresses.
     pub peer: Peer,
-    /// The number of its start.
+    /// The node's incarnation number.
     pub incarnation: u64,
 }
 
-/// The nodes that were met, by id.
+/// The discovered nodes, by id.
 #[derive(Debug, Default)]
 pub struct Acquaintances(BTreeMap<NodeId, Known>);
 
 #[derive(Debug)]
 struct Known {
     met: Met,
-    /// The addresses in the catalog when it was first read after the meeting: they are older than the meeting.
+    /// The catalog addresses first read after discovery, which predate it.
     outdated: Option<Peer>,
 }
 
 impl Acquaintances {
-    /// Records where a node was met. False if a later start of it was met before.
+    /// Records a discovered node. Returns false if a later incarnation is already known.
     pub fn note(&mut self, met: Met) -> bool {
         let before = self.0.get(&met.peer.node);
         if before.is_some_and(|before| before.met.incarnation > met.incarnation) {
@@ -52,7 +51,7 @@ impl Acquaintances {
         catalog
     }
 
-    /// The peer addresses of all nodes that were met.
+    /// The peer addresses of all discovered nodes.
     pub fn addresses(&self) -> Vec<String> {
         let met = self.0.values().map(|known| &known.met.peer);
         met.map(|peer| peer.peer_addr.clone()).collect()
@@ -93,7 +92,7 @@ mod tests {
         assert_eq!(
             known.whereabouts(peer(1)),
             peer(1),
-            "nothing is left of the meeting"
+            "the discovered address was dropped"
         );
     }
 

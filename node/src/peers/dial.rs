@@ -7,7 +7,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::error::chain;
 
-/// Connects to a port for peers, with the certificate of this node if it has one.
+/// Connects to a peer port, using this node's certificate if it has one.
 pub async fn dial(address: &str, tls: Option<&Identity>) -> Result<Channel, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"));
     let endpoint = endpoint.map_err(|error| Status::invalid_argument(chain(&error)))?;

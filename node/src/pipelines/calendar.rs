@@ -1,6 +1,6 @@
-//! When a pipeline was to run last, by its schedule. Pure but for the database of time zones, which is in the binary.
+//! Computes when a scheduled pipeline was last due. Pure except for the bundled time zone database.
 //!
-//! Invariants: a time that the clocks skip is made up for right after the gap, and one that they go through twice counts once.
+//! Invariants: a time skipped by a DST change runs right after the gap, and a repeated time runs once.
 
 use covey_state::Timestamp;
 use covey_state::schedule::{Cron, Schedule};
@@ -9,12 +9,12 @@ use jiff::tz::TimeZone;
 
 use crate::error::Failure;
 
-/// Refuses a schedule that means nothing. The error names the field.
+/// Rejects an invalid schedule. The error names the field.
 pub(super) fn check(schedule: &Schedule) -> Result<(), Failure> {
     read(schedule).map(drop)
 }
 
-/// The last time at or before `now` and after the schedule was declared; `None` if there was none yet, or the schedule means nothing.
+/// The last due time at or before `now` and after the schedule was declared; `None` if there is none or the schedule is invalid.
 pub(super) fn last_due(schedule: &Schedule, now: Timestamp) -> Option<Timestamp> {
     let (cron, zone) = read(schedule).ok()?;
     let local = |at: Timestamp| {
@@ -47,7 +47,7 @@ fn read(schedule: &Schedule) -> Result<(Cron, TimeZone), Failure> {
     let cron = Cron::parse(&schedule.cron).map_err(|reason| Failure::invalid("schedule.cron", reason))?;
     let zone = TimeZone::get(&schedule.time_zone).map_err(|_| {
         let reason = format!(
-            "`{}` is no time zone such as Europe/Berlin or UTC",
+            "`{}` is not a time zone such as Europe/Berlin or UTC",
             schedule.time_zone
         );
         Failure::invalid("schedule.time_zone", reason)
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn a_time_that_the_clocks_skip_is_made_up_for_and_a_repeated_one_counts_once() {
-        // On 29 March, two o'clock is three o'clock; on 25 October, half past two comes twice.
+        // On 29 March, 02:00 becomes 03:00; on 25 October, 02:30 occurs twice.
         assert_eq!(
             last("30 2 * * *", "2026-03-29T12:00:00Z"),
             Some(at("2026-03-29T01:30:00Z"))

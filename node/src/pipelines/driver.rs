@@ -29,7 +29,7 @@ pub(super) struct State {
     context: Context,
     groups: LedGroups,
     runners: BTreeMap<(String, u64), ActorRef<GoOn>>,
-    /// The scheduled time that was last seen to, by pipeline.
+    /// The scheduled time that was last handled, by pipeline.
     seen_to: BTreeMap<String, Timestamp>,
 }
 
@@ -90,7 +90,7 @@ impl Actor for Driver {
 }
 
 impl State {
-    /// Starts a pipeline whose time has come, if this node leads its group.
+    /// Starts a pipeline that is due, if this node leads its group.
     async fn keep_schedule(&mut self, pipeline: &Pipeline) {
         let (name, groups) = (&pipeline.name, &self.context.groups);
         let Some(schedule) = &pipeline.schedule else {
@@ -112,7 +112,7 @@ impl State {
                 tracing::warn!(
                     pipeline = name,
                     error = chain(&error),
-                    "not started at its time; it is tried again"
+                    "cannot start the scheduled run; retrying"
                 )
             }
         }
@@ -132,7 +132,7 @@ impl State {
         match open {
             Ok(open) => open.into_iter().filter_map(run).collect(),
             Err(error) => {
-                tracing::warn!(%group, error = chain(&error), "open runs not looked at; it is tried again");
+                tracing::warn!(%group, error = chain(&error), "cannot list open runs; retrying");
                 Vec::new()
             }
         }

@@ -48,9 +48,9 @@ fn undefined(metric: &str, metrics: &BTreeMap<String, f64>) -> String {
     match (of("positive_share"), of("rows")) {
         (Some(share), Some(rows)) if share == 0.0 || share == 1.0 => format!(
             "the hold-out set has one class only: all its {rows} rows have the label {share}, and `{metric}` needs both; the \
-             alias stays where it is, and a run as of a later time may be started at once"
+             alias is unchanged, and a run as of a later time can start immediately"
         ),
-        _ => format!("the hold-out set does not tell the `{metric}` of this model"),
+        _ => format!("`{metric}` is undefined for this model on the hold-out set"),
     }
 }
 

@@ -9,7 +9,7 @@ use covey_state::pipeline::Pipeline;
 
 use crate::error::Failure;
 
-/// The data sets of a run.
+/// The datasets of a run.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Sets {
     /// The candidate's training set, which is a new version of the pipeline's dataset.
@@ -18,13 +18,13 @@ pub(super) struct Sets {
     pub(super) holdout: DatasetSpec,
 }
 
-/// The data sets of a run as of `as_of`, with the same specification as the newest version of the pipeline's dataset.
+/// The datasets of a run as of `as_of`, with the same specification as the newest version of the pipeline's dataset.
 pub(super) fn sets(pipeline: &Pipeline, newest: &DatasetSpec, as_of: Timestamp) -> Result<Sets, Failure> {
     let from = match &newest.spine {
         Spine::View { from, .. } | Spine::Served { from, .. } => *from,
         Spine::File { .. } => {
             let reason = format!(
-                "`{}` was built from a file; a pipeline needs one that is built from a view or from what a deployment has served",
+                "`{}` was built from a file; a pipeline needs one that is built from a view or from a deployment's prediction log",
                 newest.name
             );
             return Err(Failure::invalid("dataset", reason));
@@ -36,7 +36,7 @@ pub(super) fn sets(pipeline: &Pipeline, newest: &DatasetSpec, as_of: Timestamp) 
         .map_or(from, |lookback| as_of.plus_micros(-lookback));
     if from >= border {
         let reason = format!(
-            "{}us leave nothing before them to train on",
+            "{}us leaves no data to train on",
             pipeline.holdout_micros
         );
         return Err(Failure::invalid("holdout_micros", reason));
@@ -83,7 +83,7 @@ mod tests {
             Spine::View { from, until, .. } | Spine::Served { from, until, .. } => {
                 (from.micros(), until.micros())
             }
-            Spine::File { .. } => panic!("a pipeline builds no files again"),
+            Spine::File { .. } => panic!("pipelines do not use file spines"),
         }
     }
 

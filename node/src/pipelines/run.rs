@@ -20,7 +20,7 @@ use crate::{features, programs, training};
 
 /// How often the state of a running training job is checked.
 const JOB_LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The longest reason for a failure that is recorded, in bytes.
+/// The maximum length of a recorded failure reason, in bytes.
 const REASON_BYTES_MAX: usize = 1_000;
 
 /// The actor type.
@@ -75,7 +75,7 @@ impl Actor for Runner {
                     pipeline,
                     run,
                     error = chain(&error),
-                    "pipeline run interrupted; it is taken up again"
+                    "pipeline run interrupted; it will be resumed"
                 );
                 myself.stop(None);
             }
@@ -108,7 +108,7 @@ impl Running {
             pipeline = self.pipeline,
             run = self.number,
             ?stage,
-            "pipeline run moves on"
+            "pipeline run advanced"
         );
         self.enter(&run, stage).await
     }
@@ -254,7 +254,7 @@ impl Running {
         })
     }
 
-    /// The data sets of the run, with the same specification as the newest version of the pipeline's dataset.
+    /// The datasets of the run, with the same specification as the newest version of the pipeline's dataset.
     async fn sets(&self, run: &PipelineRun, caller: &Caller) -> Result<ranges::Sets, Failure> {
         let newest = features::dataset::manifest(&self.context, caller, &run.pipeline.dataset, None).await?;
         ranges::sets(&run.pipeline, &newest.spec, run.as_of)
@@ -344,8 +344,8 @@ fn nothing_unseen(
 ) -> String {
     let champion = champion.unwrap_or(0);
     format!(
-        "version {champion}, the {}, was trained on the whole time of the hold-out set `{}@{}`, so there is nothing that neither it \
-         nor version {candidate} has seen; it stays, and a run as of a later time may be started at once",
+        "version {champion}, the {}, was trained on the whole time range of the hold-out set `{}@{}`, so no rows are unseen by both it \
+         and version {candidate}; the alias is unchanged, and a run as of a later time can start immediately",
         pipeline.alias, holdout.spec.name, holdout.version
     )
 }

@@ -42,7 +42,7 @@ pub(super) async fn unseen(
 /// The longer of the two ranges of rows before and after the known time range. The rows must be sorted by time.
 #[allow(
     clippy::cast_precision_loss,
-    reason = "times are numbers in frames, on both sides"
+    reason = "frames store timestamps as floats"
 )]
 fn outside(times: &[f64], (first, last): (i64, i64)) -> Range<u64> {
     let before = times.partition_point(|time| *time < first as f64) as u64;
@@ -72,7 +72,7 @@ mod tests {
         let times = [1.0, 2.0, 2.0, 3.0, 4.0, 5.0];
         assert_eq!(outside(&times, (0, 3)), 4..6);
         assert_eq!(outside(&times, (3, 9)), 0..3);
-        assert_eq!(outside(&times, (2, 4)), 5..6, "the newer ones of as many");
+        assert_eq!(outside(&times, (2, 4)), 5..6, "a tie prefers the newer rows");
         assert!(outside(&times, (0, 9)).is_empty());
     }
 }

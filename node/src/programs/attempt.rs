@@ -1,7 +1,7 @@
-//! One attempt at the program of a job: its token, its process, and the lease on the job.
+//! One attempt at a custom job: its token, its process, and the lease on the job.
 //!
-//! Invariants: a node that cannot renew its lease has the program ended before another node may take the job. A job succeeds or fails
-//! only after its tokens are revoked.
+//! Invariants: a node that cannot renew its lease stops the process before another node can claim the job. A job succeeds or
+//! fails only after its tokens are revoked.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,17 +20,17 @@ use crate::external::{JobProcess, Way};
 use crate::registry::external::FOLDER;
 use crate::training::Claim;
 
-/// How often a job is begun before it is given up. A program that fails is not begun again; one whose node is lost is.
+/// The maximum number of attempts per job. A job is retried if its node is lost, but not if its process fails.
 const ATTEMPTS_MAX: u64 = 10;
-/// How often the lease is renewed, with what the program has written meanwhile.
+/// How often the lease is renewed, along with the process's new output.
 const RENEW_EVERY: Duration = Duration::from_secs(2);
-/// How long a node goes on without a renewal: the lease, less the time that it takes to end a program.
+/// How long a node continues without a renewal: the lease minus the time needed to stop the process.
 const HELD_FOR: Duration =
     Duration::from_micros(LEASE_MICROS.unsigned_abs()).saturating_sub(Duration::from_secs(5));
-/// How long to wait for the last output of a program that has ended. What it has started may still hold the pipe.
+/// How long to wait for the remaining output after the process exits. Its children may still hold the pipe.
 const LAST_WITHIN: Duration = Duration::from_secs(1);
 
-/// How an attempt has ended.
+/// The outcome of an attempt.
 enum End {
     Succeeded,
     /// The job fails, for this reason.
@@ -39,7 +39,7 @@ enum End {
     Interrupted,
 }
 
-/// Runs the program of a claimed job until it ends or the job is lost.
+/// Runs a claimed job until its process exits or the lease is lost.
 pub(super) async fn make(claim: Claim) {
     let (secret, id, epoch) = (Secret::new(rand::random()), claim.job.id.clone(), claim.job.epoch);
     let log = Log::new(claim.job.checkpoint.clone(), &secret);
@@ -61,7 +61,7 @@ pub(super) async fn make(claim: Claim) {
         let kept = keep(&claim, &log, &ended).await;
         lost.cancel();
         if let Err(error) = kept {
-            tracing::info!(job = claim.job.id, %error, "the job is not this node's any more");
+            tracing::info!(job = claim.job.id, %error, "lost the lease on the job");
         }
     };
     let (end, ()) = tokio::join!(work, lease);
@@ -86,7 +86,7 @@ pub(super) async fn make(claim: Claim) {
         tracing::warn!(
             job = claim.job.id,
             error = chain(&error),
-            "the end of a program is not recorded"
+            "cannot record the job's outcome"
         );
     }
 }
@@ -98,7 +98,7 @@ async fn run(claim: &Claim, secret: &Secret, log: &Log, lost: &CancellationToken
     if job.epoch > ATTEMPTS_MAX {
         return Ok(End::Failed(format!("it was interrupted {ATTEMPTS_MAX} times")));
     }
-    // The node of the attempt before may have died.
+    // The node that ran the previous attempt may have died.
     token::revoke_all(context, job).await?;
     let way = match program.network {
         Network::Host => Some(way(claim, program, secret).await?),
@@ -108,7 +108,7 @@ async fn run(claim: &Claim, secret: &Secret, log: &Log, lost: &CancellationToken
         return Ok(End::Interrupted);
     }
     log.add(format!("covey: attempt {} on {}\n", job.epoch, context.groups.node()).as_bytes());
-    tracing::info!(job = job.id, by = job.submitted_by, "the program of a job begins");
+    tracing::info!(job = job.id, by = job.submitted_by, "starting the job's process");
     let parent = context.config.store_path(FOLDER);
     let (mut process, output) = JobProcess::start(&parent, program, way.as_ref()).await?;
     let (time, stopped) = (program.resources.time_micros, CancellationToken::new());
@@ -116,11 +116,11 @@ async fn run(claim: &Claim, secret: &Secret, log: &Log, lost: &CancellationToken
         let ended = timeout(Duration::from_micros(time.unsigned_abs()), process.ended());
         let end = match lost.run_until_cancelled(ended).await {
             Some(Ok(Ok(()))) => End::Succeeded,
-            // Whoever stops a node may signal all of its processes.
+            // A node shutdown may signal all of its processes.
             Some(Ok(Err(_))) if context.jobs.is_stopped() => End::Interrupted,
-            Some(Ok(Err(how))) => End::Failed(format!("its program has failed: {how}")),
+            Some(Ok(Err(how))) => End::Failed(format!("its process failed: {how}")),
             Some(Err(_)) => End::Failed(format!(
-                "its program has used up its `time` of {}",
+                "its process exceeded its `time` of {}",
                 window_text(time)
             )),
             None => End::Interrupted,
@@ -137,14 +137,14 @@ async fn run(claim: &Claim, secret: &Secret, log: &Log, lost: &CancellationToken
     Ok(tokio::join!(watch, read).0)
 }
 
-/// Makes the token, and says how the program reaches this node with it.
+/// Creates the token and returns the settings with which the job connects to this node.
 async fn way(claim: &Claim, program: &Program, secret: &Secret) -> Result<Way, Failure> {
     let config = &claim.context.config;
     let (scheme, authority) = match &config.tls {
         Some(identity) => {
             let read = tokio::fs::read(&identity.files().ca).await;
             let read =
-                read.map_err(|error| Failure::internal("reading the certificate of the authority", error))?;
+                read.map_err(|error| Failure::internal("reading the CA certificate", error))?;
             ("https", Some(read.into()))
         }
         None => ("http", None),
@@ -158,7 +158,7 @@ async fn way(claim: &Claim, program: &Program, secret: &Secret) -> Result<Way, F
     })
 }
 
-/// Renews the lease with the log, for the last time when `ended` is cancelled. An error means that the job is lost.
+/// Renews the lease and stores the log, with a final renewal when `ended` is cancelled. An error means that the lease is lost.
 async fn keep(claim: &Claim, log: &Log, ended: &CancellationToken) -> Result<(), Failure> {
     let (mut stored, mut step) = (claim.job.checkpoint.clone(), claim.job.step);
     let (mut until, mut turns) = (Instant::now() + HELD_FOR, interval(RENEW_EVERY));
@@ -184,7 +184,7 @@ async fn keep(claim: &Claim, log: &Log, ended: &CancellationToken) -> Result<(),
             Ok(Ok(())) => (stored, step, until) = (text, step + 1, asked_at + HELD_FOR),
             Ok(Err(error)) if error.may_pass() && !is_last && Instant::now() + RENEW_EVERY < until => {}
             Ok(Err(error)) => return Err(error),
-            Err(_) => return Err(Failure::unavailable("the group of the job")),
+            Err(_) => return Err(Failure::unavailable("the job's group")),
         }
     }
 }

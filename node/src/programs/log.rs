@@ -1,7 +1,7 @@
-//! The end of what a program has written.
+//! The tail of a job's output.
 //!
-//! Invariants: it has at most [`LOG_BYTES_MAX`] bytes. The secret of the job's token is not in it as the program was given it, so that a
-//! program that prints its environment does not hand its rights to whoever reads the log.
+//! Invariants: it has at most [`LOG_BYTES_MAX`] bytes. Verbatim copies of the job's token are redacted, so a job that prints its
+//! environment does not leak its credentials to log readers.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -11,11 +11,11 @@ use covey_state::program::LOG_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::{MissedTickBehavior, interval};
 
-/// So many bytes are read at most so often. A program that writes more waits, and takes no processor from the node.
+/// The read rate limit. A process that writes faster blocks instead of consuming the node's CPU.
 const READ_BYTES_MAX: usize = 64 << 10;
 const READ_EVERY: Duration = Duration::from_millis(10);
 
-/// The log of a job, with what earlier attempts have written.
+/// A job's log, including the output of earlier attempts.
 pub(super) struct Log {
     text: Mutex<Vec<u8>>,
     secret: Vec<u8>,
@@ -29,7 +29,7 @@ impl Log {
         }
     }
 
-    /// Adds to the end, and forgets the beginning if there is no room.
+    /// Appends bytes, dropping the oldest if the log is full.
     pub(super) fn add(&self, bytes: &[u8]) {
         let mut text = self.text.lock().unwrap_or_else(PoisonError::into_inner);
         let length = self.secret.len();
@@ -43,7 +43,7 @@ impl Log {
         text.drain(..surplus);
     }
 
-    /// Adds everything that comes from a stream.
+    /// Appends a stream's output until it ends.
     pub(super) async fn follow(&self, mut output: impl AsyncRead + Unpin) {
         let (mut part, mut turns) = (vec![0; READ_BYTES_MAX], interval(READ_EVERY));
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -53,7 +53,7 @@ impl Log {
         }
     }
 
-    /// What is kept now.
+    /// The current contents.
     pub(super) fn text(&self) -> Vec<u8> {
         self.text.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -1,6 +1,6 @@
-//! The tokens of jobs: one for each attempt, whose name follows from the job, so that any node can revoke it.
+//! Job tokens: one per attempt, with a name derived from the job so that any node can revoke it.
 //!
-//! Invariant: only the node of the attempt and its program know the secret.
+//! Invariant: only the attempt's node and process know the secret.
 
 use covey_cluster::Consistency;
 use covey_state::access::{AccessCommand, Secret, TokenSpec};
@@ -16,18 +16,18 @@ use crate::control::ControlState;
 use crate::declared::wait_until_known;
 use crate::error::Failure;
 
-/// How much longer than the time of its program a token lives, in microseconds.
+/// How long a token outlives the job's time limit, in microseconds.
 const SPARE_MICROS: i64 = MINUTE;
-/// The digits of the digest of a job's id that stand in the names of its tokens. An id may be longer than a name.
+/// The number of digits of the job id's digest in a token name. The id itself may be too long for a name.
 const DIGITS: usize = 32;
 
-/// The name of the token of a job's attempt, and so of whoever makes the program's requests.
+/// The token name for a job's attempt, which is also the principal of its requests.
 pub(crate) fn name(job: &str, epoch: u64) -> String {
     let digits = Digest::of(job.as_bytes()).to_string();
     format!("job-{}-{epoch}", &digits[..DIGITS])
 }
 
-/// Makes the token of a job's present attempt.
+/// Creates the token for a job's current attempt.
 pub(super) async fn create(
     context: &Context,
     job: &Job,
@@ -49,7 +49,7 @@ pub(super) async fn create(
     change(context, AccessCommand::CreateToken(spec)).await
 }
 
-/// Revokes the tokens of a job's attempts up to the present one.
+/// Revokes the tokens of a job's attempts up to the current one.
 pub(crate) async fn revoke_all(context: &Context, job: &Job) -> Result<(), Failure> {
     let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
     let keys = (1..=job.epoch)
@@ -69,7 +69,7 @@ pub(crate) async fn revoke_all(context: &Context, job: &Job) -> Result<(), Failu
     Ok(())
 }
 
-/// Carries out a change, and waits until the nodes know it.
+/// Commits a change and waits until the nodes have applied it.
 async fn change(context: &Context, command: AccessCommand) -> Result<(), Failure> {
     let (groups, caller) = (&context.groups, Caller::internal(RUNNER));
     let answered = groups

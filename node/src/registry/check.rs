@@ -11,7 +11,7 @@ use crate::error::Failure;
 use crate::scorer::{READ_LIMIT, Scorer};
 use crate::service_plan::ServicePlan;
 
-/// Refuses a version if its files are missing, if its model cannot be loaded, or if its signature differs from that of the model
+/// Rejects a version if its files are missing, if its model cannot be loaded, or if its signature differs from that of the model
 /// or does not match its feature service.
 pub(super) async fn version(context: &Context, spec: &VersionSpec) -> Result<(), Failure> {
     let Some(model) = spec.artifacts.first() else {
@@ -46,7 +46,7 @@ pub(super) async fn version(context: &Context, spec: &VersionSpec) -> Result<(),
     }
 }
 
-/// Nodes of release 0.1 cannot read the models of other libraries.
+/// Release 0.1 nodes cannot read imported models.
 pub(crate) fn check_cluster(context: &Context) -> Result<(), Failure> {
     let version = context.control.current().version();
     if version >= ClusterVersion::V2 {
@@ -55,7 +55,7 @@ pub(crate) fn check_cluster(context: &Context) -> Result<(), Failure> {
     Err(Failure::Rejected(Rejection::WrongState {
         kind: "cluster version".to_owned(),
         name: version.to_string(),
-        state: "too old for models of other libraries".to_owned(),
+        state: "too old for imported models".to_owned(),
         hint: "finish the upgrade with `covey upgrade finalize`".to_owned(),
     }))
 }
@@ -66,7 +66,7 @@ fn fits(signature: &[SignatureField], service: &BTreeMap<&str, FeatureKind>) -> 
         let reason = match service.get(field.name.as_str()) {
             Some(kind) if *kind == field.kind => continue,
             Some(kind) => format!(
-                "`{}` is {:?}, the feature service yields it as {kind:?}",
+                "`{}` is {:?}, but the feature service provides it as {kind:?}",
                 field.name, field.kind
             ),
             None => format!("`{}` is not a feature of the feature service", field.name),

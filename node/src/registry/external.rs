@@ -8,13 +8,13 @@ use crate::error::Failure;
 use crate::external::Folder;
 use crate::scorer::Scorer;
 
-/// The folder of the processes in the node's data folder.
+/// The subdirectory of the data directory for external processes.
 pub(crate) const FOLDER: &str = "external";
 
-/// What a refusal is about that concerns this node alone.
+/// The kind of a rejection that concerns only this node.
 const NODE: &str = "node";
 
-/// Refuses an external model if this node cannot run it, because the operator has not allowed that, or it has nothing that runs containers.
+/// Rejects an external model if the operator has not allowed them on this node, or a required container engine is missing.
 pub(crate) fn check_node(context: &Context, scorer: &Scorer) -> Result<(), Failure> {
     let Scorer::External(model) = scorer else {
         return Ok(());
@@ -26,8 +26,8 @@ pub(crate) fn check_node(context: &Context, scorer: &Scorer) -> Result<(), Failu
         )
     } else if model.lacks_container_engine() {
         (
-            "without a program that runs containers",
-            "install Docker or Podman there",
+            "missing a container engine",
+            "install Docker or Podman on the node",
         )
     } else {
         return Ok(());
@@ -40,7 +40,7 @@ pub(crate) fn check_node(context: &Context, scorer: &Scorer) -> Result<(), Failu
     }))
 }
 
-/// A failure to load a version, for callers that can ask other nodes: that this one cannot run it says nothing of them.
+/// Maps a node-specific load failure to an unavailable error, so that callers try other nodes.
 pub(crate) fn if_only_here(failure: Failure) -> Failure {
     match failure {
         Failure::Rejected(Rejection::WrongState {
@@ -56,14 +56,14 @@ pub(crate) fn if_only_here(failure: Failure) -> Failure {
     }
 }
 
-/// The files of a version that its process finds in its folder: all but the description and the profile.
+/// The files placed in the directory of a version's process: all except the description and the profile.
 pub(crate) fn files_of(spec: &VersionSpec) -> Vec<&Artifact> {
     let others = spec.artifacts.iter().skip(1);
     others.filter(|file| Some(file.digest) != spec.profile).collect()
 }
 
-/// Starts the process of an external model and waits until it is ready. Other models are ready as they are. `name` is how the version is
-/// called in messages.
+/// Starts an external model's process and waits until it is ready. Other models are returned unchanged. `name` identifies the
+/// version in messages.
 pub(crate) async fn started(
     context: &Context,
     (name, model): (String, &str),

@@ -1,4 +1,4 @@
-//! The report of a version that was trained here: a file beside the model, written when the training ended.
+//! The training report of a version trained by Covey, written alongside the model when training ends.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::error::Failure;
 /// The name of the file among a version's artifacts.
 pub(crate) const FILE: &str = "report.json";
 
-/// What the file holds.
+/// The contents of the report file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ModelReport {
     pub(crate) trained_on: TrainedOn,
@@ -23,7 +23,7 @@ pub(crate) struct ModelReport {
     pub(crate) report: Report,
 }
 
-/// The data and the settings of a training.
+/// The data and settings of a training run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TrainedOn {
     /// The name and the version of the training set.
@@ -32,12 +32,12 @@ pub(crate) struct TrainedOn {
     pub(crate) label: Option<String>,
     pub(crate) features: Vec<String>,
     pub(crate) algorithm: String,
-    /// As the job was given them, or as its search has chosen them.
+    /// As submitted, or as chosen by the hyperparameter search.
     pub(crate) parameters: BTreeMap<String, f64>,
     pub(crate) text_parameters: BTreeMap<String, String>,
     pub(crate) seed: u64,
     pub(crate) job: String,
-    /// The mean metrics of the chosen settings on the parts of the rows that judged them, if there was a search.
+    /// The mean validation metrics of the chosen settings, if there was a search.
     pub(crate) search_metrics: BTreeMap<String, f64>,
 }
 
@@ -62,12 +62,12 @@ pub(crate) async fn of(context: &Context, version: &ModelVersion) -> Result<v1::
     })
 }
 
-/// The refusal for a version without a report.
+/// The error for a version without a report.
 fn none(version: &ModelVersion) -> Failure {
     let (state, hint) = if version.spec.lineage.job.is_some() {
         (
-            "without a report, because it was trained before there were any",
-            "train it anew with `covey train`; the job of the version says how",
+            "without a report, because it was trained before reports were introduced",
+            "retrain it with `covey train`; the version's job has the settings",
         )
     } else {
         (

@@ -1,9 +1,9 @@
-//! Keeps sockets and timers attended while a thread of the runtime is busy.
+//! Keeps the I/O and timer driver polled while a runtime thread is busy.
 //!
-//! In tokio, one thread at a time waits for sockets and timers. When something comes, this thread may deal with it at once, and it wakes
-//! none of the others if that is all there is to do. Should it then take long, because a model is slow or a disk hangs, nothing else
-//! would come through to the node: no request, no heartbeat, no deadline. So a thread outside of the runtime gives it an empty task at
-//! short intervals. Whichever thread takes this task finds nothing more to do, and waits for sockets and timers.
+//! In tokio, one thread at a time polls sockets and timers. When an event arrives, that thread may handle it directly, and wakes
+//! no other thread if there is no other work. If it then blocks on a slow model or a hung disk, the node sees no requests,
+//! heartbeats or deadlines. So a thread outside the runtime spawns an empty task at short intervals. The worker that runs it
+//! finds no other work and takes over polling.
 
 use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-/// The longest time for which nobody attends to sockets and timers while there is an idle thread.
+/// The longest time that the driver goes unpolled while a thread is idle.
 const INTERVAL: Duration = Duration::from_millis(10);
 
-/// Sockets and timers are attended until this is dropped.
+/// Keeps the driver polled until dropped.
 pub(super) struct Attended {
     _until_dropped: mpsc::Sender<()>,
 }
 
-/// Attends to the sockets and timers of the current runtime.
+/// Starts the thread that periodically wakes the current runtime.
 pub(super) fn attend() -> io::Result<Attended> {
     let runtime = Handle::current();
     let (sender, dropped) = mpsc::channel();
@@ -52,11 +52,11 @@ mod tests {
             let _attended = attend().unwrap();
             let (end, ended) = mpsc::channel();
             let waits = tokio::spawn(async move {
-                // After a timer, this task is in the thread that attended to it.
+                // After a timer fires, this task runs on the thread that polled the driver.
                 let mut timer = interval(Duration::from_millis(1));
                 timer.tick().await;
                 timer.tick().await;
-                // The same thread takes the next one as soon as this one waits.
+                // That thread runs the next task as soon as this one yields.
                 let begun = Instant::now();
                 let busy = tokio::spawn(async move { ended.recv_timeout(Duration::from_secs(20)) });
                 let late = timeout(Duration::from_millis(50), busy).await;
@@ -66,6 +66,6 @@ mod tests {
             end.send(()).unwrap();
             waited
         });
-        assert!(took.0, "the timer ends before the busy thread: {took:?}");
+        assert!(took.0, "the timer fires before the busy thread finishes: {took:?}");
     }
 }

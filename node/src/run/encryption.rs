@@ -1,5 +1,5 @@
-//! Encryption at rest: opened before anything else is. When the operator brings another key, the data keys are wrapped anew, and what was
-//! written before gets a new data key.
+//! Encryption at rest, which is unlocked before anything else is opened. When the operator rotates the key, the data keys are
+//! rewrapped and existing data is re-encrypted with a new data key.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use crate::error::chain;
 use crate::identity::DataDir;
 use crate::supervisor::RootSupervisor;
 
-/// The directories of the data directory that hold users' data.
+/// The subdirectories that hold user data.
 const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
 
-/// How often it is looked whether there is a newer data key.
+/// How often to check for a newer data key.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
-/// When it is tried again to write files anew. Each attempt may write whole databases.
+/// The delay before re-encryption is retried. Each attempt may rewrite entire databases.
 const RETRY_AFTER: Duration = Duration::from_secs(3_600);
 
-/// Opens the encryption of the data directory with the operator's keys. The first time that there is one, this encrypts what is there.
+/// Unlocks the data directory with the operator's keys. The first time a key is given, this encrypts the existing data.
 pub(super) async fn unlock(config: &Config, data: &DataDir) -> anyhow::Result<Encryption> {
     let keys = match &config.key {
         Some(source) => {
@@ -34,20 +34,20 @@ pub(super) async fn unlock(config: &Config, data: &DataDir) -> anyhow::Result<En
     };
     let directory = config.data_dir.clone();
     let (done, opened) = oneshot::channel();
-    // Not a thread of the runtime: a node that is told to stop would wait for it. It may end at any point.
+    // Not a runtime thread, because shutdown would wait for it. It can be interrupted at any point.
     std::thread::spawn(move || done.send(covey_storage::unlock(&directory, &STORES, &keys)));
-    let opened = opened.await.context("encryption was not opened")?;
+    let opened = opened.await.context("the unlock thread exited unexpectedly")?;
     opened.map_err(|error| {
         let advice = if matches!(error, Error::Locked { .. }) {
             "the data of this node is encrypted; give its key with --key-file, --key-command or COVEY_DISK_KEY"
         } else {
-            "cannot open the encryption of the data directory"
+            "cannot unlock the data directory"
         };
         anyhow::Error::new(error).context(advice)
     })
 }
 
-/// Looks for another key of the operator while the node runs, and writes anew what is encrypted with older data keys.
+/// Watches for a new operator key, and re-encrypts data that uses older data keys.
 pub(super) fn keep_wrapped(context: &Context, root: &RootSupervisor, encryption: &Encryption) {
     let (Some(source), Some(keyring)) = (&context.config.key, encryption.keyring()) else {
         return;
@@ -71,15 +71,15 @@ async fn look(source: KeySource, every: Duration, keyring: Keyring) {
             Err(error) => {
                 tracing::warn!(
                     error = chain(&error),
-                    "the key cannot be read again; this node will need it at its next start"
+                    "cannot reload the key; this node will need it at its next start"
                 );
             }
         }
     }
 }
 
-/// Writes every file anew that is encrypted with an older data key than new files are, once for each new key: a file that stays as it is
-/// must not cause that all others are written again and again.
+/// Rewrites every file that uses an older data key, once per new key, so that one file that stays unchanged does not cause
+/// endless rewrites of the others.
 async fn renew(context: Context, keyring: Keyring) {
     let (mut looks, mut renewed) = (interval(RENEW_EVERY), None);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -96,7 +96,7 @@ async fn renew(context: Context, keyring: Keyring) {
             Err(error) => {
                 tracing::warn!(
                     error = chain(&error),
-                    "files still have an older data key; it is tried again"
+                    "files still have an older data key; will retry"
                 );
                 looks.reset_after(RETRY_AFTER);
             }
@@ -105,7 +105,7 @@ async fn renew(context: Context, keyring: Keyring) {
     }
 }
 
-/// Counts the bytes with older data keys. That opens every file.
+/// Counts the bytes with older data keys. This opens every file.
 async fn measure(context: &Context, keyring: &Keyring) {
     let stores = STORES.map(|store| context.config.store_path(store));
     let keyring = keyring.clone();
@@ -132,7 +132,7 @@ async fn wrap(keyring: Keyring, keys: Vec<OperatorKey>) {
     match wrapped {
         Ok(Ok(false)) => {}
         Ok(Ok(true)) => {
-            tracing::info!(%former, %present, "the data keys are wrapped by the new key; the former one is not needed any more");
+            tracing::info!(%former, %present, "the data keys are wrapped by the new key; the previous one is no longer needed");
         }
         Ok(Err(error)) => {
             tracing::error!(error = chain(&error), %present, "the data keys could not be wrapped by the new key")

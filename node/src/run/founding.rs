@@ -1,6 +1,6 @@
-//! Creates a cluster: the first node is the only voter of every group, and has group 0 record the cluster.
+//! Bootstraps a cluster: the first node is the only voter of every group, and records the cluster in group 0.
 //!
-//! Every step may be repeated, so the next start completes what a crash has interrupted.
+//! Every step is idempotent, so the next start completes a bootstrap that a crash interrupted.
 
 use anyhow::Context as _;
 use covey_cluster::{Host, Peer};
@@ -27,12 +27,12 @@ pub(super) async fn bootstrap(host: &Host, config: &Config, identity: &Identity)
     };
     for group in (0..=identity.groups).map(GroupId::new) {
         let made = host.bootstrap_group(group, vec![own.clone()]).await;
-        made.with_context(|| format!("cannot make group {group}"))?;
+        made.with_context(|| format!("cannot create group {group}"))?;
     }
     Ok(())
 }
 
-/// Records the cluster in group 0, then removes from the identity that this node is founding it.
+/// Records the cluster in group 0, then clears the bootstrap settings from the identity.
 pub(super) async fn write_down(
     groups: &GroupClient,
     config: &Config,
@@ -61,7 +61,7 @@ pub(super) async fn write_down(
         .await
     {
         Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
-        Err(failure) => return Err(failure).context("cannot make the cluster"),
+        Err(failure) => return Err(failure).context("cannot create the cluster"),
     }
     data.store(&Identity {
         founding: None,

@@ -1,7 +1,7 @@
 //! Gets the certificate of a new node from the cluster, before the node starts.
 //!
-//! Invariants: the token is shown only to a node that the invitation's authority has signed for; a start that is interrupted can be
-//! repeated with the same token while that has not expired.
+//! Invariants: the token is sent only to a node whose certificate the invitation's CA signed; an interrupted start can be retried
+//! with the same token until it expires.
 
 use std::fs;
 
@@ -17,11 +17,11 @@ use crate::config::{Options, received_files};
 use crate::identity::DataDir;
 use crate::membership::each_address;
 
-/// The file beside the certificate with the digest of the token that it was given for.
+/// The file next to the certificate with the digest of the token that claimed it.
 const CLAIMED: &str = "token.sha256";
 
-/// Asks the nodes at `addresses`, separated by commas, for the certificate that waits for this invitation, and keeps it in the data
-/// directory. Does nothing if the node has it already, is given one by its options, or belongs to a cluster.
+/// Claims this invitation's certificate from the comma-separated `addresses` and stores it in the data directory. Does nothing if
+/// the node already has it, has one configured, or belongs to a cluster.
 pub async fn claim_certificate(options: Options, addresses: &str, invitation: &str) -> anyhow::Result<()> {
     let options = options.with_file()?;
     if options.tls_cert.is_some() {
@@ -31,7 +31,7 @@ pub async fn claim_certificate(options: Options, addresses: &str, invitation: &s
     let data = DataDir::lock(&options.data_dir())?;
     let [ca, certificate, key] = received_files(&options.data_dir());
     let secret = Secret::new(invitation.secret());
-    // Until it has joined, another invitation brings the node another certificate: the first may have been for a wrong address.
+    // Until the node has joined, a new invitation replaces the certificate: the first may have had the wrong address.
     let (claimed, digest) = (certificate.with_file_name(CLAIMED), secret.digest().to_string());
     if data.identity()?.is_some() || fs::read_to_string(&claimed).is_ok_and(|known| known == digest) {
         return Ok(());
@@ -39,7 +39,7 @@ pub async fn claim_certificate(options: Options, addresses: &str, invitation: &s
     invitation.write_authorities(&ca)?;
 
     let mut addresses = each_address(addresses);
-    let first = Client::builder(addresses.next().context("--join names no node")?);
+    let first = Client::builder(addresses.next().context("--join has no address")?);
     let client = addresses.fold(first, covey_client::Builder::endpoint);
     let client = client.tls(Identity::open(Files { ca, own: None })?);
     let client = client.token(&secret.reveal()).connect().await?;
@@ -50,7 +50,7 @@ pub async fn claim_certificate(options: Options, addresses: &str, invitation: &s
     request.metadata_mut().insert(REQUEST_ID, id);
     let reply = client.access().claim_certificate(request).await;
     let reply = reply
-        .map_err(|status| anyhow!("the cluster gives this node no certificate: {}", status.message()))?;
+        .map_err(|status| anyhow!("cannot get a certificate from the cluster: {}", status.message()))?;
     let signed = invitation.open(reply.into_inner().parcel.into())?;
     signed.write(&certificate, &key)?;
     fs::write(&claimed, digest).with_context(|| format!("cannot write `{}`", claimed.display()))

@@ -1,8 +1,9 @@
-//! A mirror: a data directory that follows a cluster by the logs of its groups, until it is promoted to the first node of a new one
-//! (ADR 0044).
+//! A mirror: a data directory that replicates a cluster's group logs until it is promoted to the first node of a new cluster (ADR
+//! 0044).
 //!
-//! Invariants: a round brings all groups to the same moment; the files that an entry names are here before it is applied; what
-//! [`Standing`] says is durable; nothing of another cluster is applied, and no other cluster is fenced.
+//! Invariants: a round advances all groups to the same point in time; the files that an entry references are fetched before it is
+//! applied; the state that [`Standing`] reports is durable; no other cluster's entries are applied, and no other cluster is
+//! fenced.
 
 mod copy;
 mod erased;
@@ -26,11 +27,11 @@ use crate::identity::{DataDir, Identity};
 use crate::metrics::Metrics;
 pub use standing::Standing;
 
-/// How often a mirror that has caught up asks for more.
+/// How often a mirror that has caught up polls for new entries.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// The groups that are asked at one time.
+/// The maximum number of groups read concurrently.
 const GROUPS_AT_ONCE: usize = 16;
-/// After so many rounds the stores look for rows whose retention has ended.
+/// The number of rounds between checks for expired rows.
 const EXPIRE_EVERY: u64 = 600;
 
 /// The open directory of a mirror.
@@ -45,7 +46,7 @@ pub struct Mirror {
 type Pages = BTreeMap<GroupId, v1::LogPage>;
 
 impl Mirror {
-    /// Opens the directory of a mirror, or begins one in an empty directory.
+    /// Opens the directory of a mirror, or creates one in an empty directory.
     pub async fn open(config: Config) -> anyhow::Result<Self> {
         telemetry::install(&config)?;
         let data = DataDir::lock(&config.data_dir)?;
@@ -57,7 +58,7 @@ impl Mirror {
                     .any(|store| config.store_path(store).exists()) =>
             {
                 bail!(
-                    "`{}` has data and is no mirror; nothing was changed",
+                    "`{}` has data and is not a mirror; nothing was changed",
                     config.data_dir.display()
                 )
             }
@@ -74,10 +75,10 @@ impl Mirror {
         })
     }
 
-    /// Follows a cluster until the future is dropped. What fails is logged, and tried again.
+    /// Follows a cluster until the future is dropped. Errors are logged and retried.
     pub async fn follow(&mut self, source: &Client) -> anyhow::Result<()> {
         if self.standing.is_promoted {
-            bail!("its promotion has begun: repeat `covey mirror promote`");
+            bail!("the mirror's promotion has already started: rerun `covey mirror promote`");
         }
         let mut turns = interval(ASK_EVERY);
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -90,7 +91,7 @@ impl Mirror {
                 Ok(true) => {}
                 Err(error) => tracing::warn!(
                     error = format!("{error:#}"),
-                    "the mirror falls behind; it tries again"
+                    "the mirror is falling behind; retrying"
                 ),
             }
             turns.tick().await;
@@ -98,10 +99,10 @@ impl Mirror {
         Ok(())
     }
 
-    /// Fences the cluster that is followed, and takes everything that it has acknowledged.
+    /// Fences the source cluster and replicates all writes that it has acknowledged.
     pub async fn catch_up(&mut self, source: &Client) -> anyhow::Result<()> {
         if self.standing.is_promoted {
-            bail!("an earlier promotion was interrupted, and nothing more can be taken from the cluster");
+            bail!("an earlier promotion was interrupted, so nothing more can be replicated from the cluster");
         }
         self.check_whole()?;
         let request = v1::SetFenceRequest {
@@ -117,12 +118,12 @@ impl Mirror {
         while !self
             .round(source, true)
             .await
-            .context("the cluster is fenced, and its last writes are missing")?
+            .context("the cluster is fenced, but its last writes are missing")?
         {}
         Ok(())
     }
 
-    /// Makes the directory that of the only node of a new cluster. Returns its identity, and as of when it has everything.
+    /// Promotes the mirror to the only node of a new cluster. Returns its identity and the time up to which its data is complete.
     pub fn promote(mut self) -> anyhow::Result<(Identity, Timestamp)> {
         let as_of = self.check_whole()?;
         self.standing.is_promoted = true;
@@ -133,7 +134,7 @@ impl Mirror {
             .into_iter()
             .filter(|group| !made.contains(group))
         {
-            // It was copied, and the catalog has not come to its making.
+            // The group was copied, but the catalog has not reached its creation.
             statedb.group(group).clear()?;
         }
         let identity = restore::alone(&self.config, &self.stores, &made, statedb.encryption().is_on())?;
@@ -147,8 +148,8 @@ impl Mirror {
         as_of.context("the mirror has never caught up with its cluster")
     }
 
-    /// Applies the next pages as far as all of them reach, and returns whether they were the last. Nothing is left over then of a cluster
-    /// that is fenced.
+    /// Applies the next pages up to the time that all of them cover, and returns whether they were the last. The last pages of a
+    /// fenced cluster are applied in full.
     async fn round(&mut self, source: &Client, is_fenced: bool) -> anyhow::Result<bool> {
         let pages = self.pages(source).await?;
         let is_last = pages.values().all(|page| !page.more);
@@ -198,7 +199,7 @@ impl Mirror {
             }
             // The control group comes last, so that it knows everything that the others refer to.
             for (group, _) in pages.iter().rev().filter(|(_, page)| page.cut) {
-                tracing::info!(%group, "the group is copied");
+                tracing::info!(%group, "copying the group");
                 let staging = self.config.store_path(restore::STAGING);
                 let copied = copy::group(source, &self.stores, (*group, &staging));
                 copied
@@ -208,7 +209,7 @@ impl Mirror {
         }
     }
 
-    /// The next page of a group; it counts as cut if the group is not here yet.
+    /// The next page of a group; it counts as truncated if the group has not been copied yet.
     async fn page(&self, source: &Client, group: GroupId) -> anyhow::Result<(GroupId, v1::LogPage)> {
         let next = next_index(&self.stores.statedb.group(group))?;
         let request = v1::ReadLogRequest {
@@ -222,7 +223,7 @@ impl Mirror {
         let followed = &self.standing.cluster_id;
         if !followed.is_empty() && *followed != page.cluster_id {
             bail!(
-                "the endpoint is of cluster {}, and the mirror of {followed}",
+                "the endpoint belongs to cluster {}, but the mirror follows {followed}",
                 page.cluster_id
             );
         }

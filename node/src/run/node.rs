@@ -1,4 +1,4 @@
-//! A running node: its parts in the order in which they are started, and stopped in the opposite one.
+//! A running node. Its components are started in order and stopped in reverse.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,15 +39,15 @@ use crate::service_plan::Plans;
 use crate::stored_rows::StoredRows;
 use crate::supervisor::RootSupervisor;
 
-/// How long handing over the leaderships may take when the node stops.
+/// The timeout for transferring leadership at shutdown.
 const HAND_OVER_LIMIT: Duration = Duration::from_secs(1);
-/// How long unfinished requests may take when the node stops.
+/// The timeout for draining in-flight requests at shutdown.
 const DRAIN_LIMIT: Duration = Duration::from_secs(2);
 
 /// How often the node checks whether a store has stopped.
 const STORES_LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// The parts of a node that is up.
+/// The components of a running node.
 pub(super) struct RunningNode {
     context: Context,
     membership: Membership,
@@ -58,7 +58,7 @@ pub(super) struct RunningNode {
     _data: Arc<DataDir>,
 }
 
-/// The ports while they are served.
+/// The servers on the node's ports.
 struct Listening {
     failed: mpsc::Sender<anyhow::Error>,
     api: CancellationToken,
@@ -74,8 +74,8 @@ pub(super) struct Opened {
 }
 
 impl RunningNode {
-    /// Builds the node from the bottom up: stores, consensus, access to the groups, services, ports. `places` are the addresses
-    /// at which, according to the operator, the node can ask for the others.
+    /// Builds the node bottom-up: stores, consensus, group client, services, ports. `places` are the operator's addresses for
+    /// peer discovery.
     pub(super) async fn start(
         config: Config,
         (data, encryption): (DataDir, Encryption),
@@ -147,7 +147,7 @@ impl RunningNode {
     /// Waits until an essential part of the node has failed.
     pub(super) async fn failure(&self) -> anyhow::Error {
         let failure = self.failures.lock().await.recv().await;
-        failure.unwrap_or_else(|| anyhow!("the node's ports are gone"))
+        failure.unwrap_or_else(|| anyhow!("the node's listeners have stopped"))
     }
 
     /// Stops the node from the top down: new requests, leaderships, actors, consensus, stores.
@@ -163,23 +163,23 @@ impl RunningNode {
         self.ports.peer.cancel();
         let tasks = std::mem::take(&mut *self.ports.tasks.lock().await);
         if tokio::time::timeout(DRAIN_LIMIT, join_all(tasks)).await.is_err() {
-            tracing::debug!("connections were cut off");
+            tracing::debug!("aborted connections that did not drain in time");
         }
         if let Err(error) = self.context.groups.statedb().flush() {
-            tracing::error!(%error, "the state could not be flushed; the log has it");
+            tracing::error!(%error, "the state could not be flushed; it can be recovered from the log");
         }
         tracing::info!("stopped");
     }
 }
 
-/// Opens the stores. If they are damaged and other nodes are known, the node first erases them and starts again from the others.
+/// Opens the stores. If they are corrupt and peers are known, erases them first so that they are rebuilt from the peers.
 async fn open_stores(
     config: &Config,
     identity: &Identity,
     metrics: &Metrics,
     encryption: &Encryption,
 ) -> anyhow::Result<Opened> {
-    external::clean(&config.store_path(FOLDER)).context("cannot remove the folders of external models")?;
+    external::clean(&config.store_path(FOLDER)).context("cannot remove the directories of external models")?;
     rebuild::finish(config)?;
     let failure = match Opened::open(config, metrics, encryption).await {
         Err(failure) if rebuild::is_damage(&failure) && !identity.seeds.is_empty() => failure,
@@ -188,7 +188,7 @@ async fn open_stores(
     let damage = format!("{failure:#}");
     tracing::error!(
         damage,
-        "the stores are damaged; this node has its groups let it go, and begins anew"
+        "the stores are corrupt; this node will leave its groups and rebuild from its peers"
     );
     rebuild::begin_anew(config, identity).await?;
     Opened::open(config, metrics, encryption).await
@@ -320,8 +320,7 @@ fn keep_seeds(context: &Context, root: &RootSupervisor, data: &Arc<DataDir>, ide
     });
 }
 
-/// Reports a failure when the log or the state cannot be written any more. Until the node is started again, others lead and vote
-/// in its place.
+/// Reports a failure when the log or state can no longer be written. Other nodes take over until this one is restarted.
 fn watch_stores(
     root: &RootSupervisor,
     raftdb: RaftDb,
@@ -333,16 +332,16 @@ fn watch_stores(
         async move {
             let reason = loop {
                 if let Some(failure) = raftdb.failure() {
-                    break format!("{}; start the node again", chain(&failure));
+                    break format!("{}; restart the node", chain(&failure));
                 }
                 if statedb.is_stopped() {
-                    break "the state cannot be written any more; the log says why; start the node again"
+                    break "the state can no longer be written; see the log for the cause, and restart the node"
                         .to_owned();
                 }
-                // sleep: no event tells that a store has stopped.
+                // sleep: no event signals that a store has stopped.
                 tokio::time::sleep(STORES_LOOK_EVERY).await;
             };
-            // The channel has room for a failure of each part; more cannot come.
+            // The channel has capacity for one failure per component, and there cannot be more.
             drop(failed.try_send(anyhow!(reason)));
         }
     });
@@ -372,7 +371,7 @@ impl Listening {
         let failed = self.failed.clone();
         let task = tokio::spawn(async move {
             if let Err(error) = api::serve(port, audience, routes, stopping).await {
-                // The channel has room for a failure of each port; more cannot come.
+                // The channel has capacity for one failure per port, and there cannot be more.
                 drop(failed.try_send(error));
             }
         });

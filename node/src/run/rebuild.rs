@@ -1,16 +1,15 @@
-//! Rebuilds a node whose stores cannot be opened because bytes in them are damaged: it starts again with empty stores, which the
-//! other nodes fill.
+//! Rebuilds a node whose stores are too corrupt to open: it restarts with empty stores, which its peers repopulate.
 //!
-//! Because of the damage, the node cannot tell in which groups it has acknowledged entries. So no group is opened, and none may
+//! Because of the corruption, the node cannot know in which groups it has acknowledged entries. So no group is opened, and none may
 //! rely on this node's vote or entries any more:
 //!
 //! 1. A host without any group asks the leader of every group to remove this node. A leader does so when a majority of the voters
-//!    is intact without it, and commits a membership without it. Until all have done so, the damaged stores stay as they are.
-//! 2. A mark file records that all have done so. No leader can admit this node in the meantime, because it serves no port.
-//! 3. The stores are removed, and then the mark.
+//!    is intact without it, and commits a membership without it. Until all have done so, the corrupt stores are untouched.
+//! 2. A marker file records that all have done so. No leader can admit this node in the meantime, because it serves no port.
+//! 3. The stores are removed, and then the marker.
 //!
-//! Then the node starts with nothing: its groups find it missing and admit it on probation, as after every repair. After a crash
-//! before step 2, the next start begins again; after a later one, it goes on with step 3.
+//! The node then starts empty: its groups find it missing and admit it on probation, as after any repair. After a crash before
+//! step 2, the next start begins again; after a later crash, it resumes at step 3.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -33,18 +32,18 @@ use crate::identity::Identity;
 use crate::membership::ask_dismissal;
 use crate::peers::{Peers, dial};
 
-/// The mark file of step 2.
+/// The marker file of step 2.
 const LET_GO: &str = "let-go";
 /// Where the host without groups keeps its empty stores.
 const ASIDE: &str = "aside";
-/// How often a group that could not remove this node is asked again.
+/// How often a failed removal request is retried.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// How long a group may take to remove this node.
 const DISMISS_LIMIT: Duration = Duration::from_secs(10);
-/// How long a node may take to say how many groups there are.
+/// The timeout for fetching the number of groups from a node.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
-/// Whether stores could not be opened because of damage in them.
+/// Whether stores could not be opened because of corruption.
 pub(super) fn is_damage(failure: &anyhow::Error) -> bool {
     let mut causes = failure.chain();
     causes.any(|cause| {
@@ -53,7 +52,7 @@ pub(super) fn is_damage(failure: &anyhow::Error) -> bool {
     })
 }
 
-/// Carries out steps 1 to 3. This takes as long as the groups need; the log says why a group has to wait.
+/// Runs steps 1 to 3. Waits as long as the groups need, and logs the reason for each delay.
 pub(super) async fn begin_anew(config: &Config, identity: &Identity) -> anyhow::Result<()> {
     let aside = config.store_path(ASIDE);
     remove(&aside)?;
@@ -70,12 +69,12 @@ pub(super) async fn begin_anew(config: &Config, identity: &Identity) -> anyhow::
     sync(&config.data_dir)?;
     tracing::warn!(
         groups,
-        "all groups have let this node go; it begins anew with nothing"
+        "all groups have removed this node; restarting with empty stores"
     );
     finish(config)
 }
 
-/// Carries out step 3, if step 2 was reached.
+/// Runs step 3, if step 2 was reached.
 pub(super) fn finish(config: &Config) -> anyhow::Result<()> {
     let mark = config.store_path(LET_GO);
     if !mark.exists() {
@@ -108,14 +107,14 @@ async fn without_groups(config: &Config, aside: &Path, identity: &Identity) -> a
     };
     let host = Host::start(settings, own, stores, Arc::new(PlanMachine))
         .await
-        .context("cannot ask the other nodes")?;
+        .context("cannot contact the other nodes")?;
     for seed in &identity.seeds {
         host.knows(seed.clone())?;
     }
     Ok(host)
 }
 
-/// The number of groups in the cluster, including the control group, according to the first node that can answer.
+/// The number of groups in the cluster, including the control group, according to the first node that responds.
 async fn groups_of_cluster(config: &Config, identity: &Identity) -> u64 {
     let mut told = None;
     loop {
@@ -123,15 +122,15 @@ async fn groups_of_cluster(config: &Config, identity: &Identity) -> u64 {
             match timeout(ANSWER_LIMIT, ask_groups(config, &seed.peer_addr)).await {
                 Ok(Ok(groups)) => return groups,
                 Ok(Err(error)) => tell(&mut told, &format!("{}: {error:#}", seed.node)),
-                Err(_) => tell(&mut told, &format!("{} gives no answer", seed.node)),
+                Err(_) => tell(&mut told, &format!("{} did not respond", seed.node)),
             }
         }
-        // sleep: no event tells when a node can answer.
+        // sleep: no event signals that a node is available.
         sleep(ASK_EVERY).await;
     }
 }
 
-/// Asks at the port for peers, where a node needs no token.
+/// Uses the peer port, where a node needs no token.
 async fn ask_groups(config: &Config, address: &str) -> anyhow::Result<u64> {
     let channel = dial(address, config.tls.as_ref()).await?;
     let status = ClusterClient::new(channel)
@@ -155,7 +154,7 @@ async fn be_let_go(peers: &Peers, identity: &Identity, group: GroupId) {
         });
         let Err(obstacle) = asked.await else { return };
         tell(&mut told, &format!("{group}: {}", chain(&obstacle)));
-        // sleep: no event tells when the group can do so.
+        // sleep: no event signals that the group can remove this node.
         sleep(ASK_EVERY).await;
     }
 }
@@ -163,7 +162,7 @@ async fn be_let_go(peers: &Peers, identity: &Identity, group: GroupId) {
 /// Logs why the node has to wait, once for each reason.
 fn tell(told: &mut Option<String>, reason: &str) {
     if told.as_deref() != Some(reason) {
-        tracing::warn!(reason, "this node cannot begin anew yet");
+        tracing::warn!(reason, "this node cannot be rebuilt yet");
         *told = Some(reason.to_owned());
     }
 }

@@ -1,8 +1,9 @@
-//! Makes a cluster of one node that is left when a majority of the others is lost for good.
+//! Recovers a cluster from one surviving node after a majority is permanently lost.
 //!
-//! 1. Without being told to act, it only says what the node has, and what may be missing.
-//! 2. A marker says that the directory is being changed; until the end of that, `covey start` refuses it, and the command can be repeated.
-//! 3. Every entry in the logs is applied, then this node holds every group alone, in a cluster with a new id.
+//! 1. Without confirmation, it only reports the node's data and what may be missing.
+//! 2. A marker flags the recovery as in progress; until it completes, `covey start` rejects the directory and the command can be
+//!    rerun.
+//! 3. All log entries are applied, then this node becomes the sole member of every group, in a cluster with a new id.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,24 +21,24 @@ use crate::config::Config;
 use crate::identity::{DataDir, Identity};
 use crate::metrics::Metrics;
 
-/// What a node has of its cluster.
+/// The cluster data that a node holds.
 #[derive(Debug)]
 pub struct Survey {
     /// Its replicas, each with the time of the last entry in its state.
     pub groups: Vec<(Remains, Timestamp)>,
     /// Groups of the cluster that it has no replica of.
     pub missing: Vec<GroupId>,
-    /// Files of models, datasets and runs of which it lacks a part.
+    /// The number of incomplete model, dataset and run files.
     pub files_missing: usize,
 }
 
-/// Says what the node of this data directory has. Changes nothing.
+/// Reports the data in this node's directory without changing it.
 pub async fn survey(config: &Config) -> anyhow::Result<Survey> {
     let (_data, stores, _) = open(config).await?;
     tokio::task::spawn_blocking(move || look(&stores)).await?
 }
 
-/// Makes a cluster of what the node of this data directory has, and returns the identity of its node.
+/// Creates a cluster from this node's data and returns the node's new identity.
 pub async fn recover(config: &Config) -> anyhow::Result<Identity> {
     let (data, stores, encryption) = open(config).await?;
     let config = config.clone();
@@ -65,7 +66,7 @@ async fn open(config: &Config) -> anyhow::Result<(DataDir, Opened, Encryption)> 
     let data = DataDir::lock(&config.data_dir)?;
     data.check_restored()?;
     data.identity()?
-        .ok_or_else(|| anyhow!("`{}` belongs to no node", config.data_dir.display()))?;
+        .ok_or_else(|| anyhow!("`{}` does not belong to a node", config.data_dir.display()))?;
     let encryption = encryption::unlock(config, &data).await?;
     let stores = Opened::open(config, &Metrics::new()?, &encryption).await?;
     Ok((data, stores, encryption))
@@ -83,7 +84,7 @@ fn look(stores: &Opened) -> anyhow::Result<Survey> {
     let control = stores.statedb.group(GroupId::CONTROL).read();
     let Some(Record::Cluster(cluster)) = control.get(&Key::Cluster)? else {
         bail!(
-            "this node has no replica of the control group, which says what the cluster is: recover from another node, or restore a backup"
+            "this node has no replica of the control group, which defines the cluster: recover from another node, or restore a backup"
         );
     };
     let mut survey = Survey {
@@ -108,7 +109,7 @@ fn look(stores: &Opened) -> anyhow::Result<Survey> {
     Ok(survey)
 }
 
-/// The time of a group's last entry, and how many files it refers to that are not whole here.
+/// The time of a group's last entry, and the number of its files that are incomplete locally.
 fn look_into(stores: &Opened, group: GroupId) -> anyhow::Result<(Timestamp, usize)> {
     let view = stores.statedb.group(group).read();
     let clock = view.get(&Key::Clock)?;

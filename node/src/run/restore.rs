@@ -1,12 +1,12 @@
-//! Restores a backup into an empty data directory, whose node is then the first one of a new cluster with the same content.
+//! Restores a backup into an empty data directory, which becomes the first node of a new cluster with the same data.
 //!
-//! 1. A marker says that the directory is not complete. Without its end, the next attempt begins anew and `covey start` refuses.
-//! 2. The files of the artifact store and the states of all groups are written, each verified against the backup, and the logs in it bring
-//!    the states to one moment.
+//! 1. A marker flags the directory as incomplete. While it exists, `covey start` fails and the next restore starts over.
+//! 2. The artifacts and all group states are written and verified against the backup, and its logs advance the states to one
+//!    point in time.
 //! 3. The control group describes a cluster with a new id, in which this node holds every group alone; the logs begin after the states.
 //! 4. The identity is written, and the marker removed.
 //!
-//! The new id keeps nodes of the former cluster, should they come back, from taking part.
+//! The new id keeps nodes of the old cluster from participating if they come back.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -35,7 +35,7 @@ use crate::metrics::Metrics;
 
 /// What a restore writes, besides the identity.
 pub(super) const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
-/// Where the files of a group wait to become part of the state, in a directory that the next start sweeps.
+/// The staging directory for a group's files, which the next start cleans up.
 pub(super) const STAGING: &str = "snapshots/restored";
 
 /// Restores a backup into the data directory of `config`, and returns the identity of its node.
@@ -43,7 +43,7 @@ pub async fn restore(config: &Config, moment: &Moment) -> anyhow::Result<Identit
     let version = ClusterVersion::new(moment.base.manifest.cluster_version);
     if version > ClusterVersion::CURRENT {
         bail!(
-            "the backup is of a cluster at version {version}, and this binary understands versions up to {}: use a newer release",
+            "the backup is of a cluster at version {version}, and this binary supports versions up to {}: use a newer release",
             ClusterVersion::CURRENT
         );
     }
@@ -115,14 +115,13 @@ fn fill(
     alone(config, stores, &held, encryption.is_on())
 }
 
-/// The groups that have been made, as the control group in these stores has it.
+/// The groups that have been created, according to the control group in these stores.
 pub(super) fn made(stores: &Opened) -> anyhow::Result<BTreeSet<GroupId>> {
     let control = stores.statedb.group(GroupId::CONTROL).read();
     Ok(ControlState::read(&control, 0)?.made().collect())
 }
 
-/// Makes this node the only one of a cluster with a new id, and the only member of the groups in these stores, which have to be all that
-/// there were.
+/// Makes this node the sole member of a cluster with a new id, and of every group in these stores. No group may be missing.
 pub(super) fn alone(
     config: &Config,
     stores: &Opened,
@@ -132,7 +131,7 @@ pub(super) fn alone(
     let cluster_id = Uuid::new_v4();
     let control = stores.statedb.group(GroupId::CONTROL).read();
     let life = second_life::begin_again(&control, cluster_id.as_u128(), &spec_of(config))?
-        .ok_or_else(|| anyhow!("there is no cluster in it"))?;
+        .ok_or_else(|| anyhow!("the data contains no cluster"))?;
     let authentication = match control.get(&Key::AccessSettings)? {
         Some(Record::AccessSettings(settings)) => settings.authentication,
         _ => false,
@@ -154,7 +153,7 @@ pub(super) fn alone(
         api_addr: config.api_advertise.clone(),
     };
     if let Some(group) = life.groups.iter().find(|group| !held.contains(group)) {
-        bail!("it is not complete: group {group} is missing");
+        bail!("the data is incomplete: group {group} is missing");
     }
     let (mut changes, both) = (Some(life.changes), (&stores.raftdb, &stores.statedb));
     for group in held {
@@ -167,13 +166,13 @@ pub(super) fn alone(
     Ok(identity)
 }
 
-/// Copies the files of a group to where its state can take them over, in the way in which this node writes files.
+/// Copies a group's files to the staging directory, using this node's encryption.
 fn stage(
     (backup, group, held): (&Backup, u64, &Group),
     staging: &Path,
     encryption: &Encryption,
 ) -> anyhow::Result<SnapshotManifest> {
-    fs::create_dir_all(staging).with_context(|| format!("cannot make `{}`", staging.display()))?;
+    fs::create_dir_all(staging).with_context(|| format!("cannot create `{}`", staging.display()))?;
     let mut files = Vec::with_capacity(held.files.len());
     for file in &held.files {
         check_name(&file.name)?;
@@ -188,7 +187,7 @@ fn stage(
             sha256: file.sha256.parse()?,
         });
     }
-    let applied = hex::decode(&held.applied).context("the position of the group is damaged")?;
+    let applied = hex::decode(&held.applied).context("the group's log position is corrupt")?;
     Ok(SnapshotManifest {
         group: GroupId::new(group),
         applied: Some(applied.into()),
@@ -196,10 +195,10 @@ fn stage(
     })
 }
 
-/// Refuses a name that would lead out of the directory for the files of a group.
+/// Rejects a file name that would escape the group's directory.
 pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
     if name.is_empty() || name.starts_with('.') || name.contains(['/', '\\']) {
-        bail!("`{name}` is no name of a file");
+        bail!("`{name}` is not a valid file name");
     }
     Ok(())
 }
@@ -223,14 +222,14 @@ fn copy(
         written += data.len() as u64;
     }
     target.sync_all()?;
-    // The state verifies the content when it takes the file over.
+    // The state verifies the content when it ingests the file.
     if written != file.bytes {
         bail!("`{}` has {written} bytes instead of {}", file.name, file.bytes);
     }
     Ok(())
 }
 
-/// Stores a file in the chunks in which it was stored before.
+/// Stores a file with its original chunk boundaries.
 fn put_file(
     (store, backup): (&ArtifactStore, &Backup),
     path: &Path,
@@ -253,7 +252,7 @@ fn put_file(
     }
     let found = Digest::new(hasher.finalize().into()).to_string();
     if found != sha256 {
-        bail!("`{shown}` is damaged: it hashes to {found}");
+        bail!("`{shown}` is corrupt: it hashes to {found}");
     }
     Ok(())
 }

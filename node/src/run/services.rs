@@ -1,4 +1,4 @@
-//! What runs above the groups: the background services of a node, and the routes of its two ports.
+//! A node's background services and the routes of its two ports.
 
 use covey_proto::inference::grpc_inference_service_server::GrpcInferenceServiceServer;
 use covey_proto::v1::access_server::AccessServer;
@@ -114,17 +114,17 @@ pub(super) async fn spawn(
     pipelines::spawn(context).await
 }
 
-/// The routes of the peers' port: consensus, calls between nodes, and the service through which new nodes join.
+/// The routes of the peer port: consensus, calls between nodes, and the service through which new nodes join.
 pub(super) fn peer_routes(context: &Context, membership: &Membership, gate: Gate) -> Routes {
     let node_peer = NodePeerApi::server(context.clone(), membership.clone());
     let cluster = ClusterApi::new(context.clone()).cluster();
     let asked = api::behind_front(Routes::new(node_peer).add_service(cluster), gate.for_peers());
     let consensus = Routes::new(context.groups.host().peer_service()).into_axum_router();
-    // Consensus streams have no caller and no deadline, so they bypass the first stage of requests (`api/front.rs`).
+    // Consensus streams have no caller and no deadline, so they bypass the request middleware (`api/front.rs`).
     Routes::from(asked.into_axum_router().merge(consensus.reset_fallback()))
 }
 
-/// The routes of the clients' port, and its health service.
+/// The routes of the client port, and its health service.
 pub(super) async fn public_routes(context: &Context, gate: Gate) -> anyhow::Result<(Health, Routes)> {
     let cluster = ClusterApi::new(context.clone());
     let inference = InferenceApi::new(context.clone());

@@ -7,11 +7,11 @@ use covey_storage::{Encryption, RaftDbConfig, StateDbConfig};
 use crate::config::Config;
 use crate::memory::{Division, open_files_of_this_process};
 
-/// Memtables that fill up or are written out at one time, of the state and of the log.
+/// The number of memtables being filled or flushed at once, for the state and for the log.
 const MEMTABLES: u64 = 4;
-/// More files open at once would save nothing that can be measured.
+/// A higher open file limit has no measurable benefit.
 const STATE_FILES_MAX: u32 = 4_096;
-/// Tables of the log are few: it is purged all the time.
+/// The log has few tables, because it is purged continuously.
 const LOG_FILES_MAX: u32 = 128;
 
 /// The settings of the log database.

@@ -1,4 +1,4 @@
-//! The tracing subscriber: the one global of the process besides the fail points.
+//! The tracing subscriber: the process's only global besides the fail points.
 
 mod lines;
 
@@ -12,7 +12,7 @@ use crate::config::{Config, LogFormat};
 use crate::recent_log::RecentLog;
 use lines::Lines;
 
-/// Writes log lines to standard error as configured, and keeps the last ones. A subscriber that is installed already stays.
+/// Logs to stderr as configured and retains recent lines. Does not replace an existing subscriber.
 pub fn install(config: &Config) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&config.log_filter)
         .map_err(|error| anyhow!("log-filter `{}` is invalid: {error}", config.log_filter))?;
@@ -25,7 +25,7 @@ pub fn install(config: &Config) -> anyhow::Result<()> {
         LogFormat::Json => kept.with(lines.json().flatten_event(true)).try_init(),
     };
     if let Err(error) = installed {
-        tracing::debug!(%error, "a subscriber is installed already");
+        tracing::debug!(%error, "a subscriber is already installed");
     }
     Ok(())
 }

@@ -77,7 +77,7 @@ fn what_a_model_leaves_out_need_not_be_given() {
         (vec!["weather__gust".to_owned()], 0)
     );
     let asked = plan.without_missing(&model("weather__gust"), &given("hour"));
-    assert_eq!(asked, None, "its join key is missing, and is asked for");
+    assert_eq!(asked, None, "the missing join key is still required");
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn an_unknown_feature_is_named_with_the_known_ones() {
         ServicePlan::resolve(&service(&["rain"]), &schemas())
             .unwrap_err()
             .to_string(),
-        "service is invalid: `rain` is no feature of view `weather`; known: `wind`, `gust`, `wind_mean_3h`"
+        "service is invalid: `rain` is not a feature of view `weather`; known: `wind`, `gust`, `wind_mean_3h`"
     );
 }
 

@@ -12,7 +12,7 @@ pub(super) struct Admission {
     waiting: Arc<AtomicU32>,
 }
 
-/// The permission to wait for a replica.
+/// A slot in a replica's queue.
 #[derive(Debug)]
 pub(super) struct Permit {
     waiting: Arc<AtomicU32>,

@@ -1,16 +1,16 @@
 //! Caches the predictions of one model version, by the exact bits of the feature vector.
 //!
 //! The cache has two generations. A vector that is requested again moves to the young one. When that is full, the old one is
-//! spent, and handed to whoever has the time to drop it.
+//! evicted and handed to the caller to drop.
 //!
 //! Invariants: the cache has at most `ENTRIES_MAX` entries, and its vectors have at most `BYTES_MAX` bytes. A hit is the model's
-//! answer for exactly the same bits.
+//! prediction for exactly the same bits.
 
 use std::collections::HashMap;
 
 use covey_ml::frame::{ColumnValues, Frame};
 
-/// Limit of cached predictions of a version on one node.
+/// The maximum number of cached predictions per version on one node.
 const ENTRIES_MAX: usize = 65_536;
 /// Limit for the size of their vectors in bytes; one KiB for each entry.
 const BYTES_MAX: usize = 64 << 20;
@@ -49,7 +49,7 @@ impl Cache {
             return;
         }
         if self.young.len() >= ENTRIES_MAX / 2 || self.young_bytes + bytes > BYTES_MAX / 2 {
-            // With the same room as the last one it need not grow, which would move all entries at once.
+            // Preallocate the previous size, because growing would rehash all entries at once.
             let young = Generation::with_capacity(self.young.len());
             let old = std::mem::replace(&mut self.young, young);
             self.spent = Some(std::mem::replace(&mut self.old, old));
@@ -60,7 +60,7 @@ impl Cache {
         }
     }
 
-    /// What is no longer in the cache and only takes memory.
+    /// Takes the evicted generation, so that the caller can free it.
     pub(super) fn take_spent(&mut self) -> Option<impl Send + use<>> {
         self.spent.take()
     }
@@ -68,13 +68,13 @@ impl Cache {
 
 /// The bits of one row of a frame as a key for the cache.
 pub(super) fn vector(frame: &Frame, row: usize) -> Vector {
-    // Exactly the room that numbers need.
+    // Exact capacity for numeric columns.
     let mut bits = Vec::with_capacity(frame.columns().len() * size_of::<f64>());
     for column in frame.columns() {
         match &column.values {
             ColumnValues::Float(values) => bits.extend_from_slice(&values[row].to_bits().to_be_bytes()),
             ColumnValues::Text(values) => {
-                // A missing text has a length that no text can have, so that different vectors never have the same bits.
+                // A null string gets an impossible length, so that different vectors never have the same key.
                 let length = values.at(row).map_or(u64::MAX, |text| text.len() as u64);
                 bits.extend_from_slice(&length.to_be_bytes());
                 bits.extend_from_slice(values.at(row).unwrap_or_default().as_bytes());

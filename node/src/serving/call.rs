@@ -1,8 +1,8 @@
-//! A call: one computation of a model, for the rows of one or several requests.
+//! A call: one execution of a model, for the rows of one or several requests.
 //!
-//! Invariants: each request gets the bits that it would get alone. A panic ends the call and nothing else. A call that goes on when
-//! the [`patience`](super::patience) with it has ended keeps neither a slot of the compute pool nor other versions waiting; until it ends,
-//! its version gets no other call on this node.
+//! Invariants: batching does not change any request's result bits. A panic fails only the call. A call that outlives its
+//! [`Patience`] neither holds a compute pool slot nor blocks other versions; until it ends, its version gets no other call on
+//! this node.
 
 mod part;
 
@@ -23,8 +23,7 @@ use crate::scorer::Answers;
 use part::Part;
 pub(super) use part::Scored;
 
-/// A call that takes longer than this is made in the compute pool, so that it does not hold up other requests. The way there takes
-/// about a tenth of it.
+/// Longer calls run in the compute pool, so that they do not block other requests. The handoff takes about a tenth of this.
 pub(super) const INLINE_MAX: Duration = Duration::from_micros(200);
 
 /// Scores the rows of one request.
@@ -43,7 +42,7 @@ pub(super) async fn score_one(
     Ok(complete(loaded, (part, inputs), answers, (is_open.into(), took)))
 }
 
-/// The answers to a request from those that were computed in a call, which are its own.
+/// Builds a request's result from its share of a call's scores.
 fn complete(
     loaded: &Loaded,
     (part, inputs): (Part, &Frame),
@@ -55,8 +54,8 @@ fn complete(
     scored
 }
 
-/// Scores the rows of several requests in one call. The answers are in the order of the requests. If one request alone may have caused
-/// the error, the others have to be scored without it.
+/// Scores several requests in one call, and returns the results in request order. If a single request may have caused an error,
+/// the others must be scored without it.
 pub(super) async fn score(
     loaded: &Arc<Loaded>,
     asked: &[&Arc<Frame>],
@@ -96,7 +95,7 @@ pub(super) async fn score(
     Ok(scored.collect())
 }
 
-/// Scores rows of which each is a question of its own: one that the model cannot answer has a reason, and the others have their answers.
+/// Scores rows independently: a row that fails gets a reason, and the others get their predictions.
 pub(super) async fn row_by_row(
     loaded: &Arc<Loaded>,
     rows: &Arc<Frame>,
@@ -111,7 +110,7 @@ pub(super) async fn row_by_row(
     }
 }
 
-/// Scores the rows apart after a call for all of them has failed, if a single one may have caused that.
+/// Retries the rows separately after a call failed, if a single row may be the cause.
 pub(super) async fn after(
     failure: Failure,
     loaded: &Arc<Loaded>,
@@ -129,7 +128,7 @@ pub(super) async fn after(
     in_parts(loaded, rows, parts, patience).await
 }
 
-/// Scores parts of the rows, the last part first, and divides further what fails because of one of its rows.
+/// Scores a stack of row ranges, and splits any range that fails because of one of its rows.
 async fn in_parts(
     loaded: &Arc<Loaded>,
     rows: &Arc<Frame>,
@@ -141,7 +140,7 @@ async fn in_parts(
         if !patience.is_wanted() {
             return Err(late(loaded));
         }
-        // The part before may have ended the process of an external model.
+        // The previous range may have crashed an external model's process.
         loaded.model.recovered(patience.until).await;
         let some = rows.slice(part.clone());
         let some = Arc::new(some.map_err(|error| Failure::invalid("rows", error.to_string()))?);
@@ -150,14 +149,14 @@ async fn in_parts(
             Err(failure) if part.len() == 1 => all.append(Scored::nothing(loaded, of_row(failure)?)),
             Err(failure) => parts.extend(divided(failure, part)?),
         }
-        // Short calls are made in this thread, and there may be many of them.
+        // Short calls run inline, and there may be many of them.
         tokio::task::yield_now().await;
     }
     Ok(all)
 }
 
-/// Parts of rows of which one may have caused this failure, the first part last. To refuse rows costs a model little, so halves find the
-/// one with the fewest calls; a panic, or the end of a process, should not happen more often than there are such rows.
+/// Splits a failed range, in reverse order. Rejections are cheap, so bisection finds the bad row in the fewest calls. A panic or
+/// crash should happen only once per bad row.
 fn divided(failure: Failure, rows: Range<usize>) -> Result<Vec<Range<usize>>, Failure> {
     match failure {
         Failure::Invalid { .. } => {
@@ -169,12 +168,12 @@ fn divided(failure: Failure, rows: Range<usize>) -> Result<Vec<Range<usize>>, Fa
     }
 }
 
-/// Each row as a part, the first one last.
+/// One range per row, in reverse order.
 fn each(rows: Range<usize>) -> Vec<Range<usize>> {
     rows.rev().map(|row| row..row + 1).collect()
 }
 
-/// Why a row has no answer. Fails if this says nothing of the row: others would fail in the same way, or later not at all.
+/// The reason why a row has no prediction. Fails if the error is transient or not specific to the row.
 fn of_row(failure: Failure) -> Result<String, Failure> {
     match failure {
         Failure::Invalid { reason, .. } => Ok(readable(&reason)),
@@ -183,14 +182,14 @@ fn of_row(failure: Failure) -> Result<String, Failure> {
     }
 }
 
-/// Computes the answers for some rows, and how long that took.
+/// Scores rows and returns the elapsed time.
 async fn compute(
     loaded: &Arc<Loaded>,
     rows: Arc<Frame>,
     patience: Patience<'_>,
 ) -> Result<(Answers, Duration), Failure> {
     let (begun, expected) = (Instant::now(), loaded.pace().expected(rows.rows()));
-    // A process of its own computes these, so the call waits without a thread.
+    // An external model runs in its own process, so the call does not need a thread.
     let asked = loaded.model.ask(&rows, patience.until);
     let asked = tokio::select! {
         biased;
@@ -206,7 +205,7 @@ async fn compute(
     let work = move |loaded: &Loaded| {
         fail::fail_point!("serving::call", |_| Err(Failure::invalid(
             "rows",
-            "not as the test wants"
+            "injected failure"
         )));
         predict(loaded, &rows).inspect(|(_, took)| loaded.account.worked(*took))
     };
@@ -218,7 +217,7 @@ async fn compute(
     }
 }
 
-/// Has a model do something in the compute pool until this time, or until it is over for another reason.
+/// Runs work for a model in the compute pool, until the deadline or cancellation.
 pub(super) async fn in_pool<T: Send + 'static>(
     loaded: &Arc<Loaded>,
     (until, is_over): (Instant, impl Future<Output = ()>),
@@ -239,13 +238,13 @@ pub(super) async fn in_pool<T: Send + 'static>(
     }
 }
 
-/// The failure of a call that goes on although it was given up, which is counted.
+/// Records an abandoned call that is still running, and returns its error.
 fn given_up(loaded: &Loaded, until: Instant) -> Failure {
     loaded.count(ModelFault::Overdue, 1);
     let version = loaded.name();
     tracing::error!(
         version,
-        "a call goes on after requests have missed their deadlines"
+        "a call is still running after requests have missed their deadlines"
     );
     let what = match Instant::now() < until {
         true => format!("{version}, which holds up other requests,"),
@@ -262,7 +261,7 @@ fn late(loaded: &Loaded) -> Failure {
 fn stuck(loaded: &Loaded) -> Failure {
     Failure::Unavailable {
         what: loaded.name(),
-        source: Some("a call that nobody waits for any more is still going on".into()),
+        source: Some("an abandoned call is still running".into()),
     }
 }
 
@@ -277,13 +276,13 @@ pub(super) fn contained<T>(
         tracing::error!(
             version = loaded.name(),
             error = chain(&failure),
-            "the model has panicked"
+            "the model panicked"
         );
         Err(failure)
     })
 }
 
-/// Has the model score rows, and learns from it how long that takes.
+/// Scores rows and updates the model's latency estimate.
 pub(super) fn predict(loaded: &Loaded, rows: &Frame) -> Result<(Answers, Duration), Failure> {
     let begun = Instant::now();
     fail::fail_point!("serving::model");
@@ -291,7 +290,7 @@ pub(super) fn predict(loaded: &Loaded, rows: &Frame) -> Result<(Answers, Duratio
     let took = begun.elapsed();
     let (given, expected) = (answers.predictions.len(), rows.rows());
     if given != expected {
-        let reason = format!("it gives {given} answers for {expected} rows");
+        let reason = format!("it returned {given} predictions for {expected} rows");
         return Err(Failure::internal(loaded.name(), reason));
     }
     loaded.pace().called(expected, took);

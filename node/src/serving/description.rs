@@ -1,4 +1,4 @@
-//! What a deployment looks like from outside: the versions that its replicas serve, and the inputs and outputs of the newest one.
+//! A deployment's metadata: the versions that its replicas serve, and the inputs and outputs of the newest one.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::error::Failure;
 use crate::features::online::READ_ROWS_MAX;
 use crate::registry;
 
-/// A deployment that can predict. Fails if none of its replicas is ready.
+/// Describes a deployment. Fails if none of its replicas is ready.
 pub(crate) async fn describe(context: &Context, caller: &Caller, name: &str) -> Result<ServedModel, Failure> {
     let catalog = context.control.current();
     let record = catalog.deployments.get(name);
@@ -51,7 +51,7 @@ pub(crate) async fn describe(context: &Context, caller: &Caller, name: &str) -> 
     })
 }
 
-/// What the ready replicas of a deployment serve.
+/// The versions that a deployment's ready replicas serve.
 struct Served<'a> {
     model: String,
     /// In ascending order, at least one.
@@ -60,7 +60,7 @@ struct Served<'a> {
     of: &'a node_v1::DeploymentReplicas,
 }
 
-/// `None` if no replica is ready. While a deployment changes its model, the one that is declared counts if it is ready.
+/// `None` if no replica is ready. While a deployment changes its model, the declared one is preferred once it is ready.
 fn newest<'a>(
     record: &DeploymentRecord,
     reports: &'a BTreeMap<NodeId, Option<Vec<node_v1::DeploymentReplicas>>>,

@@ -1,5 +1,5 @@
-//! The placement driver runs on the leader of the control group. It sees to it that deployments have as many replicas as their load needs,
-//! and assigns nodes to the replicas.
+//! The placement driver runs on the leader of the control group. It scales deployments to their load and assigns replicas to
+//! nodes.
 //!
 //! Invariants: the driver proposes only placements from `place`, for the revision that it has read. A node that is not active, or
 //! that has not responded for a few seconds, loses its replicas to other nodes.
@@ -30,7 +30,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// A node that has not responded for this long loses its replicas.
 const LOST_AFTER: Duration = Duration::from_secs(5);
 
-/// A node is short of memory when it uses more than so many tenths of what it was given.
+/// A node is low on memory when it uses more than this many tenths of its limit.
 const MEMORY_TENTHS_MAX: u64 = 9;
 
 /// The actor type.
@@ -95,12 +95,12 @@ impl Heard {
         for (name, record) in &catalog.deployments {
             let change = self.loads.decide(record, &reports, self.context.clock.now());
             if let Some(change) = change {
-                tracing::info!(deployment = name, ?change, "replicas follow the load");
+                tracing::info!(deployment = name, ?change, "scaling replicas to the load");
                 self.propose(name, Command::Scale(name.clone(), change)).await;
             }
         }
         for (name, expected, placement) in wanted(&catalog, &self.living(&catalog)) {
-            tracing::info!(deployment = name, ?placement, "replicas are placed");
+            tracing::info!(deployment = name, ?placement, "placing replicas");
             let command = Command::PlaceDeployment {
                 name: name.clone(),
                 expected,
@@ -143,7 +143,7 @@ impl Heard {
         match groups.ask_unique(&caller, GroupId::CONTROL, command).await {
             // The decision was based on an old copy of the catalog; the next check uses a newer one.
             Ok(_) | Err(Failure::Rejected(Rejection::Conflict { .. } | Rejection::NotFound { .. })) => {}
-            Err(error) => tracing::warn!(deployment = name, error = chain(&error), "replicas not changed"),
+            Err(error) => tracing::warn!(deployment = name, error = chain(&error), "cannot change replicas"),
         }
     }
 }
@@ -169,7 +169,7 @@ async fn answer_of(context: &Context, node: NodeId) -> Option<node_v1::ReportRep
     Some(answer.into_inner())
 }
 
-/// The burden of a node by its report, but for its replicas.
+/// A node's reported load, without its replica count.
 fn burden(report: &node_v1::ReportReply, node: &Node) -> Burden {
     let is_short = |machine: &node_v1::Machine| {
         machine.memory_used_bytes > machine.memory_bytes / 10 * MEMORY_TENTHS_MAX

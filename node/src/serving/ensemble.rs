@@ -1,14 +1,14 @@
-//! Ensembles: several models that answer as one deployment, as far as this node is concerned.
+//! Ensembles: serves several models as one deployment on this node.
 //!
-//! The other models of a deployment have entries of their own in the replica table ([`entries`]), so each has as many replicas on a
-//! node as the deployment, with a queue, a cache and metrics. As soon as all of them are loaded and fit together they become the
-//! deployment's team ([`team`]), which answers its requests ([`answering`]).
+//! A deployment's additional models have their own entries in the replica table ([`entries`]), so each has as many local replicas
+//! as the deployment, with a queue, a cache and metrics. Once all are loaded and compatible they become the active ensemble
+//! ([`team`]), which serves the deployment's requests ([`answering`]).
 //!
 //! Invariants:
-//! - the features of a request are read once, and all models of the team see the same ones;
-//! - a team changes as a whole: until the models of a new declaration are loaded and fit together, the previous team answers;
-//! - a row counts as served by the models whose answer was given, and by no others;
-//! - the fallback answers only if no replica of the others can in time, and never a request that is wrong.
+//! - the features of a request are read once, and all models of the ensemble see the same ones;
+//! - an ensemble switches atomically: the previous one serves until the models of a new spec are loaded and compatible;
+//! - a row counts as served only by the models whose prediction was returned;
+//! - the fallback is used only if no other replica can respond in time, and never for an invalid request.
 
 mod answering;
 mod check;

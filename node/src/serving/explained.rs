@@ -1,7 +1,7 @@
-//! What each input of a model adds to the margins of the rows that are predicted, from the inputs that the prediction has, too.
+//! Explanations: each input's contribution to the margins of the predicted rows, computed from the same inputs as the prediction.
 //!
-//! Invariants: a request whose caller no longer waits is not explained to its end, a model that panics meanwhile fails this request only,
-//! and one that has no exact values is refused before any row is scored.
+//! Invariants: work stops when the caller stops waiting, a panic in the model fails only this request, and a model without exact
+//! explanations is rejected before any row is scored.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -17,22 +17,22 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::memory::Purpose;
 
-/// Limit of rows in a request for explanations.
+/// The maximum number of rows in a request for explanations.
 pub(super) const ROWS_MAX: usize = 1_000;
 
-/// Limit of values in an answer, 32 MiB, so that it fits a message.
+/// The maximum number of values in a response (32 MiB), so that it fits in a message.
 const VALUES_MAX: usize = 4 << 20;
 
-/// Rows between which the caller may give up, and other work of the node gets its turn.
+/// The number of rows per chunk. Between chunks the request can be cancelled and other work can run.
 const ROWS_AT_ONCE: usize = 64;
 
 /// The purpose of the reserved memory, for error messages.
 const EXPLAINING: Purpose = Purpose {
     what: "explaining these predictions",
-    hint: "ask for fewer rows at a time",
+    hint: "request fewer rows at a time",
 };
 
-/// The values of some rows, with the names of what they belong to.
+/// The contributions for some rows, with their input and margin names.
 #[derive(Debug, Clone)]
 pub(crate) struct Explained {
     /// The inputs, in the order of the signature.
@@ -43,13 +43,13 @@ pub(crate) struct Explained {
     values: Vec<f64>,
 }
 
-/// Refuses a request for more explanations than an answer can have. Rows that cannot be scored take as much of it as others.
+/// Rejects a request whose explanations would not fit in a response. Rows that cannot be scored count too.
 pub(super) fn allow(query: &PredictQuery, loaded: &Loaded) -> Result<(), Failure> {
     let rows = query.rows.len();
     let values = rows * width(loaded);
     if query.explains() && values > VALUES_MAX {
         let reason =
-            format!("explaining {rows} of them takes {values} values, more than {VALUES_MAX}; give fewer");
+            format!("explaining {rows} of them takes {values} values, more than {VALUES_MAX}; send fewer rows");
         return Err(Failure::invalid("rows", reason));
     }
     Ok(())
@@ -72,7 +72,7 @@ pub(super) async fn explain(
     }
     let signature = &loaded.version.spec.signature;
     let values = inputs.rows() * width(loaded);
-    // Once here, and once more in the answer.
+    // Once here, and once more in the response.
     let bytes = 2 * (values * size_of::<f64>()) as u64;
     caller.take(&context.memory.requests, EXPLAINING, bytes)?;
     let mut explained = Explained {

@@ -1,5 +1,5 @@
-//! Fits a request to the version that answers it: refuses it if another version was wanted, and gives the columns of tensors their
-//! names and types where these matter.
+//! Adapts a request to the serving version: rejects it if it specifies another version, and assigns names and types to tensor
+//! columns where needed.
 
 use std::borrow::Cow;
 
@@ -15,7 +15,7 @@ use crate::features::online;
 use crate::memory;
 use crate::rows::TableRows;
 
-/// Refuses a request that wants another version than the one that would answer.
+/// Rejects a request for a version other than the one being served.
 pub(super) fn check_version(query: &PredictQuery, version: &ModelVersion) -> Result<(), Failure> {
     match query.version().filter(|wanted| *wanted != version.number) {
         None => Ok(()),
@@ -26,7 +26,7 @@ pub(super) fn check_version(query: &PredictQuery, version: &ModelVersion) -> Res
     }
 }
 
-/// The request as this version understands it.
+/// Adapts the request to this version's inputs.
 pub(super) async fn fit<'a>(
     context: &Context,
     caller: &Caller,
@@ -56,7 +56,7 @@ pub(super) async fn fit<'a>(
     Ok(Cow::Owned(query.with_rows(with_timestamps(rows, &inputs))))
 }
 
-/// The same for several models, which find their inputs by name.
+/// Adapts the request for an ensemble, whose models look up their inputs by name.
 pub(super) async fn fit_by_name<'a>(
     context: &Context,
     caller: &Caller,
@@ -115,13 +115,13 @@ fn named(query: &PredictQuery, inputs: &[(String, DataType)]) -> Result<TableRow
     TableRows::new("inputs", names.collect(), query.rows.columns().to_vec())
 }
 
-/// Refuses a request that has another number of columns.
+/// Rejects a request with the wrong number of columns.
 fn check_count(query: &PredictQuery, expected: usize) -> Result<(), Failure> {
     let (rows, given) = (query.rows.len(), query.rows.columns().len());
     if given == expected {
         return Ok(());
     }
-    // The words of other servers, which clients know.
+    // Matches the wording of other servers, which clients recognize.
     let reason = format!(
         "unexpected shape for input 'input' for model '{}'. Expected [-1,{expected}], got [{rows},{given}]",
         query.deployment

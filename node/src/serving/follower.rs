@@ -1,9 +1,9 @@
 //! An actor that follows the target version of a deployment: when the target changes, it loads the new version next to the old
 //! one, and switches when it is ready.
 //!
-//! Invariants: while a version is being loaded, or if it cannot be loaded, the previous one continues to answer, even after a
-//! restart. A version that cannot serve is tried again with increasing pauses. If the alias is deleted, its last version continues to
-//! answer. The follower never goes back to an earlier move of an alias, even if a lagging replica reports one.
+//! Invariants: while a version is loading, or if it fails to load, the previous one keeps serving, even after a restart. A
+//! version that cannot serve is retried with backoff. If the alias is deleted, its last version keeps serving. The follower never
+//! reverts to an earlier move of an alias, even if a lagging replica reports one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,9 +27,9 @@ use crate::registry;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The target is resolved again after this time, even if this node has seen no new log entries.
 const RESOLVE_WITHIN: Duration = Duration::from_millis(500);
-/// The pause after a version could not be loaded.
+/// The initial backoff after a version fails to load.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause before a version is tried again whose fault is its own.
+/// The maximum backoff for a faulty version.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Time limit for resolving the target.
 const RESOLVE_LIMIT: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ pub(super) struct Known {
     not_before: Instant,
     /// The version that could not serve.
     refused: Option<Refused>,
-    /// The version before it, which could not serve either.
+    /// The previous version, which could not serve either.
     refused_before: Option<Refused>,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Known {
 #[derive(Debug, Default)]
 struct Followed(Option<(Member, Timestamp)>);
 
-/// A version with a fault of its own, which will hardly pass.
+/// A faulty version, whose failure is unlikely to be transient.
 struct Refused {
     id: VersionId,
     reason: String,
@@ -102,7 +102,7 @@ impl Actor for Follower {
 }
 
 impl Followed {
-    /// Whether this is the latest move of the alias, as far as it is known. A replica that is behind tells of earlier ones.
+    /// Whether this is the latest known move of the alias. A lagging replica reports earlier ones.
     fn is_latest(&mut self, alias: Member, moved_at: Timestamp) -> bool {
         let is_known = |(known, at): &(Member, Timestamp)| *known == alias && moved_at < *at;
         if self.0.as_ref().is_some_and(is_known) {
@@ -114,12 +114,12 @@ impl Followed {
 }
 
 impl Refused {
-    /// Why this version is not tried now, if it is the one that was refused.
+    /// The failure reason, if `id` is this version and it is still in backoff.
     fn reason(&self, id: &VersionId) -> Option<String> {
         (self.id == *id && Instant::now() < self.not_before).then(|| self.reason.clone())
     }
 
-    /// Doubles the pause if it is the same version as before.
+    /// Records a failure, doubling the backoff if the same version failed last time.
     fn again(before: Option<Self>, id: VersionId, reason: String) -> Self {
         let same = before.filter(|before| before.id == id);
         let pause = same.map_or(RETRY_PAUSE, |before| RETRY_PAUSE_MAX.min(before.pause * 2));
@@ -191,8 +191,7 @@ impl Known {
             self.refused = Some(Refused::again(self.refused.take(), id, chain(failure)));
         }
         match (loaded, wanted.before) {
-            // The failure is permanent, and after a restart no other version is loaded that could answer, so the previous one is
-            // loaded.
+            // The failure is permanent, and after a restart no other version is loaded, so load the previous one.
             (Err(failure), Some(before)) if serving.is_none() && !failure.may_pass() => {
                 self.fall_back(&caller, spec, before).await;
                 return Err(failure);
@@ -203,7 +202,7 @@ impl Known {
         Ok(())
     }
 
-    /// Loads the version before one that cannot serve. If it cannot serve either, users are told why the wanted one cannot.
+    /// Loads the previous version as a fallback. If that fails too, the target version's error is still the one reported.
     async fn fall_back(&mut self, caller: &Caller, spec: &Deployment, number: u64) {
         let model = spec.model.clone();
         let id = VersionId { model, number };
@@ -215,14 +214,14 @@ impl Known {
             tracing::warn!(
                 deployment = spec.name,
                 error,
-                "the version before is not loaded either"
+                "cannot load the previous version either"
             );
             let before = refused.filter(|_| !failure.may_pass());
             self.refused_before = Some(Refused::again(before, id, error));
         }
     }
 
-    /// The version that a deployment should serve; `None` if only an earlier move of its alias was heard of.
+    /// The version that a deployment should serve; `None` if the alias read was stale.
     async fn wanted(&mut self, caller: &Caller, spec: &Deployment) -> Result<Option<Wanted>, Failure> {
         let alias = match &spec.target {
             Target::Alias(alias) => alias,
@@ -238,7 +237,7 @@ impl Known {
         Ok(self.followed.is_latest(spec.own(), moved_at).then_some(wanted))
     }
 
-    /// Whether the deployment wants the version that answers now, after another one was loaded for it.
+    /// Whether the target reverted to the serving version while another one was loading.
     async fn has_gone_back(&mut self) -> bool {
         let (spec, serving) = (self.start.local.spec(), self.start.local.loaded());
         let caller = Caller::internal("serving").by_deadline(Instant::now() + RESOLVE_LIMIT);
@@ -252,7 +251,7 @@ impl Known {
     async fn load(&mut self, caller: &Caller, spec: &Deployment, number: u64) -> Result<(), Failure> {
         let version = registry::version(&self.start.context, caller, &spec.model, number).await?;
         let loaded = loaded::load(&self.start.context, version).await?;
-        // This may have taken long, and whoever has taken the version back must not meet it again.
+        // Loading can be slow, and a version that was rolled back meanwhile must not be served.
         if self.has_gone_back().await {
             return Ok(());
         }
@@ -275,7 +274,7 @@ struct Wanted {
     number: u64,
     /// The previous version of the alias.
     before: Option<u64>,
-    /// A remark for users who look at the replicas.
+    /// A note shown in the replica status.
     note: String,
 }
 
@@ -308,7 +307,7 @@ async fn pointed_to(
     let note = match last.version {
         // The replica that was read first is behind; the alias still exists.
         Some(_) => String::new(),
-        None => format!("alias `{model}@{alias}` was taken away; version {number}, its last one, stays"),
+        None => format!("alias `{model}@{alias}` was deleted; still serving its last version, {number}"),
     };
     let wanted = Wanted {
         number,
@@ -335,7 +334,7 @@ mod tests {
         assert!(followed.is_latest(alias("champion"), at(5)));
         assert!(
             followed.is_latest(alias("challenger"), at(1)),
-            "it is another one"
+            "a different alias is tracked separately"
         );
     }
 }

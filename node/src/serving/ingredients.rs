@@ -1,4 +1,4 @@
-//! The inputs of predictions with an id, for the log of served predictions.
+//! The inputs of predictions with an id, for the prediction log.
 
 use covey_ml::frame::{ColumnValues, Frame};
 use covey_state::served::ServedColumn;
@@ -22,8 +22,8 @@ pub(super) fn of(
     }
 }
 
-/// The request to a feature service, and the feature vectors; the features keep the types of their views. What no model reads, such as
-/// embeddings, is left out.
+/// The request keys and feature vectors of a feature service, with the types of their views. Omits features that no model reads,
+/// such as embeddings.
 fn of_service(plan: &ServicePlan, asked: &TableRows, features: &TableRows) -> Ingredients {
     let mut keys: Vec<ServedColumn> = Vec::new();
     for key in plan.views.iter().flat_map(|view| &view.keys) {

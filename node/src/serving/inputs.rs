@@ -16,7 +16,7 @@ pub(super) fn frame(signature: &[SignatureField], rows: &TableRows) -> Result<Fr
     })
 }
 
-/// The same from rows that have exactly these columns in this order, under any names.
+/// Builds the input frame from columns that are in signature order, ignoring their names.
 pub(super) fn frame_in_order(signature: &[SignatureField], rows: &TableRows) -> Result<Frame, Failure> {
     read(signature, |place, _| Ok(&rows.columns()[place]))
 }
@@ -38,7 +38,7 @@ fn read<'a>(
     Frame::new(columns).map_err(|error| Failure::invalid("rows", error.to_string()))
 }
 
-/// The values of an input, which is mostly at its own place among the columns.
+/// The values of an input, which is usually at the same index among the columns.
 fn column<'a>(
     (place, name): (usize, &str),
     kind: FeatureKind,
@@ -54,7 +54,7 @@ fn column<'a>(
     })
 }
 
-/// For each row the error in its values, if there is one. A missing column is an error of the whole request.
+/// The validation error of each row, if any. A missing column fails the whole request.
 pub(super) fn faults(
     signature: &[SignatureField],
     rows: &TableRows,

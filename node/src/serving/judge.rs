@@ -11,9 +11,9 @@ use crate::context::Context;
 use crate::error::{Failure, readable};
 use crate::features::{lookup, online, retention};
 
-/// The verdict on each row of a request.
+/// The validation result for each row of a request.
 pub(super) struct Judged {
-    /// For each row the reason why it cannot be scored; an empty text if it can.
+    /// For each row the reason why it cannot be scored; empty if it can.
     reasons: Vec<String>,
     /// The numbers of the valid rows.
     valid: Vec<usize>,
@@ -44,7 +44,7 @@ impl Judged {
         }
     }
 
-    /// The answer for all rows from that for the valid ones, of which some may have a reason of their own.
+    /// Expands the result for the valid rows, some of which may have failed in scoring, to all rows.
     pub(super) fn spread(mut self, mut answer: Prediction) -> Prediction {
         if self.reasons.iter().all(String::is_empty) {
             return answer;
@@ -56,7 +56,7 @@ impl Judged {
     }
 }
 
-/// For each row the reason why it cannot be scored; an empty text if it can.
+/// For each row the reason why it cannot be scored; empty if it can.
 async fn reasons(
     context: &Context,
     caller: &Caller,
@@ -66,7 +66,7 @@ async fn reasons(
     let spec = &version.spec;
     let faults = match (&spec.service, query.raw) {
         (_, true) => inputs::faults(&spec.signature, &query.rows)?,
-        // The request as a whole is invalid, and is refused later.
+        // The request as a whole is invalid, and is rejected later.
         (None, false) => return Ok(Vec::new()),
         (Some(service), false) => {
             let plan = online::plan(context, caller, service, (Some(&spec.signature), &query.rows)).await?;

@@ -1,7 +1,7 @@
-//! A loaded model version, which all replicas of its deployment on this node share, with what was measured and cached of it.
+//! A loaded model version with its cost model and cache, shared by all local replicas of its deployment.
 //!
-//! Invariants: a version is read and tried out before anybody can see it, in threads that give way to requests. Everything that a
-//! version takes in memory belongs to it, and goes with it.
+//! Invariants: a version is read and warmed up on low-priority threads before it becomes visible. It owns all of its memory,
+//! which is freed when it is dropped.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -31,22 +31,22 @@ pub(super) struct Loaded {
     /// Its reference profile. Without one, drift monitoring does not count its rows.
     pub(super) profile: Option<ReferenceProfile>,
     is_row_by_row: AtomicBool,
-    /// The first rows that it answers, if it has to be tried out with them.
+    /// The first rows that it scores, if they are needed for a deferred warm-up.
     pub(super) sample: Sample,
     pace: Mutex<Pace>,
     cache: Mutex<Cache>,
-    /// Calls that nobody waits for any more.
+    /// Abandoned calls.
     overdue: Mutex<Vec<Overdue>>,
     /// The pool in which long calls are made.
     pub(super) compute: ComputePool,
-    /// What its model has taken of this node.
+    /// The model's resource usage on this node.
     pub(super) account: Arc<Account>,
     metrics: Arc<Metrics>,
     _in_memory: InMemory,
 }
 
 impl Loaded {
-    /// A version that was read and not tried out yet.
+    /// A version that was read but not warmed up yet.
     pub(super) fn new(
         version: ModelVersion,
         (model, profile): (Scorer, Option<ReferenceProfile>),
@@ -79,18 +79,17 @@ impl Loaded {
         &self.metrics
     }
 
-    /// How the version is called in messages.
+    /// The version's name in messages.
     pub(super) fn name(&self) -> String {
         name(&self.version)
     }
 
-    /// Whether a row gets the same answer whichever rows are scored with it. Only then requests are scored together and answers are
-    /// cached.
+    /// Whether a row's prediction is independent of the other rows in its call. Batching and caching require this.
     pub(super) fn is_row_by_row(&self) -> bool {
         self.is_row_by_row.load(Ordering::Relaxed)
     }
 
-    /// Notes what a trial has found out.
+    /// Records the results of the warm-up.
     pub(super) fn tried(&self, is_row_by_row: bool, pace: Pace) {
         *self.pace() = pace;
         self.is_row_by_row.store(is_row_by_row, Ordering::Relaxed);
@@ -107,19 +106,19 @@ impl Loaded {
         lock(&self.cache)
     }
 
-    /// Notes a call that was given up.
+    /// Records an abandoned call.
     pub(super) fn give_up(&self, call: Overdue) {
         lock(&self.overdue).push(call);
     }
 
-    /// Whether a call that was given up is still going on.
+    /// Whether an abandoned call is still running.
     pub(super) fn is_stuck(&self) -> bool {
         let mut overdue = lock(&self.overdue);
         overdue.retain(|call| !call.is_over());
         !overdue.is_empty()
     }
 
-    /// Counts something that the model has done wrong.
+    /// Records model faults.
     pub(super) fn count(&self, fault: ModelFault, times: u64) {
         let metrics = &self.metrics.models;
         metrics.failed(&self.id.model, self.id.number, (fault, times));
@@ -138,7 +137,7 @@ pub(super) async fn load(context: &Context, version: ModelVersion) -> Result<Arc
     let (background, name) = (&context.background, name(&version));
     let algorithm = version.spec.algorithm.clone();
     let read = move || Scorer::read(&algorithm, &bytes);
-    let (reading, trying) = (format!("reading {name}"), format!("trying out {name}"));
+    let (reading, trying) = (format!("reading {name}"), format!("warming up {name}"));
     let model = background.run(&reading, READ_LIMIT, read).await??;
     let files = registry::external::files_of(&version.spec);
     let called = (name, version.model.as_str());
@@ -158,7 +157,7 @@ fn name(version: &ModelVersion) -> String {
     format!("version {} of model `{}`", version.number, version.model)
 }
 
-/// Ignores poisoning: what is measured or cached may be a little wrong after a panic, never false.
+/// Ignores poisoning: a panic may leave measurements or the cache slightly off, but never invalid.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

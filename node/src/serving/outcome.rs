@@ -1,6 +1,6 @@
-//! Counts what has become of a prediction at the node that it came to.
+//! Records a prediction's outcome on the node that received the request.
 //!
-//! Invariant: a request that is wrong itself, or that its client has given up early, does not count against the deployment.
+//! Invariant: invalid requests, and requests that the client cancels early, do not count against the deployment.
 
 use tokio::time::Instant;
 use tonic::Code;
@@ -8,7 +8,7 @@ use tonic::Code;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// A request under way. One that is dropped when its time is up has failed.
+/// An in-flight request. It counts as failed if dropped after its deadline.
 pub(super) struct Outcome<'a> {
     context: &'a Context,
     deployment: &'a str,
@@ -27,7 +27,7 @@ impl<'a> Outcome<'a> {
         }
     }
 
-    /// Counts the end of the request. Full queues are counted where they are.
+    /// Records the outcome. Rejections for full queues are counted at the queue.
     pub(super) fn end(mut self, failure: Option<&Failure>) {
         self.deadline = None;
         match failure.map(|failure| failure.code().0) {
@@ -42,7 +42,7 @@ impl<'a> Outcome<'a> {
     }
 
     fn fail(&self) {
-        // A name that a client has made up must not become a label.
+        // An arbitrary name from a client must not become a label.
         if self
             .context
             .control

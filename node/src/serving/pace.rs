@@ -1,34 +1,34 @@
-//! The measured cost of a model, and what follows from it: how many of the waiting requests are scored in one call.
+//! A model's measured cost, which determines how many queued requests are batched into one call.
 //!
-//! A call costs something by itself, and something for each row. Both are learned from a moving average of calls with one row, and one
-//! of calls with more. Putting requests together has a cost, too.
+//! A call has a fixed cost and a per-row cost. Both are estimated from moving averages of single-row and multi-row calls.
+//! Batching requests also has a cost.
 //!
-//! Invariants: nobody waits for requests that have not come yet. A request joins a call only if that spares those who wait longer than
-//! it more time than it takes from those who are in the call already, and only if none of these misses its deadline for it.
+//! Invariants: a batch never waits for future requests. A request joins a batch only if that saves the queued requests more time
+//! than it costs those already in the batch, and none of those misses its deadline as a result.
 
 use std::time::Duration;
 
-/// The most rows of requests that are scored together.
+/// The maximum number of rows in a batch.
 pub(super) const ROWS_TOGETHER_MAX: usize = 1_024;
-/// About the time in which a request is handed to a replica and its answer back.
+/// The approximate round-trip time of handing a request to a replica.
 const HANDOVER: Duration = Duration::from_micros(10);
-/// The share of the newest call in an average.
+/// The weight of the newest call in a moving average.
 const SHARE: f64 = 1.0 / 16.0;
-/// A call counts at most this many times the average: the thread may have been interrupted.
+/// Samples are capped at this multiple of the average, because the thread may have been preempted.
 const OUTLIER: f64 = 4.0;
 
-/// What was measured of a version, in nanoseconds.
+/// A version's measured costs, in nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub(super) struct Pace {
-    /// A call with one row; 0 if there was none yet.
+    /// The duration of a single-row call; 0 until one is measured.
     one: f64,
-    /// The rows of a call with more than one, and the time that it takes.
+    /// The row count and duration of a multi-row call.
     several: (f64, f64),
-    /// Putting one request together with others.
+    /// The cost of adding one request to a batch.
     joining: f64,
 }
 
-/// A request that waits.
+/// A queued request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Waiting {
     /// Its rows.
@@ -38,7 +38,7 @@ pub(super) struct Waiting {
 }
 
 impl Pace {
-    /// Learns from a call.
+    /// Records a call's duration.
     pub(super) fn called(&mut self, rows: usize, took: Duration) {
         let took = took.as_nanos() as f64;
         match rows {
@@ -46,7 +46,7 @@ impl Pace {
             1 => self.one = average(self.one, took),
             rows => {
                 let (of, nanos) = self.several;
-                // The outlier is one of the time for a row, because calls differ in their rows.
+                // Outliers are capped per row, because calls differ in size.
                 let expected = if of > 0.0 { nanos / of * rows as f64 } else { 0.0 };
                 let took = if expected > 0.0 {
                     took.min(expected * OUTLIER)
@@ -59,12 +59,12 @@ impl Pace {
         }
     }
 
-    /// Learns what it takes to put so many requests together.
+    /// Records the time taken to batch `requests` requests.
     pub(super) fn joined(&mut self, requests: usize, took: Duration) {
         self.joining = average(self.joining, took.as_nanos() as f64 / requests.max(1) as f64);
     }
 
-    /// What a call costs by itself, and for each row.
+    /// The fixed and per-row costs of a call.
     fn costs(&self) -> (f64, f64) {
         let (rows, nanos) = self.several;
         match (self.one > 0.0, rows > 1.0) {
@@ -77,29 +77,29 @@ impl Pace {
         }
     }
 
-    /// How long a call with so many rows takes; `None` if nothing was measured yet.
+    /// How long a call with this many rows takes; `None` if nothing was measured yet.
     pub(super) fn expected(&self, rows: usize) -> Option<Duration> {
         let (call, row) = self.costs();
         let nanos = call + row * rows as f64;
         (nanos > 0.0).then(|| Duration::from_secs_f64(nanos / 1e9))
     }
 
-    /// Whether a request with so many rows is answered sooner where it is than by a replica, at most in `limit`. A replica could only spare
-    /// it what a call costs by itself, by scoring it with others.
+    /// Whether a request finishes sooner inline than on a replica, and within `limit`. Batching on a replica could only save the
+    /// fixed cost.
     pub(super) fn is_short(&self, rows: usize, limit: Duration) -> bool {
         let (call, row) = self.costs();
         let all = call + row * rows as f64;
         all > 0.0 && all <= limit.as_nanos() as f64 && call <= HANDOVER.as_nanos() as f64
     }
 
-    /// How many of the first of these requests are scored in the next call: at least one, if there are any.
+    /// How many requests from the front of the queue go into the next batch: at least one, if there are any.
     pub(super) fn together(&self, waiting: &[Waiting]) -> usize {
         let Some(first) = waiting.first() else {
             return 0;
         };
         let (call, row) = self.costs();
         let (mut rows, mut end) = (first.rows, call + row * first.rows as f64);
-        // The least time that is left to one who does not come too late in any case.
+        // The tightest deadline among the requests that can still meet theirs.
         let mut tightest = f64::INFINITY;
         for (before, next) in waiting.iter().enumerate().skip(1) {
             let left = waiting[before - 1].left.as_nanos() as f64;
@@ -132,7 +132,7 @@ fn average(known: f64, newest: f64) -> f64 {
 mod tests {
     use super::*;
 
-    /// A pace with these microseconds for a call, for a row, and for joining.
+    /// A cost model with these fixed, per-row and batching costs, in microseconds.
     fn pace(call: u64, row: u64, joining: u64) -> Pace {
         let mut pace = Pace::default();
         pace.called(1, Duration::from_micros(call + row));
@@ -186,8 +186,8 @@ mod tests {
         let limit = Duration::from_micros(200);
         assert!(pace(3, 1, 1).is_short(1, limit) && pace(3, 1, 1).is_short(150, limit));
         assert!(!pace(3, 1, 1).is_short(250, limit), "it holds up others");
-        assert!(!pace(90, 1, 1).is_short(1, limit), "a call is dear");
-        assert!(!Pace::default().is_short(1, limit), "nothing is known");
+        assert!(!pace(90, 1, 1).is_short(1, limit), "the fixed cost is high");
+        assert!(!Pace::default().is_short(1, limit), "nothing was measured");
     }
 
     #[test]
@@ -203,7 +203,7 @@ mod tests {
         all[0].left = Duration::from_micros(105);
         let count = pace(90, 1, 1).together(&all);
         assert!((2..10).contains(&count), "{count}");
-        // One who comes too late in any case holds up nobody.
+        // A request that will be late anyway does not limit the batch.
         all[0].left = Duration::from_micros(50);
         assert_eq!(pace(90, 1, 1).together(&all), 20);
     }

@@ -1,8 +1,7 @@
-//! How long a call of a model is waited for.
+//! Timeouts for model calls.
 //!
-//! Invariant: a call is waited for until the last deadline of its requests, unless it takes far longer than calls of its version do, and
-//! meanwhile harms others or is of no use: it is given up when another request at its replica has missed its deadline, or when nobody waits
-//! for its answer any more.
+//! Invariant: a call is awaited until the latest deadline of its requests. A call that is far slower than usual for its version
+//! is abandoned earlier, when another request on its replica misses its deadline or no caller is waiting for it.
 
 use std::future::pending;
 use std::pin::pin;
@@ -11,23 +10,23 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-/// A call that takes this many times as long as was measured takes far longer than others.
+/// A call is slow if it takes this multiple of its expected duration.
 const TIMES: u32 = 10;
-/// The least time for that: a busy machine interrupts short calls for longer than they take.
+/// The minimum threshold for a slow call: a busy machine preempts short calls for longer than they take.
 const LEAST: Duration = Duration::from_secs(1);
-/// The time for that if no call of the version was measured yet: the first one may have to prepare a lot.
+/// The threshold before any call has been measured: the first one may need a lot of setup.
 const UNMEASURED: Duration = Duration::from_secs(10);
-/// How often to check whether anybody still waits for an answer.
+/// How often to check whether a caller is still waiting.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a call is waited for.
+/// The conditions under which a call is abandoned.
 #[derive(Clone, Copy)]
 pub(super) struct Patience<'a> {
     /// The last deadline of its requests.
     pub(super) until: Instant,
-    /// Told whenever another request at the replica misses its deadline; `None` if the call holds up nobody.
+    /// Notified when another request on the replica misses its deadline; `None` if the call blocks no other request.
     missed: Option<&'a Notify>,
-    /// Whether anybody waits for the answer; `None` if the call ends with whoever does.
+    /// Whether a caller is waiting for the result; `None` if the call is dropped with its caller.
     is_wanted: Option<&'a (dyn Fn() -> bool + Sync)>,
     /// Whether even a short call runs in the compute pool, where it can be abandoned if it blocks.
     pub(super) is_strict: bool,
@@ -45,7 +44,7 @@ impl From<Instant> for Patience<'_> {
 }
 
 impl<'a> Patience<'a> {
-    /// Until this time, as long as somebody waits.
+    /// Waits until the deadline, as long as a caller is waiting.
     pub(super) const fn while_wanted(until: Instant, is_wanted: &'a (dyn Fn() -> bool + Sync)) -> Self {
         Self {
             until,
@@ -55,7 +54,7 @@ impl<'a> Patience<'a> {
         }
     }
 
-    /// The same, or until the call harms others, who tell it here.
+    /// Also abandons a slow call when `missed` signals that another request missed its deadline.
     pub(super) const fn with_others(self, missed: &'a Notify) -> Self {
         let missed = Some(missed);
         Self { missed, ..self }
@@ -66,17 +65,18 @@ impl<'a> Patience<'a> {
         Self { is_strict, ..self }
     }
 
-    /// Whether anybody waits for the answer.
+    /// Whether a caller is waiting for the result.
     pub(super) fn is_wanted(self) -> bool {
         self.is_wanted.is_none_or(|is_wanted| is_wanted())
     }
 
-    /// Ends when a call that begins now should be given up before its deadline. `expected` is how long it should take, if that is known.
+    /// Resolves when a call that starts now should be abandoned before its deadline. `expected` is its estimated duration, if
+    /// known.
     pub(super) async fn ends_early(self, expected: Option<Duration>) {
         if self.missed.is_none() && self.is_wanted.is_none() {
             return pending().await;
         }
-        // What is told from now on counts.
+        // Subscribe now, so that later notifications are not lost.
         let missed = self.missed.map(Notify::notified);
         let mut missed = pin!(async {
             match missed {
@@ -85,12 +85,12 @@ impl<'a> Patience<'a> {
             }
         });
         let far = expected.map_or(UNMEASURED, |expected| expected.saturating_mul(TIMES).max(LEAST));
-        // sleep: nobody is harmed by a call that takes its usual time.
+        // sleep: a call that takes its usual time does no harm.
         sleep(far).await;
         while self.is_wanted() {
             tokio::select! {
                 () = &mut missed => return,
-                // sleep: whoever does not wait any more sends no event.
+                // sleep: a caller that stops waiting sends no event.
                 () = sleep(LOOK_EVERY) => {}
             }
         }
@@ -105,7 +105,7 @@ mod tests {
 
     use super::*;
 
-    /// The time after which a call is given up, if another request misses its deadline after a second.
+    /// The time after which a call is abandoned, if another request misses its deadline after a second.
     async fn given_up(patience: Patience<'_>, missed: &Notify, expected: Option<Duration>) -> Duration {
         let begun = Instant::now();
         let others = async {

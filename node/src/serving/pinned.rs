@@ -1,7 +1,7 @@
-//! Predictions by one version of a model, whatever its deployment serves meanwhile.
+//! Predictions from a fixed model version, regardless of what its deployment serves.
 //!
-//! Invariant: a row gets the same bits as from a replica with this version. It takes no place in the queues of the replicas, and is
-//! not counted as served.
+//! Invariant: results are bitwise equal to those of a replica with this version. Rows bypass the replica queues and are not
+//! counted as served.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(3_600);
 /// A loaded version.
 pub(crate) struct Pinned(Arc<Loaded>);
 
-/// The version that a deployment serves, or is about to serve. Refuses a deployment in which several models answer.
+/// The version that a deployment serves, or is about to serve. Rejects an ensemble.
 pub(crate) async fn version_of(
     context: &Context,
     caller: &Caller,
@@ -46,14 +46,14 @@ pub(crate) async fn version_of(
         return Err(Failure::Rejected(Rejection::WrongState {
             kind: "deployment".to_owned(),
             name: deployment.to_owned(),
-            state: "answered by several models, and a job predicts with one".to_owned(),
-            hint: "predict without a job, or for a deployment of a single model".to_owned(),
+            state: "served by several models, but a job can use only one".to_owned(),
+            hint: "predict without a job, or use a deployment with a single model".to_owned(),
         }));
     }
     resolve(context, caller, &spec.own()).await
 }
 
-/// The version that a target means now. If its alias was taken away, that is the alias's last version.
+/// Resolves a target to a version. A deleted alias resolves to its last version.
 pub(super) async fn resolve(
     context: &Context,
     caller: &Caller,
@@ -96,7 +96,7 @@ impl Pinned {
         &self.0.model
     }
 
-    /// The names of the answers of a row, if there are several.
+    /// The names of a row's outputs, if there are several.
     pub(crate) fn outputs(&self) -> &[String] {
         self.0.model.outputs()
     }

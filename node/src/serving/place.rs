@@ -10,14 +10,14 @@ use covey_state::NodeId;
 /// The nodes that can run replicas.
 pub(super) type Eligible = BTreeMap<NodeId, Burden>;
 
-/// What speaks against one more replica on a node, the weightiest first.
+/// The costs of placing another replica on a node, most significant first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Burden {
-    /// It uses nearly all the memory that it was given.
+    /// The node is near its memory limit.
     pub(super) is_short_of_memory: bool,
-    /// It has groups to look after, unlike a node that only serves.
+    /// The node hosts groups, unlike a serve-only node.
     pub(super) holds_data: bool,
-    /// Requests that wait for its replicas or are being answered.
+    /// Requests that are queued or running on its replicas.
     pub(super) in_flight: u64,
     /// Its replicas of other deployments.
     pub(super) replicas: usize,

@@ -21,10 +21,9 @@ use crate::service_plan::ServicePlan;
 /// The purpose of the reserved memory, for error messages.
 pub(super) const PREDICTING: Purpose = Purpose {
     what: "predicting for these rows",
-    hint: "ask for fewer rows at a time",
+    hint: "request fewer rows at a time",
 };
-/// An upper bound for the memory of one model input, without texts: as a number or a text in the frame, again where requests are put
-/// together, and in the key of the cache.
+/// An upper bound on the memory of one model input, excluding string contents: in the frame, in the batch, and in the cache key.
 pub(super) const INPUT_BYTES: u64 = 64;
 
 /// The features for some rows, and where they are from.
@@ -75,7 +74,7 @@ pub(super) async fn read<'a>(
             (Cow::Owned(found.features), found.read_point, Some(found.plan))
         }
         (None, false) => {
-            let reason = "the model has no feature service; give its inputs with `raw`";
+            let reason = "the model has no feature service; provide its inputs with `raw`";
             return Err(Failure::invalid("raw", reason));
         }
         (_, true) => (Cow::Borrowed(&query.rows), ReadPoints::default(), None),

@@ -1,4 +1,4 @@
-//! A prediction request and its answer, with the conversions from and to protocol messages.
+//! A prediction request and its result, with conversions to and from protocol messages.
 
 use covey_proto::v1;
 use covey_proto::v1::predict_reply::AnsweredBy;
@@ -28,7 +28,7 @@ pub(crate) struct PredictQuery {
     pub(crate) ids: Vec<String>,
     /// The consistency with which the features are read.
     pub(crate) consistency: Freshness,
-    /// Whether the answer should include the features.
+    /// Whether the response should include the features.
     pub(crate) return_features: bool,
     /// Whether an invalid row fails alone, instead of failing the whole request.
     pub(crate) row_by_row: bool,
@@ -36,18 +36,18 @@ pub(crate) struct PredictQuery {
     rest: v1::PredictRequest,
 }
 
-/// The answer to a request.
+/// The result of a request.
 #[derive(Debug, Clone)]
 pub(crate) struct Prediction {
-    /// The answers for each row.
+    /// The scores for each row.
     pub(crate) answers: Answers,
-    /// The names of the answers of a row, if there are several.
+    /// The names of a row's outputs, if there are several.
     pub(crate) outputs: Vec<String>,
-    /// Whether these answers are the probabilities of classes.
+    /// Whether the outputs are class probabilities.
     pub(crate) classes: bool,
     /// The model's name.
     pub(crate) model: String,
-    /// The version that answered.
+    /// The version that served the request.
     pub(crate) version: u64,
     /// The log positions and the staleness of the features.
     pub(crate) read_point: ReadPoints,
@@ -55,15 +55,15 @@ pub(crate) struct Prediction {
     pub(crate) node: NodeId,
     /// The features that the model saw, if they were requested.
     pub(crate) features: Option<TableRows>,
-    /// What each input added, if it was requested.
+    /// Each input's contribution, if requested.
     pub(crate) explained: Option<Explained>,
-    /// The number of rows that were answered from the cache.
+    /// The number of rows that were served from the cache.
     pub(crate) cached: u32,
-    /// If any row was refused, the reason for each row, which is empty for the others.
+    /// If any row was rejected, the reason for each row, which is empty for the others.
     pub(crate) reasons: Vec<String>,
-    /// If several models have answered, all of them.
+    /// All contributing versions, if there are several.
     pub(crate) answered_by: Vec<VersionId>,
-    /// For each row the position of its model among them; empty if all of them have answered every row.
+    /// For each row, the index of its version in that list; empty if every version scored every row.
     pub(crate) answered: Vec<u32>,
 }
 
@@ -117,8 +117,8 @@ impl PredictQuery {
         })
     }
 
-    /// The request for rows that a node predicts for by itself, with whether they have the inputs of the model. Each row is
-    /// validated separately. `as_of` has one time for each row, or one for all.
+    /// An internal request, in which each row is validated separately. `raw` says whether the rows are model inputs. `as_of` has
+    /// one time per row, or one for all.
     pub(crate) fn of_rows(
         deployment: &str,
         (rows, raw): (TableRows, bool),
@@ -138,7 +138,7 @@ impl PredictQuery {
         }
     }
 
-    /// The same request, answered with the features.
+    /// A copy of the request that also returns the features.
     pub(super) fn with_features(&self) -> Self {
         Self {
             return_features: true,
@@ -146,17 +146,17 @@ impl PredictQuery {
         }
     }
 
-    /// The version that should answer; `None` for any.
+    /// The requested version; `None` for any.
     pub(super) fn version(&self) -> Option<u64> {
         Some(self.rest.version).filter(|version| *version > 0)
     }
 
-    /// Whether the answer should say what each input added.
+    /// Whether explanations were requested.
     pub(super) fn explains(&self) -> bool {
         self.rest.explain
     }
 
-    /// Whether the rows have the inputs of this version: those of tensors do if there is nothing from which to read them.
+    /// Whether the rows are this version's raw inputs. Tensors are if the version has no feature service.
     pub(super) fn has_inputs(&self, version: &ModelVersion) -> bool {
         self.raw || self.rest.tensors.is_some() && version.spec.service.is_none()
     }
@@ -180,7 +180,7 @@ impl PredictQuery {
         query
     }
 
-    /// How many places of a queue the request may use: less important ones leave half of them to the others.
+    /// The queue capacity available to this request. Low-priority requests may use only half.
     pub(super) fn places(&self, limit: u32) -> u32 {
         match self.rest.priority {
             0 | 1 => limit,
@@ -239,7 +239,7 @@ impl PredictQuery {
 }
 
 impl Prediction {
-    /// The answer of a version on this node for no rows at all.
+    /// A local version's result for zero rows.
     pub(super) fn of_nothing(loaded: &Loaded, node: NodeId) -> Self {
         Self {
             answers: Answers::default(),
@@ -258,7 +258,7 @@ impl Prediction {
         }
     }
 
-    /// Expands the answer to all rows, of which only those at `places` were scored.
+    /// Expands the result to all rows, of which only those at `places` were scored.
     pub(super) fn spread(mut self, places: &[usize], reasons: Vec<String>) -> Self {
         self.answers = self.answers.spread(places, (reasons.len(), self.outputs.len()));
         self.features = self.features.map(|found| found.spread(places, reasons.len()));
@@ -277,7 +277,7 @@ impl Prediction {
         self
     }
 
-    /// The answer as a protocol message.
+    /// The result as a protocol message.
     pub(crate) fn into_wire(self) -> v1::PredictReply {
         let answered_by = self.answered_by.into_iter().map(|version| AnsweredBy {
             model: version.model,

@@ -1,7 +1,6 @@
-//! A question to one version of a model, and what is noted of its answer, wherever it is scored: by a replica, or where the
-//! request is.
+//! A scoring request for one model version, and the recording of its result, whether it runs on a replica or inline.
 //!
-//! Invariant: rows are counted if and only if they are answered to a caller that still waits.
+//! Invariant: rows are counted if and only if they are returned to a caller that is still waiting.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -28,15 +27,15 @@ use crate::scorer::Answers;
 pub(super) struct Question {
     /// The model's inputs.
     pub(super) inputs: Arc<Frame>,
-    /// Whether a row without an answer fails alone, instead of failing the whole request.
+    /// Whether a row without a prediction fails alone, instead of failing the whole request.
     pub(super) row_by_row: bool,
-    /// The time in which the inputs were prepared.
+    /// The time spent preparing the inputs.
     pub(super) prepared: Duration,
-    /// How the rows are counted; `None` if the answer is only a part of one, which the sender counts as a whole.
+    /// Metadata for counting the rows; `None` if they are part of a larger result that the sender counts.
     pub(super) counted: Option<Counted>,
 }
 
-/// What is known of rows besides their inputs.
+/// Row metadata for drift monitoring and the prediction log.
 pub(super) struct Counted {
     /// The event time of each row, or a single one for all rows.
     pub(super) at: Vec<Timestamp>,
@@ -46,38 +45,38 @@ pub(super) struct Counted {
     pub(super) ingredients: Ingredients,
 }
 
-/// A question with the version that should answer it.
+/// An input with the version that should score it.
 pub(super) struct Asked {
-    /// What is asked.
+    /// The rows to score.
     pub(super) question: Question,
-    /// The version that should answer.
+    /// The version to use.
     pub(super) loaded: Arc<Loaded>,
     /// The metrics of the version.
     pub(super) meter: Arc<Meter>,
-    /// The time after which the answer is useless.
+    /// The time after which the result is useless.
     pub(super) deadline: Instant,
-    /// When it was asked.
+    /// When the request was sent.
     pub(super) sent: Instant,
     /// Whether a fallback has to respond at the deadline, even if the model blocks.
     pub(super) has_fallback: bool,
 }
 
-/// The answer to a question.
+/// The result of a scoring request.
 #[derive(Debug)]
 pub(super) struct Answered {
-    /// The answers for each row.
+    /// The scores for each row.
     pub(super) answers: Answers,
     /// The number of predictions from the cache.
     pub(super) cached: u32,
-    /// If the model has no answer for a row, the reason for each row, which is empty for the others.
+    /// If any row failed, one reason per row, which is empty for successful rows.
     pub(super) reasons: Vec<String>,
 }
 
-/// Where a question is answered.
+/// The replica on which a request is scored.
 #[derive(Clone, Copy)]
 pub(super) struct Place<'a> {
     pub(super) context: &'a Context,
-    /// The name of the deployment, also if another model of it answers.
+    /// The deployment's name, even when an additional model does the scoring.
     pub(super) name: &'a str,
     pub(super) local: &'a ServedDeployment,
     pub(super) replica_slot: &'a ReplicaSlot,
@@ -92,7 +91,7 @@ pub(super) struct Counters {
 }
 
 impl Asked {
-    /// Scores it in a call of its own.
+    /// Scores the request without batching.
     pub(super) async fn score(&self, patience: Patience<'_>) -> Result<Scored, Failure> {
         let (loaded, inputs) = (&self.loaded, &self.question.inputs);
         match call::score_one(loaded, inputs, patience).await {
@@ -103,8 +102,8 @@ impl Asked {
 }
 
 impl Place<'_> {
-    /// The answer for the caller, from what was scored since `begun`. It is counted if the caller still waits: if it has given up, it has
-    /// sent the request to another replica, which counts the rows.
+    /// Builds the response for a call that started at `begun`. Rows are counted only if the caller is still waiting; otherwise it
+    /// has retried on another replica, which counts them.
     pub(super) fn answer(
         self,
         asked: &Asked,
@@ -124,7 +123,7 @@ impl Place<'_> {
         })
     }
 
-    /// Counts an answered question, which was so long in the queue.
+    /// Records a completed request that spent `queued` in the queue.
     fn count(self, asked: &Asked, scored: &Scored, queued: Duration) {
         let Self { context, name, .. } = self;
         let predictions = &scored.answers.predictions;
@@ -166,7 +165,7 @@ impl Place<'_> {
 }
 
 impl Counters {
-    /// Rows that were answered from the cache.
+    /// Rows served from the cache.
     pub(super) fn cache_hits(&self, measured: &ServingMetrics, deployment: &str) -> &IntCounter {
         self.cache_hits
             .get_or_init(|| measured.cache_hits.with_label_values(&[deployment]))

@@ -1,7 +1,7 @@
 //! An actor on each node that starts, stops and restarts replicas, so that they match the placement in the catalog.
 //!
 //! Invariants: the number of replicas that run, or wait for their restart, equals the placement. After repeated failures a
-//! replica is restarted with increasing pauses, up to a limit.
+//! replica is restarted with exponential backoff, up to a limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use crate::context::Context;
 
 /// How often the catalog is compared with the running replicas; without changes this costs almost nothing.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// The pause before the first restart. It doubles with each further failure.
+/// The backoff before the first restart. It doubles with each further failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// The longest pause before a restart.
+/// The maximum backoff before a restart.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// After running for this long, a replica's earlier failures no longer count.
 const FORGIVEN_AFTER: Duration = Duration::from_secs(60);
@@ -118,7 +118,7 @@ impl Actor for Reconciler {
     ) -> Result<(), ActorProcessingErr> {
         match event {
             SupervisionEvent::ActorFailed(actor, error) => running.ended(actor.get_id(), &error.to_string()),
-            SupervisionEvent::ActorTerminated(actor, ..) => running.ended(actor.get_id(), "it ended"),
+            SupervisionEvent::ActorTerminated(actor, ..) => running.ended(actor.get_id(), "the replica exited"),
             SupervisionEvent::ActorStarted(_) | SupervisionEvent::ProcessGroupChanged(_) => {}
         }
         Ok(())
@@ -156,7 +156,7 @@ impl Running {
             .replica_table
             .local(name)
             .unwrap_or_else(|| self.replica_table.open(record.served()));
-        // Before the follower can see the new declaration, so that what answers is known when it loads the next version.
+        // Update routing before the follower sees the new spec, so that the serving version is pinned before the next one loads.
         ensemble::renew(
             &self.context.control.current(),
             &self.replica_table,
@@ -249,7 +249,7 @@ impl Running {
                 .followers
                 .retain(|known, follower| *known != name || follower.get_id() != actor),
             Some(Child::Replica(replica_slot)) => {
-                tracing::warn!(reason, "replica failed; it is started again");
+                tracing::warn!(reason, "replica failed; restarting it");
                 self.failed(&replica_slot, reason);
             }
             // The actor was stopped intentionally.
@@ -310,7 +310,7 @@ fn address(replica_slot: &Arc<ReplicaSlot>) -> usize {
     Arc::as_ptr(replica_slot).addr()
 }
 
-/// The pause after this number of consecutive failures.
+/// The backoff after this number of consecutive failures.
 fn pause(in_a_row: u32) -> Duration {
     PAUSE_MIN
         .saturating_mul(2_u32.saturating_pow(in_a_row))

@@ -1,11 +1,11 @@
 //! A replica: an actor that scores the requests that are sent to it, each with the version for which it was sent.
 //!
-//! It takes requests in the order in which they came. Those that wait already are scored in one call if the [`pace`](super::pace)
-//! of the version says that this is faster; none waits for others to come. Requests that are answered sooner than they could be
-//! handed over never get here, but take a place in its queue, too ([`seat`](super::seat)).
+//! Requests are processed in FIFO order. Those already queued are batched if the version's cost model predicts that this is
+//! faster; a batch never waits for more requests. Requests that finish faster than a handoff run inline and never get here, but
+//! still hold a queue slot.
 //!
-//! Invariants: a request is not scored if the caller no longer waits for it, alone or with others. What a model does wrong
-//! concerns only the requests of its call; any other panic ends the actor, and its supervisor starts a new one.
+//! Invariants: a request is never scored, alone or in a batch, after its caller has stopped waiting. A model fault affects only
+//! the requests in its call; any other panic ends the actor, and its supervisor restarts it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -45,13 +45,13 @@ pub(super) struct Start {
 pub(super) enum Message {
     /// A request.
     Score(Work),
-    /// Scores the next requests. The actor sends it to itself, so that it finds all those that came before.
+    /// Scores the next batch. The actor sends this to itself, so that all earlier requests are queued first.
     Next,
 }
 
 /// A request to the replica.
 pub(super) struct Work {
-    /// What is asked of which version.
+    /// The rows and the version to score them with.
     pub(super) asked: Asked,
     /// The span of the request, for its log lines.
     pub(super) span: Span,
@@ -59,7 +59,7 @@ pub(super) struct Work {
     pub(super) permit: Permit,
     /// The caller, which holds the reserved memory of the inputs until they are dropped.
     pub(super) caller: Caller,
-    /// The channel for the answer.
+    /// The channel for the response.
     pub(super) reply: RpcReplyPort<Result<Answered, Failure>>,
 }
 
@@ -67,9 +67,9 @@ pub(super) struct Work {
 pub(super) struct Kept {
     start: Start,
     waiting: VecDeque<Work>,
-    /// How many of the first of them are scored alone, because a call for all of them has failed.
+    /// The number of requests at the front of the queue to score individually, because their batch failed.
     suspects: usize,
-    /// Whether [`Message::Next`] is on its way.
+    /// Whether [`Message::Next`] is pending.
     is_called: bool,
 }
 
@@ -79,7 +79,7 @@ impl Actor for Replica {
     type Arguments = Start;
 
     async fn pre_start(&self, _myself: ActorRef<Message>, start: Start) -> Result<Kept, ActorProcessingErr> {
-        // The counter is there before there is anything to count.
+        // Create the counter before its first event.
         let measured = &start.context.metrics.serving;
         start.local.counters.cache_hits(measured, &start.deployment);
         Ok(Kept {
@@ -99,7 +99,7 @@ impl Actor for Replica {
         match message {
             Message::Score(work) => {
                 kept.waiting.push_back(work);
-                // If others have a place in the queue, some of them may have come, too.
+                // If other requests hold queue slots, they may already be in the mailbox.
                 if kept.is_called || kept.start.replica_slot.admission.waiting() > 1 {
                     return kept.call(&myself);
                 }
@@ -154,7 +154,7 @@ impl Kept {
                     self.answer(work, Ok(scored), begun);
                 }
             }
-            // Each of them may be the cause, and would hold up a replica elsewhere next.
+            // Any of them may be the cause, and a retry would block another replica.
             Err(Failure::DeadlineExceeded { what }) => {
                 for work in group {
                     let what = what.clone();
@@ -162,7 +162,7 @@ impl Kept {
                 }
             }
             Err(_) => {
-                // Only one of them may be the cause.
+                // A single request may be the cause.
                 self.suspects += group.len();
                 group
                     .into_iter()
@@ -172,7 +172,7 @@ impl Kept {
         }
     }
 
-    /// Takes out the requests of the next call, and gives up those that nobody waits for any more.
+    /// Dequeues the next batch, and expires requests whose callers have stopped waiting.
     fn take_group(&mut self) -> Vec<Work> {
         let now = Instant::now();
         while let Some(work) = self.waiting.front() {
@@ -218,7 +218,7 @@ impl Kept {
         };
         let is_wanted = is_wanted(&work, Instant::now());
         let answered = scored.and_then(|scored| place.answer(&work.asked, scored, (begun, is_wanted)));
-        // Releases the slot in the queue and the memory before the answer, so that they are free when the caller sends its next
+        // Releases the slot in the queue and the memory before the response, so that they are free when the caller sends its next
         // request.
         drop((work.permit, work.asked, work.caller));
         // An error means that the caller no longer waits.
@@ -226,7 +226,7 @@ impl Kept {
     }
 }
 
-/// Tells the caller, if there still is one, that its time is up.
+/// Returns a deadline error to the caller, if it is still there.
 fn give_up(work: Work) {
     let what = format!("waiting for {}", work.asked.loaded.name());
     drop((work.permit, work.asked, work.caller));

@@ -18,7 +18,7 @@ pub(super) struct ReplicaSlot {
     pub(super) predictions: AtomicU64,
     /// The number of restarts.
     pub(super) restarts: AtomicU64,
-    /// Told whenever a request misses its deadline while it waits for the replica.
+    /// Notified whenever a request misses its deadline while it waits for the replica.
     pub(super) missed: Notify,
     standing: Mutex<Standing>,
 }

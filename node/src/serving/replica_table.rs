@@ -26,7 +26,7 @@ use crate::external::ExternalModel;
 use crate::metrics::Meter;
 use crate::scorer::Scorer;
 
-/// For this long a request that has found no replica is told of.
+/// How long a request that found no replica is included in reports.
 const MISSED_FOR: Duration = Duration::from_secs(2);
 
 /// Everything that is served on one node. Clones share it.
@@ -41,23 +41,23 @@ struct Parts {
     tallies: Tallies,
     traffic: Traffic,
     retired: Retired,
-    /// When somebody last found no replica of a deployment anywhere.
+    /// When a request last found no replica of a deployment on any node.
     missed: Mutex<BTreeMap<String, Instant>>,
 }
 
-/// A version that answers, and its metrics.
+/// A serving version and its metrics.
 pub(super) type Served = (Arc<Loaded>, Arc<Meter>);
 
-/// Versions that no deployment serves any more, but that may still answer requests.
+/// Versions that no deployment serves any more, but that may still have requests in flight.
 type Retired = Arc<Mutex<Vec<Arc<Loaded>>>>;
 
 /// A deployment on this node.
 pub(super) struct ServedDeployment {
     /// The rows that were served but not flushed yet.
     pub(super) tally: Arc<Tally>,
-    /// Which models answer.
+    /// Which models serve requests.
     pub(super) lineup: Lineup,
-    /// Counts what they answer.
+    /// Prediction counters.
     pub(super) counters: Counters,
     retired: Retired,
     state: Mutex<DeploymentState>,
@@ -77,7 +77,7 @@ struct DeploymentState {
 pub(super) enum Closed {
     /// None is ready, for this reason if it is known.
     NotReady(String),
-    /// All queues are full. The refusal belongs to these metrics.
+    /// All queues are full. The rejection is counted in these metrics.
     Full(Arc<Meter>),
 }
 
@@ -98,7 +98,7 @@ impl ReplicaTable {
         &self.parts.traffic
     }
 
-    /// Notes that somebody has found no replica of a deployment anywhere.
+    /// Records that a request found no replica of a deployment on any node.
     pub(super) fn miss(&self, deployment: &str) {
         lock(&self.parts.missed).insert(deployment.to_owned(), Instant::now());
     }
@@ -123,7 +123,7 @@ impl ReplicaTable {
         served.find(|loaded| loaded.id == *id)
     }
 
-    /// The number of requests that wait for replicas on this node, or are being answered by them.
+    /// The number of requests that are queued or running on this node's replicas.
     pub(crate) fn waiting(&self) -> u32 {
         let deployments = lock(&self.parts.deployments);
         deployments.values().map(|local| local.waiting()).sum()
@@ -148,10 +148,10 @@ impl ReplicaTable {
         }
     }
 
-    /// Takes out the versions that nobody uses any more. To drop them is to give back their memory, which can take longer than a request.
+    /// Removes and returns the unused versions. Dropping them frees their memory, which can take longer than a request.
     pub(super) fn take_unused(&self) -> Vec<Arc<Loaded>> {
         let mut retired = lock(&self.parts.retired);
-        // Nobody else can get hold of a version that is only in this list.
+        // A version that is only in this list cannot gain new references.
         let unused = retired.extract_if(.., |loaded| Arc::strong_count(loaded) == 1);
         unused.collect()
     }
@@ -222,12 +222,12 @@ impl ServedDeployment {
         state.revision = revision;
     }
 
-    /// The version that currently answers.
+    /// The currently serving version.
     pub(super) fn loaded(&self) -> Option<Arc<Loaded>> {
         self.served().map(|(loaded, _)| loaded)
     }
 
-    /// The same with its metrics.
+    /// The currently serving version with its metrics.
     pub(super) fn served(&self) -> Option<Served> {
         lock(&self.state).loaded.clone()
     }
@@ -241,19 +241,19 @@ impl ServedDeployment {
         self.retire(before);
     }
 
-    /// Keeps a version that is no longer served until its last request was answered, so that no request has to drop it.
+    /// Keeps a version that is no longer served until its last request completes, so that no request has to drop it.
     fn retire(&self, served: Option<Served>) {
         if let Some((loaded, meter)) = served {
             meter.wait(0);
             let mut retired = lock(&self.retired);
-            // Two deployments may have served it, and whoever holds it twice never sees that nobody else does.
+            // Two deployments may have served it, and with a duplicate entry its reference count would never drop to 1.
             if !retired.iter().any(|known| Arc::ptr_eq(known, &loaded)) {
                 retired.push(loaded);
             }
         }
     }
 
-    /// Records why the target version cannot be loaded, while the previous one continues to answer.
+    /// Records why the target version cannot be loaded, while the previous one keeps serving.
     pub(super) fn set_error(&self, error: String) {
         lock(&self.state).error = error;
     }
@@ -276,7 +276,7 @@ impl ServedDeployment {
         surplus
     }
 
-    /// Counts the failures of the process of an external model as restarts of its replicas. Returns how many are new.
+    /// Counts an external model's process failures as restarts of its replicas. Returns how many are new.
     pub(super) fn count_failures(&self) -> u64 {
         let state = lock(&self.state);
         let external = state
@@ -299,7 +299,7 @@ impl ServedDeployment {
             .sum()
     }
 
-    /// Sets the metric for the requests that wait.
+    /// Updates the pending request gauge.
     pub(super) fn show_waiting(&self) {
         let waiting = self.waiting();
         if let Some((_, meter)) = &lock(&self.state).loaded {
@@ -307,8 +307,8 @@ impl ServedDeployment {
         }
     }
 
-    /// A place in the queue of a replica, and the version that answers; successive calls begin with different replicas. `places` says how
-    /// many places of a queue with this limit the request may use.
+    /// Acquires a queue slot, round-robin across replicas, and returns it with the serving version. `places` maps the queue limit
+    /// to the capacity available to this request.
     pub(super) fn enter(&self, places: impl Fn(u32) -> u32) -> Result<(Served, Taken), Closed> {
         let turn = self.next.fetch_add(1, Ordering::Relaxed);
         let state = lock(&self.state);

@@ -15,7 +15,7 @@ use crate::registry;
 
 /// The alias that is served if the model has it.
 const ALIAS: &str = "champion";
-/// How often the replicas are asked whether they are ready.
+/// How often replica readiness is polled.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Deploys the model of that name, unless there is a deployment of that name, and waits until a replica is ready. The deployment
@@ -39,7 +39,7 @@ pub(crate) async fn load(context: &Context, caller: &Caller, name: &str) -> Resu
     ready(context, caller, name).await
 }
 
-/// Removes the deployment of that name. This node does not know it any more when it answers.
+/// Removes the named deployment, and waits until it is gone from this node's catalog.
 pub(crate) async fn unload(context: &Context, caller: &Caller, name: &str) -> Result<(), Failure> {
     if !context.control.current().deployments.contains_key(name) {
         return Err(context.control.missing("deployment", name));
@@ -51,7 +51,7 @@ pub(crate) async fn unload(context: &Context, caller: &Caller, name: &str) -> Re
     gone.await.map(drop)
 }
 
-/// Waits until a replica is ready, or says why it cannot be.
+/// Waits until a replica is ready, or reports why it cannot be.
 async fn ready(context: &Context, caller: &Caller, name: &str) -> Result<(), Failure> {
     let mut error = String::new();
     while Instant::now() < caller.deadline {
@@ -65,7 +65,7 @@ async fn ready(context: &Context, caller: &Caller, name: &str) -> Result<(), Fai
             .max_by_key(|error| error.len())
             .cloned()
             .unwrap_or_default();
-        // Several models load one after the other, and those that are not there yet are no fault.
+        // Ensemble members load one at a time, so a member that is still missing is not an error.
         let catalog = context.control.current();
         let deployment = catalog.deployments.get(name);
         if !error.is_empty() && deployment.is_none_or(|record| record.spec.ensemble.is_none()) {

@@ -1,12 +1,12 @@
-//! Rollouts: two versions of a model answer one deployment while the new one is tried. How they go is decided in
-//! `covey_state::rollout`; here requests are divided, the evidence is gathered, and the leader of the control group tells it to the log.
+//! Rollouts: two model versions serve one deployment while the candidate is evaluated. `covey_state::rollout` makes the
+//! decisions; this module splits traffic and gathers evidence, which the control group's leader proposes to the log.
 //!
 //! The new version has an entry of its own in the replica table, so it has the queue, the cache and the metrics of a deployment.
 //!
 //! Invariants:
-//! - which version answers a row follows from its entity, the step and the number of the rollout, on every node alike;
+//! - a row's version is determined by its entity, the step and the rollout number, identically on every node;
 //! - a request ends with the version that it began with;
-//! - what the new version answers beside the one before is compared, and never given to anybody, nor counted as served.
+//! - the candidate's shadow predictions are compared, but never returned or counted as served.
 
 mod driver;
 mod evidence;
@@ -42,9 +42,9 @@ pub(super) use split::{Split, renew};
 /// One of the two versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Side {
-    /// The version that answered before the rollout.
+    /// The version that served before the rollout.
     Before,
-    /// The one that is tried.
+    /// The version being evaluated.
     New,
 }
 
@@ -66,7 +66,7 @@ struct Asked<'a> {
     split: &'a Arc<Split>,
 }
 
-/// Answers each row with the version that its entity belongs to.
+/// Predicts each row with the version that its entity is assigned to.
 pub(super) async fn answer(
     context: &Context,
     caller: &Caller,
@@ -96,7 +96,7 @@ pub(super) async fn answer(
 }
 
 impl Asked<'_> {
-    /// Has one version answer, and the other one compared with it if it is time for that.
+    /// Predicts with one version, and compares it with the other if a comparison is due.
     async fn answer(self, side: Side, query: &PredictQuery) -> Result<Prediction, Failure> {
         match self.split.pair(side, query) {
             Some(pair) => pair.answer(self, query).await,
@@ -104,7 +104,7 @@ impl Asked<'_> {
         }
     }
 
-    /// Has one version answer as if it were alone.
+    /// Predicts with one version, without a comparison.
     async fn ask(self, side: Side, query: &PredictQuery) -> Result<Prediction, Failure> {
         let Self { context, caller, .. } = self;
         let (name, local) = self.split.named(side, self.local);
@@ -116,7 +116,7 @@ impl Asked<'_> {
     }
 }
 
-/// One answer of those of both versions, of which each has answered the rows at these places.
+/// Merges the results of both versions, each of which scored the rows at the given indexes.
 fn joined(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Prediction {
     let width = parts[0].1.outputs.len();
     let given = parts.iter().map(|(places, of)| (places.as_slice(), &of.answers));
@@ -153,7 +153,7 @@ fn joined(rows: usize, parts: [(Vec<usize>, Prediction); 2]) -> Prediction {
     }
 }
 
-/// The features that both versions saw, if they were asked for. What only one of them reads is null in the rows of the other.
+/// Merges the features of both versions, if requested. A feature that only one reads is null in the other's rows.
 fn joined_features(rows: usize, parts: &[(Vec<usize>, Prediction); 2]) -> Option<TableRows> {
     let mut names: Vec<String> = Vec::new();
     for (_, of) in parts {
@@ -175,7 +175,7 @@ fn joined_features(rows: usize, parts: &[(Vec<usize>, Prediction); 2]) -> Option
     TableRows::new("features", names, columns).ok()
 }
 
-/// Does with the rollout of a deployment what somebody wants, and says how it stands then.
+/// Applies a manual action to a deployment's rollout, and returns the resulting status.
 pub(crate) async fn steer(
     context: &Context,
     caller: &Caller,

@@ -1,7 +1,7 @@
-//! Finds a replica for a prediction request: on this node unless it would wait much longer here, otherwise on another one that
-//! has a replica. It retries until one answers or the time is up.
+//! Routes a prediction request to a local replica, or to another node if there is none or the local wait would be much longer.
+//! Retries until a replica responds or time runs out.
 //!
-//! Invariants: a request from another node is answered on this node or fails; it is not forwarded. Only failures that another
+//! Invariants: a request from another node is served on this node or fails; it is not forwarded. Only failures that another
 //! replica may not have are retried; errors in the request itself are returned at once.
 
 use std::sync::Arc;
@@ -31,12 +31,12 @@ use crate::metrics::Answering;
 pub(super) const ROUND_PAUSE: Duration = Duration::from_millis(20);
 /// How long a request waits for a replica to become available, unless its deadline is earlier.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
-/// Time limit for the answer of one node, while there are others to try.
+/// The timeout for one node while there are others to try.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(2);
-/// What a request has to gain by going to another node, for the way there costs both nodes some work.
+/// The minimum time saving that justifies forwarding, which costs both nodes some work.
 const DETOUR: Duration = Duration::from_millis(2);
 
-/// Answers with a replica on any node. Every one is tried at least once, and then again until the patience is over.
+/// Predicts with a replica on any node. Each is tried at least once, then retried until the timeout.
 pub(super) async fn anywhere(
     context: &Context,
     replica_table: &ReplicaTable,
@@ -47,7 +47,7 @@ pub(super) async fn anywhere(
     let mut tried: Vec<NodeId> = Vec::new();
     let mut last = None;
     if let Some(node) = less_loaded(context, replica_table, query) {
-        // In a box, because few requests go this way.
+        // Boxed, because few requests take this path.
         match Box::pin(there(context, replica_table, caller, (node, false), query)).await {
             Err(failure) if is_passing(&failure) => {}
             answer => return answer,
@@ -86,10 +86,10 @@ pub(super) async fn anywhere(
     }
 }
 
-/// Another node at which a request is answered sooner than behind those that wait here, if one is known.
+/// A known node that would serve the request sooner than the local queue.
 fn less_loaded(context: &Context, replica_table: &ReplicaTable, query: &PredictQuery) -> Option<NodeId> {
     let local = replica_table.local(&query.deployment)?;
-    // A single request that is being answered is no queue.
+    // The one request being served is not queued.
     let queued = local.waiting().checked_sub(1).filter(|queued| *queued > 0)?;
     let each = local.served()?.0.pace().expected(query.rows.len())?;
     let is_worth = |load: u32| each.saturating_mul(queued.saturating_sub(load)) > DETOUR;
@@ -101,7 +101,7 @@ fn less_loaded(context: &Context, replica_table: &ReplicaTable, query: &PredictQ
     load.is_some_and(is_worth).then_some(node)
 }
 
-/// Answers with a replica on this node.
+/// Predicts with a replica on this node.
 pub(super) async fn here(
     context: &Context,
     replica_table: &ReplicaTable,
@@ -117,7 +117,7 @@ pub(super) async fn here(
         Who::Team(team) => {
             return ensemble::answer(context, replica_table, caller, query, (&local, &team)).await;
         }
-        // In a box, so that the requests of all other deployments do not carry its room about.
+        // Boxed, so that it does not enlarge the future for other deployments.
         Who::Rollout(split) => {
             return Box::pin(rollout::answer(context, caller, query, (&local, &split))).await;
         }
@@ -146,7 +146,7 @@ pub(super) async fn judged(
     (local, seat): (&ServedDeployment, Seat<'_>),
 ) -> Result<Prediction, Failure> {
     explained::allow(query, &seat.loaded)?;
-    // Also if no row is good enough to be scored.
+    // Checked even if no row is valid.
     check_version(query, &seat.loaded.version)?;
     if !query.row_by_row {
         return ask(context, caller, query, (local, seat)).await;
@@ -235,7 +235,7 @@ async fn there(
             replica_table.traffic().told(node, &query.deployment, waiting);
         }
         let reply = reply.into_inner();
-        // A node of an earlier release answers without them.
+        // Nodes of earlier releases respond without explanations.
         let is_scored = reply.reasons.is_empty() || reply.reasons.iter().any(String::is_empty);
         if query.explains() && is_scored && reply.explanations.is_none() {
             return Err(Failure::unavailable(format!("an explanation by node {node}")));
@@ -252,7 +252,7 @@ async fn there(
     answer
 }
 
-/// Converts the error of another node. A timeout there counts as "unavailable" here, because no answer arrived.
+/// Converts the error of another node. A timeout there counts as "unavailable" here, because no response arrived.
 fn refused(node: NodeId, status: tonic::Status) -> Failure {
     match status.code() {
         tonic::Code::DeadlineExceeded => Failure::unavailable(format!("node {node}")),

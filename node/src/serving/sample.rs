@@ -1,10 +1,10 @@
-//! The first rows that a version has answered, kept until there are enough to try it out with them.
+//! Collects the first rows that a version scores, until there are enough for a warm-up.
 //!
-//! Only a version needs them that could not be tried out before it served: one without a reference profile that refuses invented
-//! rows.
+//! This is needed only for a version that could not be warmed up before serving: one without a reference profile that rejects
+//! synthetic rows.
 //!
-//! Invariants: the rows differ from each other, because equal ones cannot show whether rows change each other's answers. They are
-//! handed out once.
+//! Invariants: the rows are distinct, because equal rows cannot reveal whether rows affect each other's predictions. They are
+//! returned only once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -26,7 +26,7 @@ impl Sample {
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
-    /// Adds rows of an answered request. Returns all of them as soon as there are `wanted`.
+    /// Adds rows of a served request. Returns all of them as soon as there are `wanted`.
     pub(super) fn add(&self, answered: &Frame, wanted: usize) -> Option<Frame> {
         if self.is_closed.load(Ordering::Relaxed) {
             return None;

@@ -1,7 +1,7 @@
-//! Autoscaling on the leader of the control group: measures the load of deployments from what the nodes report, and has the log decide
-//! how many replicas they get. The decision itself is in `covey_state::scaling`.
+//! Autoscaling on the control group's leader: measures deployment load from node reports, and proposes replica counts to the log.
+//! The policy is in `covey_state::scaling`.
 //!
-//! Invariant: it keeps only what was reported lately, so another leader decides alike as soon as it has looked for a while.
+//! Invariant: only recent reports are kept, so a new leader makes the same decisions after observing for a while.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,18 +15,18 @@ use covey_state::{NodeId, Timestamp};
 use super::Reports;
 use super::replica_table::ServedDeployment;
 
-/// The time over which load is measured: a single slow request says nothing.
+/// The window over which load is measured, because one slow request is not significant.
 const MEASURED_OVER: Duration = Duration::from_secs(2);
 
-/// What was seen of all deployments that follow their load, by name.
+/// The load history of each autoscaled deployment, by name.
 #[derive(Debug, Default)]
 pub(super) struct Loads(BTreeMap<String, Seen>);
 
 #[derive(Debug, Default)]
 struct Seen {
-    /// The counts of all nodes at the last looks, oldest first.
+    /// The counts of all nodes at recent checks, oldest first.
     counts: VecDeque<(Timestamp, Counts)>,
-    /// How many replicas were needed at the looks since the number last changed, oldest first.
+    /// How many replicas were needed at each check since the number last changed, oldest first.
     needed: Vec<(Timestamp, u32)>,
 }
 
@@ -41,22 +41,22 @@ struct Counts {
     busy_micros: u64,
     in_flight: u64,
     is_missed: bool,
-    /// Replicas that can answer.
+    /// The number of ready replicas.
     ready: usize,
 }
 
 impl Loads {
-    /// Forgets everything, because another node decides now.
+    /// Clears the history, because another node is now the leader.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// Forgets the deployments that do not exist any more.
+    /// Drops the deployments that no longer exist.
     pub(super) fn keep(&mut self, exists: impl Fn(&str) -> bool) {
         self.0.retain(|name, _| exists(name));
     }
 
-    /// Another number of replicas for this deployment, if its load needs it.
+    /// A new replica count for this deployment, if its load requires one.
     pub(super) fn decide(
         &mut self,
         record: &DeploymentRecord,
@@ -67,7 +67,7 @@ impl Loads {
         let (replicas, counts) = (record.replicas(), counted(&record.spec.name, reports));
         let seen = self.0.entry(record.spec.name.clone()).or_default();
         if counts.ready < replicas as usize {
-            // Those that are on their way may be enough.
+            // The replicas that are starting may be enough.
             seen.counts.clear();
             return None;
         }
@@ -90,7 +90,7 @@ impl Loads {
     }
 }
 
-/// What a deployment on this node has answered, with its own model and with a new version of it.
+/// A deployment's load on this node, including that of a rollout candidate.
 pub(super) fn reported(local: &ServedDeployment) -> Reported {
     let split = local.lineup.split();
     let both = std::iter::once(local).chain(split.as_ref().map(|split| split.candidate()));
@@ -107,7 +107,7 @@ pub(super) fn reported(local: &ServedDeployment) -> Reported {
             counted.success.unwrap_or_default(),
             counted.queue.unwrap_or_default(),
         );
-        // Both versions are of one model, and have one account.
+        // Both versions belong to one model and share its account.
         all.busy_micros = loaded.account.worked_micros();
         all.versions.push(number);
         all.answered += success.count;
@@ -117,7 +117,7 @@ pub(super) fn reported(local: &ServedDeployment) -> Reported {
     all
 }
 
-/// The report on a deployment without replicas that somebody has asked here.
+/// The report for a deployment that has no replicas but received a request here.
 pub(super) fn missed_here(deployment: String) -> DeploymentReplicas {
     let load = Reported {
         missed: true,
@@ -130,7 +130,7 @@ pub(super) fn missed_here(deployment: String) -> DeploymentReplicas {
     }
 }
 
-/// The load of a deployment without replicas that somebody asks.
+/// The load of a deployment that has no replicas but is receiving requests.
 fn missed() -> Load {
     Load {
         is_missed: true,
@@ -139,7 +139,7 @@ fn missed() -> Load {
 }
 
 impl Seen {
-    /// The load since a while ago; `None` if nothing comparable is known of then.
+    /// The load over the window; `None` without a comparable sample from its start.
     fn load(&mut self, now: Timestamp, counts: Counts) -> Option<Load> {
         if self.counts.back().is_some_and(|(_, last)| last.of != counts.of) {
             self.counts.clear();
@@ -168,7 +168,7 @@ impl Seen {
     }
 }
 
-/// The sums of what all nodes report of a deployment.
+/// Sums all nodes' reports for a deployment.
 fn counted(name: &str, reports: &Reports) -> Counts {
     let mut all = Counts::default();
     for (node, report) in reports {
@@ -232,7 +232,7 @@ mod tests {
         }
     }
 
-    /// The report of one node with so many ready replicas that have answered requests, each of which has waited 3 ms.
+    /// One node's report with `ready` replicas, whose requests each waited 3 ms.
     fn report(ready: usize, answered: u64, missed: bool) -> Reports {
         let load = Reported {
             answered,
@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(
             loads.decide(&record(4), &report(2, 900, false), at(5)),
             None,
-            "two are on their way"
+            "two replicas are still starting"
         );
     }
 

@@ -1,7 +1,7 @@
-//! A place in the queue of a replica, from which it is asked.
+//! A slot in a replica's queue, through which a request is scored.
 //!
-//! What is answered sooner than it could be handed over is scored right here: a replica could only spare such a request what a
-//! call costs by itself, by scoring it with others, and that is less than the way there and back.
+//! Requests that finish faster than a handoff are scored inline: batching on a replica could only save the fixed cost of a call,
+//! which is less than the round trip.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ use crate::metrics::Meter;
 /// The pause before a client should retry a request because all queues were full.
 pub(super) const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
-/// A replica that can accept a request, and the version with which it answers.
+/// A replica that can accept a request, and the version that it serves.
 pub(super) struct Seat<'a> {
     context: &'a Context,
     /// The name of the deployment in the replica table, and its entry.
@@ -37,7 +37,7 @@ pub(super) struct Seat<'a> {
     pub(super) taken: Taken,
 }
 
-/// A place in the queue of one replica.
+/// A reserved slot in one replica's queue.
 pub(super) struct Taken {
     pub(super) replica_slot: Arc<ReplicaSlot>,
     pub(super) actor: ActorRef<Message>,
@@ -45,7 +45,7 @@ pub(super) struct Taken {
 }
 
 impl<'a> Seat<'a> {
-    /// A place at a replica of this entry, whose name is given, too. Fails at once if no replica is ready, or if all queues are full.
+    /// Acquires a slot on a replica of this entry. Fails immediately if no replica is ready or all queues are full.
     pub(super) fn take(
         context: &'a Context,
         named: (&'a str, &'a ServedDeployment),
@@ -77,7 +77,7 @@ impl<'a> Seat<'a> {
         }
     }
 
-    /// A place for a request that nobody waits for: it takes none from others, and is not missed.
+    /// Acquires a slot for a shadow request. It leaves capacity for other requests, and a failure is not counted.
     pub(super) fn beside(context: &'a Context, named: (&'a str, &'a ServedDeployment)) -> Option<Self> {
         let ((loaded, meter), taken) = named.1.enter(|limit| limit.div_ceil(2)).ok()?;
         Some(Self {
@@ -89,7 +89,7 @@ impl<'a> Seat<'a> {
         })
     }
 
-    /// Has this version answer a question.
+    /// Scores the input with this version.
     pub(super) async fn ask(self, caller: &Caller, question: Question) -> Result<Answered, Failure> {
         let Taken {
             replica_slot,
@@ -132,14 +132,14 @@ impl<'a> Seat<'a> {
     }
 }
 
-/// Whether a question is answered sooner than it could be handed over. Processes of external models are asked by their replicas only.
+/// Whether a request finishes faster than a handoff. External models are called only by their replicas.
 fn is_short(asked: &Asked) -> bool {
     fail::fail_point!("serving::in_place", |_| false);
     let rows = asked.question.inputs.rows();
     asked.loaded.model.is_pure() && asked.loaded.pace().is_short(rows, INLINE_MAX)
 }
 
-/// A request that waits for a replica. If it is dropped because its time is up, the replica is told.
+/// A request waiting for a replica. Notifies the replica if dropped after its deadline.
 struct Waiting {
     replica_slot: Arc<ReplicaSlot>,
     deadline: Instant,
@@ -153,7 +153,7 @@ impl Drop for Waiting {
     }
 }
 
-/// What is not available if a deployment, or a model of it, has no replica that answers.
+/// The subject of the error when a deployment, or one of its models, has no available replica.
 pub(super) fn replica_of(name: &str) -> String {
     format!("a replica of deployment `{name}`")
 }

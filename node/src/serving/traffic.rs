@@ -1,5 +1,4 @@
-//! Tracks the requests to other nodes: how many are in flight to each, how long they have said that their queues are, and which nodes
-//! have not answered recently.
+//! Tracks requests to other nodes: in-flight counts, reported queue depths, and which nodes recently failed to respond.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,11 +8,11 @@ use covey_state::NodeId;
 use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
 
-/// For this long, a node that did not answer is used only if there is no other.
+/// For this long, a node that did not respond is used only if there is no other.
 const AVOIDED_FOR: Duration = Duration::from_secs(2);
-/// For this long, the length of a queue is believed. Then the next request that goes there finds it out again.
+/// How long a reported queue depth is valid. The next request to that node refreshes it.
 const BELIEVED_FOR: Duration = Duration::from_millis(500);
-/// The metadata of a reply to another node with the number of requests that wait for the deployment here.
+/// The metadata key in a peer reply that holds the deployment's local queue depth.
 pub(super) const QUEUE: &str = "covey-queue";
 
 /// The requests to each other node.
@@ -26,15 +25,15 @@ pub(super) struct Traffic {
 struct Asked {
     in_flight: u32,
     avoided_until: Option<Instant>,
-    /// By deployment, the requests that waited there at its last reply, and when that came.
+    /// The queue depth and time of the last reply, by deployment.
     queues: BTreeMap<String, (u32, Instant)>,
 }
 
-/// A node to ask.
+/// The node selected for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Chosen {
     pub(super) node: NodeId,
-    /// The requests that are believed to be before the next one there; `None` if the node has not answered recently.
+    /// The estimated number of requests ahead of the next one; `None` if the node recently failed to respond.
     pub(super) load: Option<u32>,
 }
 
@@ -73,7 +72,7 @@ impl Traffic {
         two.iter().copied().min_by_key(|chosen| chosen.load)
     }
 
-    /// Records how many requests a node has said to wait for a deployment there.
+    /// Records the queue depth that a node reported for a deployment.
     pub(super) fn told(&self, node: NodeId, deployment: &str, waiting: u32) {
         let (now, mut nodes) = (Instant::now(), self.lock());
         let queues = &mut nodes.entry(node).or_default().queues;
@@ -87,7 +86,7 @@ impl Traffic {
         InFlight { traffic: self, node }
     }
 
-    /// Records that a node did not answer.
+    /// Records that a node did not respond.
     pub(super) fn avoid(&self, node: NodeId) {
         self.lock().entry(node).or_default().avoided_until = Some(Instant::now() + AVOIDED_FOR);
     }

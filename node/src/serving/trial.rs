@@ -1,8 +1,8 @@
-//! Tries a version out before it serves: a few rows go through the model as those of requests do. This fills the caches of the processor,
-//! measures what calls cost, and finds a model that cannot answer.
+//! Warms up a version before it serves, by scoring a few rows as requests do. This fills CPU caches, measures call costs, and
+//! detects models that cannot predict.
 //!
-//! The rows are made from the bins of the reference profile, so they are ordinary ones. Without a profile they are invented, and then it
-//! does not count against the model if it refuses them or has no answer: it serves, and is tried out with the first rows that it answers.
+//! The rows come from the reference profile's bins, so they are typical. Without a profile they are synthetic, and the model may
+//! reject them or return no prediction: it then serves anyway, and is warmed up with the first rows that it scores.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,24 +18,24 @@ use super::pace::Pace;
 use crate::error::{BoxError, chain};
 use crate::scorer::Answers;
 
-/// Time limit for the trial. A model that does not answer a row within it would answer no request, unless this had a deadline of its own.
+/// The warm-up timeout. A model that cannot score a row within it would fail every request with the default deadline.
 pub(super) const LIMIT: Duration = crate::caller::DEADLINE_DEFAULT;
-/// The rows.
+/// The number of warm-up rows.
 const ROWS: usize = 8;
 /// After this time no more calls are made just to measure them.
 const ENOUGH: Duration = Duration::from_millis(200);
-/// Calls with all rows.
+/// The number of calls with all rows.
 const CALLS: usize = 5;
 /// Numbers for models without a profile.
 const INVENTED: [f64; ROWS] = [0.0, 1.0, 0.5, -1.0, 10.0, 2.0, 100.0, 0.1];
 
-/// Tries a version out, and notes what was found. The error says why it cannot serve.
+/// Warms up a version and records the measurements. The error says why it cannot serve.
 pub(super) fn run(loaded: &Loaded) -> Result<(), BoxError> {
     fail::fail_point!("serving::trial", |_| Err("as the test wants".into()));
     let spec = &loaded.version.spec;
     let rows = rows(&spec.signature, loaded.profile.as_ref())?;
     let score = |rows: &Frame| Ok(predict(loaded, rows)?.0);
-    // Some models take whole numbers only.
+    // Some models accept only integers.
     let tried = measure(&rows, score).or_else(|failure| {
         whole(rows)
             .and_then(|rows| measure(&rows, score))
@@ -49,7 +49,7 @@ pub(super) fn run(loaded: &Loaded) -> Result<(), BoxError> {
             tracing::info!(
                 version,
                 reason = chain(&*reason),
-                "the model refuses invented rows"
+                "the model rejects synthetic rows"
             );
             return Ok(());
         }
@@ -57,13 +57,13 @@ pub(super) fn run(loaded: &Loaded) -> Result<(), BoxError> {
     let lacking = |row: usize| !loaded.model.has_answered(&found.answers, row);
     let tried = found.answers.predictions.len();
     if loaded.profile.is_some() && (0..tried).all(lacking) {
-        return Err(format!("it answers NaN for each of {tried} ordinary rows").into());
+        return Err(format!("it returns NaN for each of {tried} typical rows").into());
     }
     note(loaded, &found);
     Ok(())
 }
 
-/// Learns from rows that were answered, if the version could not be tried out before. No request waits for it.
+/// Runs a deferred warm-up on served rows in the background, if the version still needs one.
 pub(super) fn learn(loaded: &Arc<Loaded>, answered: &Frame) {
     let Some(rows) = loaded.sample.add(answered, ROWS) else {
         return;
@@ -78,7 +78,7 @@ pub(super) fn learn(loaded: &Arc<Loaded>, answered: &Frame) {
                     tracing::info!(
                         version,
                         reason,
-                        "the model refuses rows that it has answered before"
+                        "the model rejects rows that it scored earlier"
                     );
                 }
             }
@@ -89,23 +89,23 @@ pub(super) fn learn(loaded: &Arc<Loaded>, answered: &Frame) {
     tokio::spawn(async move { compute.run(measured).await.ok() });
 }
 
-/// Notes what was found out about a version.
+/// Stores a version's measurements.
 fn note(loaded: &Loaded, found: &Found) {
     if !found.is_row_by_row && found.answers.predictions.len() > 1 {
         let version = loaded.name();
         tracing::warn!(
             version,
-            "rows change each other's answers, so each request is scored alone"
+            "rows affect each other's predictions, so each request is scored alone"
         );
     }
     loaded.tried(found.is_row_by_row, found.pace);
 }
 
-/// What was found out about a model.
+/// The results of a warm-up.
 struct Found {
     pace: Pace,
     is_row_by_row: bool,
-    /// The answers for the rows that were tried, which are fewer than all if the model is slow.
+    /// The scores of the rows that were tried, which may be a subset for a slow model.
     answers: Answers,
 }
 
@@ -147,7 +147,7 @@ fn measure(rows: &Frame, predict: impl Fn(&Frame) -> Result<Answers, BoxError>) 
     Ok(found)
 }
 
-/// Rows as the model knows them from its training, or invented ones.
+/// Rows that resemble the training data, or synthetic rows.
 fn rows(signature: &[SignatureField], profile: Option<&ReferenceProfile>) -> Result<Frame, BoxError> {
     let column = |(place, field): (usize, &SignatureField)| {
         let known = profile.and_then(|profile| {
@@ -155,7 +155,7 @@ fn rows(signature: &[SignatureField], profile: Option<&ReferenceProfile>) -> Res
             features.find(|feature| feature.name == field.name)
         });
         let shape = known.map(|feature| &feature.shape);
-        // Columns take their values in different orders, so that the rows are no steps of one stair.
+        // Each column has a different offset, so that the columns do not increase together.
         let step = |row: usize| (row + place) % ROWS;
         match (field.kind, shape) {
             (FeatureKind::Numeric, Some(FeatureShape::Numeric(shape))) => {
@@ -178,7 +178,7 @@ fn rows(signature: &[SignatureField], profile: Option<&ReferenceProfile>) -> Res
     Ok(Frame::new(signature.iter().enumerate().map(column).collect())?)
 }
 
-/// The rows with whole numbers. Those from a profile are the bounds of its bins, which lie between the values that were seen.
+/// Rounds the rows to integers. Profile values are bin edges, which fall between the observed values.
 fn whole(rows: Frame) -> Result<Frame, BoxError> {
     let mut columns = Vec::from(rows);
     for column in &mut columns {

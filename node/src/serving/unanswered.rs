@@ -1,6 +1,6 @@
-//! Rows for which the model has no answer.
+//! Rows for which the model has no prediction.
 //!
-//! Invariant: NaN is never given as a prediction: its row is refused with a reason, or the whole request, as it asked for.
+//! Invariant: NaN is never returned as a prediction. Depending on the request, either the row or the whole request is rejected.
 
 use covey_ml::Frame;
 use covey_ml::frame::ColumnValues;
@@ -11,11 +11,11 @@ use crate::metrics::ModelFault;
 use crate::rows::quoted;
 use crate::scorer::Answers;
 
-/// The most inputs that a reason names.
+/// The maximum number of inputs listed in a reason.
 const NAMED_MAX: usize = 5;
 
-/// For each row the reason why the model has no answer for it, and an empty text for the others; nothing if there are none. All answers
-/// for such a row become NaN.
+/// One reason per row, empty for rows with a prediction; no reasons at all if no row failed. Sets all outputs of a failed row to
+/// NaN.
 pub(super) fn reasons(loaded: &Loaded, inputs: &Frame, answers: &mut Answers) -> Vec<String> {
     let rows = 0..answers.predictions.len();
     let lacking: Vec<usize> = rows
@@ -36,13 +36,13 @@ pub(super) fn reasons(loaded: &Loaded, inputs: &Frame, answers: &mut Answers) ->
     reasons
 }
 
-/// How many of so many rows have an answer.
+/// The number of rows that have a prediction.
 pub(super) fn answered(rows: usize, reasons: &[String]) -> u64 {
     let refused = reasons.iter().filter(|reason| !reason.is_empty()).count();
     (rows - refused) as u64
 }
 
-/// The refusal of a request that does not want a reason for each row.
+/// The error for a request that is not in row-by-row mode.
 pub(super) fn refusal(reasons: &[String]) -> Option<Failure> {
     let (row, reason) = reasons
         .iter()
@@ -60,10 +60,10 @@ fn reason(version: &str, inputs: &Frame, row: usize) -> String {
     let missing = columns.filter(|column| is_missing(&column.values));
     let missing: Vec<&str> = missing.map(|column| column.name.as_str()).collect();
     match missing.len() {
-        0 => format!("{version} answers NaN"),
-        few @ ..=NAMED_MAX => format!("{version} answers NaN without {}", quoted(&missing[..few])),
+        0 => format!("{version} returns NaN"),
+        few @ ..=NAMED_MAX => format!("{version} returns NaN without {}", quoted(&missing[..few])),
         many => format!(
-            "{version} answers NaN without {} and {} more",
+            "{version} returns NaN without {} and {} more",
             quoted(&missing[..NAMED_MAX]),
             many - NAMED_MAX
         ),
@@ -83,15 +83,15 @@ mod tests {
         let names = ["a", "b", "c", "d", "e", "f"];
         let columns = names.into_iter().map(column).chain([origin]);
         let inputs = Frame::new(columns.collect()).unwrap();
-        assert_eq!(reason("it", &inputs, 0), "it answers NaN without `origin`");
-        let many = "it answers NaN without `a`, `b`, `c`, `d`, `e` and 1 more";
+        assert_eq!(reason("it", &inputs, 0), "it returns NaN without `origin`");
+        let many = "it returns NaN without `a`, `b`, `c`, `d`, `e` and 1 more";
         assert_eq!(reason("it", &inputs, 1), many);
     }
 
     #[test]
     fn the_first_row_without_an_answer_refuses_the_request() {
         assert!(refusal(&[String::new(), String::new()]).is_none());
-        let refused = refusal(&[String::new(), "it answers NaN".to_owned()]).unwrap();
-        assert_eq!(refused.to_string(), "rows is invalid: it answers NaN, in row 1");
+        let refused = refusal(&[String::new(), "it returns NaN".to_owned()]).unwrap();
+        assert_eq!(refused.to_string(), "rows is invalid: it returns NaN, in row 1");
     }
 }

@@ -1,7 +1,7 @@
-//! Reads the files of a folder or a table that are new or have changed, one after the other.
+//! Reads the new and changed files of a directory or table, one at a time.
 //!
-//! Only rows that the view lacks are stored. So a file may be read again from its beginning at any time, and a table may write its rows
-//! into other files, as a compaction does.
+//! Only rows that the view lacks are stored, so a file can be reread from the start at any time, and a table can move rows to
+//! other files, as compaction does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,27 +19,27 @@ use crate::error::Failure;
 use crate::features::push::PushId;
 use crate::memory::Purpose;
 
-/// The most files of a source, each of which has a mark.
+/// The maximum number of files per source. Each has a checkpoint.
 const FILES_MAX: usize = 50_000;
-/// The values of a batch, and its rows at most.
+/// The maximum number of values and rows in a batch.
 const BATCH_VALUES: usize = 200_000;
 const BATCH_ROWS_MAX: usize = 10_000;
-/// The memory that telling a row from the others of its file takes.
+/// The memory per row for duplicate detection within a file.
 const ROW_BYTES: u64 = 40;
 const COMPARING: Purpose = Purpose {
-    what: "telling the rows of this file apart",
+    what: "detecting duplicate rows in this file",
     hint: "write smaller files",
 };
 
 /// A file of a table with its bytes.
 type Fetched<'a> = (&'a Arc<Table>, &'a DataFile, std::fs::File);
 
-/// The files whose rows could not be read or written, each with the reason. They are left alone until they or the view change, because
-/// every attempt would add their refused rows to the dead letters again.
+/// The files that could not be read or written, with the reasons. They are skipped until they or the view change, because each
+/// attempt would add their rejected rows to the dead letters again.
 #[derive(Default)]
 pub(super) struct Failed(BTreeMap<(String, String, u32), Fault>);
 
-/// Reads what is new. A file that cannot be read does not hold up the others.
+/// Reads new files. An unreadable file does not block the others.
 pub(super) async fn read(
     ledger: &mut Ledger<'_>,
     folder: Folder,
@@ -79,7 +79,7 @@ pub(super) async fn read(
     first_fault.map_or(Ok(()), |fault| Err(fault.into()))
 }
 
-/// Writes the rows of a file and marks it, or returns what is wrong with it.
+/// Writes a file's rows and its checkpoint, or returns the file's error.
 async fn take_in(
     ledger: &mut Ledger<'_>,
     (table, file, fetched): Fetched<'_>,
@@ -103,7 +103,7 @@ async fn take_in(
     }
 }
 
-/// Takes away the marks of files that have gone.
+/// Removes the checkpoints of files that no longer exist.
 async fn forget_others(ledger: &mut Ledger<'_>, files: &[DataFile]) -> Result<(), Trouble> {
     let there: BTreeSet<&String> = files.iter().map(|file| &file.path).collect();
     let gone: Vec<String> = ledger
@@ -122,7 +122,7 @@ async fn forget_others(ledger: &mut Ledger<'_>, files: &[DataFile]) -> Result<()
     Ok(())
 }
 
-/// Writes the rows of a file, and returns how many are in and how many were refused.
+/// Writes the rows of a file, and returns how many were stored and how many rejected.
 async fn read_file(
     ledger: &mut Ledger<'_>,
     (table, file, fetched): Fetched<'_>,
@@ -133,15 +133,15 @@ async fn read_file(
     loop {
         let broken = || {
             Fault::new(
-                format!("file `{}` breaks its reader", table.name_of(file)),
-                "write it again",
+                format!("the reader crashed on file `{}`", table.name_of(file)),
+                "rewrite the file",
             )
         };
         let Some(Sifted { batch, refused }) = batches.recv().await.ok_or_else(broken)?? else {
             return Ok(totals);
         };
         if let Some((place, _)) = refused.last() {
-            // The reason would quote values, which not everybody may see who sees the source.
+            // The reason would quote values, which not all users who can see the source may read.
             ledger.news.unreadable = format!("line {} of {}", place.line, table.name_of(file));
         }
         caller.take(

@@ -1,4 +1,4 @@
-//! What the reader of a source knows of how far it is, and the only way in which it writes: rows to the view, and reports to the log.
+//! A source reader's progress, and its only write paths: rows to the view, and reports to the log.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Once};
@@ -17,16 +17,16 @@ use crate::features::push::{self, Push, PushId};
 use crate::features::schema;
 use crate::rows::TableRows;
 
-/// The longest text of a report, in bytes.
+/// The maximum length of a string in a report, in bytes.
 const TEXT_BYTES_MAX: usize = 2_000;
 
-/// A source at one revision, with what has been done since.
+/// A source at one revision, with the progress made since.
 pub(super) struct Ledger<'a> {
     pub(super) context: &'a Context,
     pub(super) book: SourceBook,
-    /// The marks that the log had when the ledger was opened.
+    /// The checkpoints in the log when the session was opened.
     pub(super) marks: BTreeMap<String, Mark>,
-    /// What the log does not know yet.
+    /// Progress that has not been reported to the log yet.
     pub(super) news: SourceReport,
     /// The id of this cluster.
     pub(super) cluster: u128,
@@ -36,7 +36,7 @@ pub(super) struct Ledger<'a> {
 }
 
 impl<'a> Ledger<'a> {
-    /// The source with this name and id, as it is now. The book is read first: with marks that are newer than it, no report is taken.
+    /// Opens the source with this name and id. Its record is read first, so a report based on newer checkpoints is rejected.
     pub(super) async fn open(context: &'a Context, (name, id): (&str, u64)) -> Result<Self, Failure> {
         let (caller, groups) = (Caller::internal(READER), &context.groups);
         let book = super::books(groups.list(&caller, Key::Source(name.to_owned())).await?).pop();
@@ -74,7 +74,7 @@ impl<'a> Ledger<'a> {
         self.view.join_keys.iter().map(|key| key.name.clone()).collect()
     }
 
-    /// The columns without which a push is refused as a whole.
+    /// The columns without which a push is rejected as a whole.
     pub(super) fn required(&self) -> impl Iterator<Item = String> {
         let columns = self
             .view
@@ -92,12 +92,12 @@ impl<'a> Ledger<'a> {
         self.view.schema_version
     }
 
-    /// Whether a former cluster has read the source, from which this one was restored.
+    /// Whether the source was read by the cluster from which this one was restored.
     pub(super) fn is_inherited(&self) -> bool {
         self.marks.values().any(|mark| mark.cluster != self.cluster)
     }
 
-    /// A mark of this cluster.
+    /// A checkpoint for this cluster.
     pub(super) fn mark(&self, reached: Reached) -> Mark {
         Mark {
             cluster: self.cluster,
@@ -105,7 +105,7 @@ impl<'a> Ledger<'a> {
         }
     }
 
-    /// Writes rows, and returns how many are in and how many became dead letters.
+    /// Writes rows, and returns how many are stored and how many became dead letters.
     pub(super) async fn write(
         &self,
         batch: Batch,
@@ -130,7 +130,7 @@ impl<'a> Ledger<'a> {
         Ok((pushed.accepted + pushed.present, pushed.refused.len() as u64))
     }
 
-    /// Tells the log the news, if there are any.
+    /// Reports pending progress to the log, if any.
     pub(super) async fn report(&mut self) -> Result<(), Failure> {
         if self.news.marks.is_empty() {
             return Ok(());
@@ -138,7 +138,7 @@ impl<'a> Ledger<'a> {
         self.send(self.book.trouble.clone()).await
     }
 
-    /// Tells the log why reading does not get on, or with an empty text that it does; and the news.
+    /// Reports the current error, or clears it with an empty string, along with pending progress.
     pub(super) async fn note(&mut self, trouble: &str) -> Result<(), Failure> {
         let trouble = shortened(trouble);
         match self.book.trouble == trouble {
@@ -161,7 +161,7 @@ impl<'a> Ledger<'a> {
         let Answer::Number(revision) = answered.await?.answer else {
             return Err(Failure::internal(
                 "reporting on a source",
-                "the answer is no revision",
+                "the response has no revision",
             ));
         };
         (self.book.revision, self.book.trouble) = (revision, trouble);

@@ -1,8 +1,8 @@
 //! Reads the messages of a Kafka topic, each of which is one row as a JSON object, exactly once.
 //!
-//! The offsets of a batch are written to the log before its rows, and its first offset is its sequence number as a push. So whoever goes
-//! on after a failure makes the same batch again, and each group knows, from the entry that stored the rows, whether it has its part.
-//! Where that cannot tell, the rows of a batch are compared with the stored ones.
+//! A batch's offsets are written to the log before its rows, and its first offset is its push sequence number. A reader that
+//! resumes after a failure therefore rebuilds the same batch, and each group knows from the entry that stored the rows whether it
+//! has its part. Where that is inconclusive, the batch is compared with the stored rows.
 
 use std::time::Duration;
 
@@ -26,10 +26,10 @@ const IDLE: Duration = Duration::from_millis(100);
 const BATCH_MESSAGES_MAX: usize = 5_000;
 /// Partitions whose batches are in memory at the same time.
 const TOGETHER: usize = 16;
-/// Compared rows after which the numbering of equal ones begins anew, so that its memory is bounded.
+/// Duplicate numbering resets after this many compared rows, to bound its memory.
 const NUMBERED_ROWS_MAX: usize = 1_000_000;
 
-/// The rows that a round has compared with the stored ones. Equal messages are different events, in whichever batches they come.
+/// The rows that a round has compared with the stored ones. Equal messages are distinct events, even across batches.
 #[derive(Default)]
 struct Compared {
     copies: Copies,
@@ -44,7 +44,7 @@ struct Reading {
     messages: Vec<Message>,
 }
 
-/// Reads until a moment, after which new partitions are looked for, or longer while rows are compared.
+/// Reads until `until`, after which partitions are rediscovered, or longer while rows are being compared.
 pub(super) async fn read(ledger: &mut Ledger<'_>, name: &TopicName, until: Instant) -> Result<(), Trouble> {
     let topic = Topic::connect(name).await?;
     let mut readings = Vec::new();
@@ -52,7 +52,7 @@ pub(super) async fn read(ledger: &mut Ledger<'_>, name: &TopicName, until: Insta
         readings.push(Reading::open(ledger, &topic, number).await?);
     }
     if ledger.is_inherited() {
-        // All at once, so that no partition is left that would count as new later.
+        // Checkpoint all partitions at once, so that none counts as new later.
         readings.iter().for_each(|reading| reading.mark(ledger));
         ledger.report().await?;
     }
@@ -69,13 +69,13 @@ pub(super) async fn read(ledger: &mut Ledger<'_>, name: &TopicName, until: Insta
             return Ok(());
         }
         if is_idle {
-            // sleep: asking a broker without a pause would only add load.
+            // sleep: polling a broker without a pause would only add load.
             sleep(IDLE).await;
         }
     }
 }
 
-/// Writes one batch of each partition that has one, and says whether any had.
+/// Writes one batch of each partition that has one, and returns whether any did.
 async fn step(
     ledger: &mut Ledger<'_>,
     readings: &mut [Reading],
@@ -100,8 +100,8 @@ async fn step(
     Ok(!open.is_empty())
 }
 
-/// Writes the rows of a batch that are not stored yet. Batches take turns, because the second of two equal rows is missing only if the
-/// first is there.
+/// Writes the rows of a batch that are not stored yet. Batches are serialized, because the second of two equal rows counts as
+/// missing only once the first is stored.
 async fn write_missing(
     ledger: &Ledger<'_>,
     compared: &Mutex<Compared>,
@@ -118,7 +118,7 @@ async fn write_missing(
 }
 
 impl Reading {
-    /// Goes on where the marks say. After a restore everything that the topic still has is read again.
+    /// Resumes from the checkpoint. After a restore, rereads everything that the topic retains.
     async fn open(ledger: &Ledger<'_>, topic: &Topic, number: i32) -> Result<Self, Trouble> {
         let partition = topic.partition(number).await?;
         let earliest = partition.earliest().await?;
@@ -160,7 +160,7 @@ impl Reading {
         ledger.news.marks.insert(self.number.to_string(), Some(mark));
     }
 
-    /// Fetches the batch that somebody has begun, or else a new one.
+    /// Fetches the batch in progress, or else a new one.
     async fn fetch(&mut self) -> Result<(), Trouble> {
         let Offsets {
             next: mut from,
@@ -183,7 +183,7 @@ impl Reading {
         Ok(())
     }
 
-    /// Writes the batch. Returns how many rows are in and how many were refused, and the last offset that could not be read.
+    /// Writes the batch. Returns how many rows were stored and rejected, and the last offset that could not be read.
     async fn write(
         &self,
         ledger: &Ledger<'_>,
@@ -196,12 +196,12 @@ impl Reading {
             source.source.name, source.id, self.number
         );
         let id = PushId::Producer(producer, offsets.next.unsigned_abs() + 1);
-        // A compaction of the topic may have taken messages out of a batch that was begun.
+        // Topic compaction may have removed messages from a batch in progress.
         let is_certain = offsets.next >= offsets.inherited && offsets.messages == self.messages.len() as u64;
         let (rows, letters) = match is_certain {
             false => write_missing(ledger, compared, batch).await?,
             true => match ledger.write(batch.clone(), id, Vec::new()).await {
-                // After more than a day a group has forgotten its answer.
+                // A group retains its response for only a day.
                 Err(failure) if matches!(cause(&failure), Failure::Rejected(Rejection::TooOld(_))) => {
                     write_missing(ledger, compared, batch).await?
                 }
@@ -216,7 +216,7 @@ impl Reading {
         &self.messages[usize::try_from(place.row).expect("it was the position of a message")]
     }
 
-    /// A row without an event time has that of its message. One that lacks what the view needs becomes a dead letter.
+    /// A row's event time defaults to its message's timestamp. A row without the view's required columns becomes a dead letter.
     fn rows(&self, ledger: &Ledger<'_>) -> Sifted {
         let values = (0..).zip(&self.messages);
         let values =

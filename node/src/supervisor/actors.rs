@@ -83,7 +83,7 @@ impl Actor for Keeper {
         match (kept.starts[position])(myself.get_cell()).await {
             Ok(actor) => drop(kept.running.insert(actor, position)),
             Err(error) => {
-                tracing::error!(%error, "actor not started again");
+                tracing::error!(%error, "cannot restart the actor");
                 myself.send_after(RESTART_PAUSE, move || Again(position));
             }
         }
@@ -98,7 +98,7 @@ impl Actor for Keeper {
     ) -> Result<(), ActorProcessingErr> {
         let ended = match event {
             SupervisionEvent::ActorFailed(actor, error) => {
-                tracing::error!(actor = actor.get_name(), %error, "actor failed; it is started again");
+                tracing::error!(actor = actor.get_name(), %error, "actor failed; restarting it");
                 actor.get_id()
             }
             SupervisionEvent::ActorTerminated(actor, ..) => actor.get_id(),
@@ -139,7 +139,7 @@ mod tests {
         }
 
         async fn handle(&self, _: ActorRef<()>, (): (), (): &mut ()) -> Result<(), ActorProcessingErr> {
-            panic!("as the test wants");
+            panic!("injected panic");
         }
     }
 
@@ -154,7 +154,7 @@ mod tests {
         );
         keep(NodeId::new(77), "test", vec![start]).await.unwrap();
         started.notified().await;
-        let first: ActorRef<()> = ActorRef::where_is(name.clone()).expect("it runs");
+        let first: ActorRef<()> = ActorRef::where_is(name.clone()).expect("the actor is running");
         cast!(first, ()).unwrap();
         started.notified().await;
         assert_eq!(starts.load(Ordering::Relaxed), 2);

@@ -13,10 +13,10 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::group_client::same_kind;
 
-/// What messages call an experiment.
+/// The object kind in error messages.
 const KIND: &str = "experiment";
 
-/// All experiments by number, deleted ones included. `Default` with the number 0 is always there.
+/// All experiments by id, including deleted ones. `Default`, with id 0, always exists.
 pub async fn experiments(context: &Context, caller: &Caller) -> Result<Vec<Experiment>, Failure> {
     let (from, fresh) = (Key::Experiment(0), Consistency::Linearizable);
     let found = context
@@ -63,7 +63,7 @@ async fn read(
     }
 }
 
-/// The experiment that is always there, while nobody has changed it.
+/// The default experiment in its initial state.
 fn first(context: &Context) -> Experiment {
     let catalog = context.control.current();
     Experiment::first(
@@ -89,16 +89,16 @@ pub async fn experiment_named(context: &Context, caller: &Caller, name: &str) ->
     }
 }
 
-/// What is said of a new experiment beside its name.
+/// The optional fields of a new experiment.
 #[derive(Debug, Default)]
 pub struct About {
-    /// Notes by name.
+    /// Tags by name.
     pub tags: BTreeMap<String, String>,
     /// Where clients keep the files of its runs, if not in the cluster.
     pub files_at: Option<String>,
 }
 
-/// Makes an experiment. A name that is taken, also by a deleted one, is refused with `Rejection::Exists`.
+/// Creates an experiment. A name in use, even by a deleted experiment, is rejected with `Rejection::Exists`.
 pub async fn create_experiment(
     context: &Context,
     caller: &Caller,
@@ -114,8 +114,8 @@ pub async fn create_experiment(
     match answered.answer {
         Answer::Number(id) => after(context, caller, id, answered.position.index).await,
         other => Err(Failure::internal(
-            "making an experiment",
-            format!("unexpected answer {other:?}"),
+            "creating an experiment",
+            format!("unexpected response {other:?}"),
         )),
     }
 }
@@ -137,13 +137,13 @@ pub async fn change_experiment(
         .map(drop)
 }
 
-/// The experiment once this node knows of a change, so that whoever asks here next sees it.
+/// Reads the experiment once this node has applied `index`, so that later reads here see the change.
 async fn after(context: &Context, caller: &Caller, id: u64, index: u64) -> Result<Experiment, Failure> {
     let found = read(context, caller, id, Consistency::AtLeast(index)).await?;
     found.ok_or_else(|| Failure::not_found(KIND, id.to_string()))
 }
 
-/// When each of these experiments was deleted, if it is. Those that do not exist are left out.
+/// The deletion time of each experiment, if any. Omits experiments that do not exist.
 pub(super) async fn deletions(
     context: &Context,
     caller: &Caller,
@@ -160,7 +160,7 @@ pub(super) async fn deletions(
     Ok(ids.into_iter().zip(found).filter_map(deletion).collect())
 }
 
-/// When an experiment was deleted, if it is. One that is gone for good counts as deleted from the beginning.
+/// An experiment's deletion time, if any. A purged experiment counts as deleted since the epoch.
 pub(super) async fn deleted(
     context: &Context,
     caller: &Caller,
@@ -173,7 +173,7 @@ pub(super) async fn deleted(
     }
 }
 
-/// Refuses an experiment that is deleted or does not exist.
+/// Rejects an experiment that is deleted or does not exist.
 pub(super) async fn check_active(context: &Context, caller: &Caller, id: u64) -> Result<(), Failure> {
     let experiment = experiment(context, caller, id).await?;
     match experiment.deleted_at {

@@ -1,4 +1,4 @@
-//! The files of runs. Their content is in the artifact store, as that of registered models is.
+//! Run files. Like registered models, their content is in the artifact store.
 
 use covey_cluster::Consistency;
 use covey_state::registry::Artifact;
@@ -10,7 +10,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// Notes a file of a run under its path, such as `model/MLmodel`. Its content was uploaded with `artifacts::Upload`.
+/// Records a run's file under its path, such as `model/MLmodel`. Its content was uploaded with `artifacts::Upload`.
 pub async fn put_file(
     context: &Context,
     caller: &Caller,
@@ -18,7 +18,7 @@ pub async fn put_file(
     content: Artifact,
 ) -> Result<(), Failure> {
     if !context.artifacts.is_complete(&content).await {
-        let reason = format!("not all chunks of `{}` are there; upload it first", content.name);
+        let reason = format!("not all chunks of `{}` are stored; upload it first", content.name);
         return Err(Failure::invalid("content", reason));
     }
     change(context, caller, run, RunChange::PutFile(path.to_owned(), content)).await
@@ -40,7 +40,7 @@ pub async fn file(context: &Context, caller: &Caller, run: &str, path: &str) -> 
     }
 }
 
-/// The files and folders directly below a folder, by path; an empty `folder` is the top. A path to a file has nothing below it.
+/// The files and directories directly under a directory, by path; an empty `folder` is the root. A file has no children.
 pub async fn files(
     context: &Context,
     caller: &Caller,
@@ -59,7 +59,7 @@ pub async fn files(
     found.ok_or_else(|| Failure::not_found("run", run))
 }
 
-/// Takes the file at a path away, or everything in a folder.
+/// Removes the file at a path, or everything in a directory.
 pub async fn remove_file(context: &Context, caller: &Caller, run: &str, path: &str) -> Result<(), Failure> {
     change(context, caller, run, RunChange::RemoveFile(path.to_owned())).await
 }

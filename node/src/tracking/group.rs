@@ -1,4 +1,4 @@
-//! Asks questions about runs to a group: to the replica on this node, or else page by page to another member.
+//! Runs tracking queries against a group: on the local replica, or else page by page on another member.
 
 use std::ops::ControlFlow;
 
@@ -11,20 +11,20 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::group_client::same_named;
 
-/// Records that are read at once from another node: few at first, because most scans end soon.
+/// The page size for remote reads: small at first, because most scans are short.
 const SCAN_RECORDS_MIN: usize = 100;
 const SCAN_RECORDS_MAX: usize = 1_000;
 
-/// How much a question reads.
+/// How much a query reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Effort {
-    /// A few records: the way to another thread would take longer.
+    /// A few records, so a thread handoff would take longer.
     Glance,
-    /// Perhaps many.
+    /// Possibly many records.
     Search,
 }
 
-/// The answer to a question about everything that the group has acknowledged.
+/// Runs a query with linearizable consistency.
 pub(super) async fn ask<T, Q>(
     context: &Context,
     caller: &Caller,
@@ -39,7 +39,7 @@ where
     answer(context, caller, (group, fresh, Effort::Search), question).await
 }
 
-/// The answer to a question that reads a few records only.
+/// Runs a query that reads only a few records.
 pub(super) async fn glance<T, Q>(
     context: &Context,
     caller: &Caller,
@@ -89,7 +89,7 @@ where
     answer.map_err(Failure::from)
 }
 
-/// A group as other nodes have it. It blocks its thread while they answer, so it is for the threads of the compute pool.
+/// Reads a group from other nodes. It blocks on their responses, so it must run in the compute pool.
 struct Elsewhere {
     context: Context,
     caller: Caller,

@@ -1,4 +1,4 @@
-//! Notes on registered models and their versions, for clients whose registry has fields that Covey's has not.
+//! Notes on registered models and their versions, for clients whose registry has fields that Covey's lacks.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// The notes on a model, by version; those on the model itself have the number 0. What has none is left out.
+/// A model's notes by version, with 0 for the model itself. Versions without notes are omitted.
 pub async fn notes(context: &Context, caller: &Caller, model: &str) -> Result<BTreeMap<u64, Notes>, Failure> {
     if model.is_empty() {
         return Ok(BTreeMap::new());

@@ -1,4 +1,4 @@
-//! Searches for runs over all groups, and the history of metrics, page by page.
+//! Paginated run search across all groups, and paginated metric history.
 
 use std::collections::BTreeMap;
 
@@ -17,21 +17,21 @@ use crate::error::Failure;
 pub const PAGE_RUNS_MAX: usize = 50_000;
 /// The largest page of points.
 pub const PAGE_POINTS_MAX: usize = 25_000;
-/// A page ends early when its texts come to about so many bytes.
+/// A page ends early when its strings reach about this many bytes.
 const PAGE_BYTES: usize = 16 << 20;
-/// Runs that are read at the same time.
+/// The number of runs read per batch.
 const RUNS_AT_ONCE: usize = 500;
 
-/// A page of an answer, and the token with which the next one is asked for; `None` for the last one.
+/// A page of results, and the token for the next page; `None` on the last page.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Page<T> {
-    /// What was found, in order. It may be less than was asked for although there is more.
+    /// The results in order. There may be fewer than requested even if more exist.
     pub items: Vec<T>,
     /// Where the next page begins.
     pub next: Option<String>,
 }
 
-/// A page of at most `limit` runs. `token` is that of the page before, or empty; a token of another search is refused.
+/// A page of at most `limit` runs. `page_token` is from the previous page, or empty; a token from another search is rejected.
 pub async fn search(
     context: &Context,
     caller: &Caller,
@@ -63,7 +63,7 @@ pub async fn search(
     Ok(Page { items, next })
 }
 
-/// The experiments to look into, each with the runs that are wanted there: the runs of a deleted one are all deleted.
+/// The experiments to search, each with its lifecycle filter. All runs of a deleted experiment count as deleted.
 fn scope(search: &Search, deletions: &BTreeMap<u64, Option<Timestamp>>) -> Vec<(u64, Lifecycle)> {
     let wanted = search
         .experiments
@@ -77,7 +77,7 @@ fn scope(search: &Search, deletions: &BTreeMap<u64, Option<Timestamp>>) -> Vec<(
     scope.collect()
 }
 
-/// The first places of all groups together, and whether there may be more.
+/// The first matches merged across all groups, and whether there may be more.
 async fn gather(
     context: &Context,
     caller: &Caller,
@@ -85,7 +85,7 @@ async fn gather(
     (after, limit): (Option<&Place>, usize),
 ) -> Result<(Vec<Place>, bool), Failure> {
     let groups: Vec<GroupId> = context.groups.data_groups().collect();
-    // No group has exactly its share of a page, so each is asked for two standard deviations more. Few have to be asked again then.
+    // Matches are spread unevenly, so request two standard deviations above each group's share. Few then need a second request.
     let mean = limit.div_ceil(groups.len().max(1));
     let share = limit.min(mean + 2 * mean.isqrt() + 1);
     let mut gathering = Gathering::new(groups, after, limit);
@@ -108,7 +108,7 @@ async fn gather(
     }
 }
 
-/// The runs at these places, in the same order. One that has gone meanwhile is left out.
+/// Reads the matched runs in order, omitting any that have since been removed.
 async fn contents(context: &Context, caller: &Caller, places: &[Place]) -> Result<Vec<RunContent>, Failure> {
     let mut by_group: BTreeMap<GroupId, Vec<(usize, String)>> = BTreeMap::new();
     for (position, place) in places.iter().enumerate() {
@@ -130,7 +130,7 @@ async fn contents(context: &Context, caller: &Caller, places: &[Place]) -> Resul
     Ok(found.into_iter().filter_map(|(_, run)| run).collect())
 }
 
-/// About how many bytes the texts of a run have.
+/// The approximate size of a run's strings, in bytes.
 fn size(run: &RunContent) -> usize {
     let texts = run
         .params
@@ -156,7 +156,7 @@ pub async fn history(
     let (of, name) = (run.to_owned(), metric.to_owned());
     let question = move |view: &dyn covey_state::StateReader| {
         match view.get(&Key::Run(of.clone(), RunPart::Head))? {
-            // One more says whether there is a next page.
+            // One extra point shows whether there is a next page.
             Some(_) => covey_state::tracking::history(view, (&of, &name), after, limit + 1).map(Some),
             None => Ok(None),
         }

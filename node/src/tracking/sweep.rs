@@ -1,5 +1,4 @@
-//! Deletes the runs of experiments that are gone for good. They go for good themselves after the time in which a deleted run can be
-//! restored.
+//! Deletes the runs of purged experiments. The runs are then purged after the usual restore window.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +14,7 @@ use crate::error::{Failure, chain};
 
 /// How often the leader of a group looks for such runs.
 const SWEEP_EVERY: Duration = Duration::from_secs(3_600);
-/// Runs that are deleted one after the other, before the next ones are looked for.
+/// The number of runs deleted per search.
 const RUNS_AT_ONCE: usize = 100;
 
 /// Deletes such runs until `stop` is cancelled.
@@ -27,7 +26,7 @@ pub(crate) async fn keep_swept(context: Context, stop: CancellationToken) {
         for group in groups.filter(|group| context.groups.leads(*group)) {
             for kind in [RunKind::Run, RunKind::Model] {
                 if let Err(error) = swept(&context, group, kind).await {
-                    tracing::warn!(%group, error = chain(&error), "runs of deleted experiments stay for now");
+                    tracing::warn!(%group, error = chain(&error), "cannot delete the runs of purged experiments yet");
                 }
             }
         }
@@ -40,7 +39,7 @@ async fn swept(context: &Context, group: GroupId, kind: RunKind) -> Result<(), F
     if inhabited.is_empty() {
         return Ok(());
     }
-    // Read after the runs: an experiment is there before its first run.
+    // Read after the runs: an experiment exists before its first run.
     let known = experiments::experiments(context, &caller).await?;
     for experiment in gone(inhabited, &known) {
         let scope = [(experiment, Lifecycle::Active)];
@@ -64,7 +63,7 @@ async fn swept(context: &Context, group: GroupId, kind: RunKind) -> Result<(), F
     Ok(())
 }
 
-/// Those of the experiments with runs that do not exist any more, not even as deleted ones.
+/// The experiments that have runs but no longer exist, even as deleted.
 fn gone(inhabited: Vec<u64>, known: &[Experiment]) -> Vec<u64> {
     let known: BTreeSet<u64> = known.iter().map(|experiment| experiment.id).collect();
     inhabited.into_iter().filter(|id| !known.contains(id)).collect()

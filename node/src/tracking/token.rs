@@ -1,4 +1,4 @@
-//! Page tokens: the position after which a page begins, and which question it belongs to.
+//! Page tokens: the position after which a page begins, and which query it belongs to.
 
 use covey_state::Digest;
 use serde::Serialize;
@@ -6,10 +6,10 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Failure;
 
-/// The token of a position in the answer to a question.
+/// Encodes a position in a query's results.
 pub(super) fn write<P: Serialize>(question: &impl std::fmt::Debug, position: &P) -> String {
     let token = (mark(question), position);
-    hex(&postcard::to_allocvec(&token).expect("positions hold only types that postcard can write"))
+    hex(&postcard::to_allocvec(&token).expect("positions are serializable with postcard"))
 }
 
 /// The position of a token; `None` if it is empty, for the first page.
@@ -24,13 +24,13 @@ pub(super) fn read<P: DeserializeOwned>(
     match known {
         Some((of, position)) if of == mark(question) => Ok(Some(position)),
         Some(_) | None => {
-            let reason = "it is no token of this search; repeat filter and order as they were, or begin without a token";
+            let reason = "it does not belong to this search; use the same filter and order, or omit the token";
             Err(Failure::invalid("page_token", reason))
         }
     }
 }
 
-/// What tells questions apart.
+/// A hash that identifies a query.
 fn mark(question: &impl std::fmt::Debug) -> u32 {
     let digest = Digest::of(format!("{question:?}").as_bytes());
     let [first, second, third, fourth, ..] = *digest.as_bytes();

@@ -1,7 +1,7 @@
-//! Shows Covey's own jobs and pipeline runs as runs of an experiment.
+//! Records Covey's own jobs and pipeline runs as runs of an experiment.
 //!
-//! The leader of a group reads what has changed there and writes it to the runs. Ids, times and steps follow from the job, so that
-//! another leader that does the same again changes nothing. The job itself is not changed, and does not wait for this.
+//! A group's leader reads the changes and writes them to the runs. Ids, times and steps are derived from the job, so a repeat by
+//! another leader is idempotent. The job itself is neither modified nor blocked.
 
 mod shown;
 
@@ -21,7 +21,7 @@ use crate::error::{Failure, chain};
 use crate::group_client::{LedGroups, same_kind};
 use shown::Shown;
 
-/// The experiment of Covey's own work.
+/// The experiment for Covey's own jobs.
 pub(crate) const EXPERIMENT: &str = "Covey";
 /// How often this node looks for changes in the groups that it leads.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -33,26 +33,26 @@ pub(crate) async fn keep_shown(context: Context, stop: CancellationToken) {
     let mut led = LedGroups::new(context.groups.clone());
     let mut ended = BTreeMap::new();
     while stop.run_until_cancelled(look.tick()).await.is_some() {
-        // Older nodes do not know of runs.
+        // Older nodes do not support runs.
         if context.control.current().version() < ClusterVersion::V2 {
             continue;
         }
         for group in led.look() {
             if let Err(error) = show(&context, group, &mut ended).await {
-                tracing::warn!(%group, error = chain(&error), "jobs not shown as runs; it is tried again");
+                tracing::warn!(%group, error = chain(&error), "cannot record jobs as runs; retrying");
             }
         }
     }
 }
 
-/// Shows the jobs and pipeline runs of a group that are open, and those that have ended since the last look.
+/// Records a group's open jobs and pipeline runs, and those that have ended since the last poll.
 async fn show(
     context: &Context,
     group: GroupId,
     ended: &mut BTreeMap<GroupId, Timestamp>,
 ) -> Result<(), Failure> {
     let caller = Caller::internal("runs of jobs");
-    // Runs of jobs that ended before may have been deleted for good, and must not come back.
+    // Runs of jobs that ended earlier may have been purged, and must not be recreated.
     let first = || {
         context
             .clock
@@ -83,8 +83,8 @@ async fn show(
         };
         let logged = known.map_or(0, |run| run.counts.points);
         match shown.write(context, id, logged).await {
-            // The others are shown all the same.
-            Err(Failure::Rejected(reason)) => tracing::warn!(%group, %reason, "a job is not shown as a run"),
+            // Continue with the other jobs.
+            Err(Failure::Rejected(reason)) => tracing::warn!(%group, %reason, "cannot record a job as a run"),
             done => done?,
         }
     }
@@ -92,7 +92,7 @@ async fn show(
     Ok(())
 }
 
-/// The keys of the jobs and pipeline runs that can still move.
+/// The keys of the jobs and pipeline runs that are still open.
 async fn open(context: &Context, caller: &Caller, group: GroupId) -> Result<Vec<Key>, Failure> {
     let mut found = Vec::new();
     for from in [Key::OpenJob(String::new()), Key::OpenRun(String::new(), 0)] {
@@ -109,8 +109,8 @@ async fn open(context: &Context, caller: &Caller, group: GroupId) -> Result<Vec<
     Ok(found)
 }
 
-/// The keys of those whose deletion is scheduled for this moment or later, which is as long after their end for all of them, and the
-/// moment of the last one.
+/// The keys of jobs and pipeline runs whose deletion is scheduled at or after `since`, and the latest such time. Deletion is
+/// always a fixed time after completion.
 async fn ended_since(
     context: &Context,
     caller: &Caller,
@@ -137,7 +137,7 @@ async fn ended_since(
     Ok((found, last))
 }
 
-/// The number of the experiment of Covey's own work.
+/// The id of the experiment for Covey's own jobs.
 async fn own_experiment(context: &Context, caller: &Caller) -> Result<u64, Failure> {
     match create_experiment(context, caller, EXPERIMENT, About::default()).await {
         Ok(experiment) => Ok(experiment.id),

@@ -15,8 +15,8 @@ const NAMED: u8 = 0xff;
 /// The description of the operation, for error messages.
 const WRITING: &str = "writing a checkpoint";
 
-/// Encodes the state of a trainer for a cluster at `version`. The finished rounds of trees come last, so that more can be added; when
-/// there are no more, the learning curve does.
+/// Encodes a trainer's state for a cluster at `version`. Finished boosting rounds come last, so that more can be appended; once
+/// training is done, the learning curve comes last instead.
 pub(super) fn write(trainer: &Trainer, version: ClusterVersion) -> Result<Vec<u8>, Failure> {
     if version < ClusterVersion::V2 {
         return postcard::to_stdvec(trainer).map_err(|error| Failure::internal(WRITING, error));
@@ -44,10 +44,10 @@ pub(super) fn round(round: &Round) -> Result<Vec<u8>, Failure> {
     postcard::to_stdvec(round).map_err(|error| Failure::internal(WRITING, error))
 }
 
-/// The first byte of the checkpoint of a job that has searched, or still does: a search without results, then parts.
+/// The first byte of a checkpoint with a hyperparameter search: an empty search, followed by entries.
 const SEARCHED: u8 = 0xfe;
 
-/// What follows a search.
+/// An entry after the search header.
 #[derive(Serialize, Deserialize)]
 enum Part {
     /// The result of its next attempt.
@@ -56,18 +56,18 @@ enum Part {
     Trainer,
 }
 
-/// What a checkpoint holds.
+/// A decoded checkpoint.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     /// The search, if there is one.
     pub(super) search: Option<Search>,
-    /// The bytes that belong to it, if it is over.
+    /// The length of the search section, once the search is finished.
     pub(super) searched: usize,
-    /// The trainer, unless it has not begun.
+    /// The trainer, if it has started.
     pub(super) trainer: Option<Trainer>,
 }
 
-/// Encodes a search that begins.
+/// Encodes a new search.
 pub(super) fn search(search: &Search) -> Result<Vec<u8>, Failure> {
     let mut written = vec![SEARCHED];
     written.extend(postcard::to_stdvec(search).map_err(|error| Failure::internal(WRITING, error))?);
@@ -157,7 +157,7 @@ mod tests {
 
     use super::*;
 
-    /// A trainer whose trees begin to grow, and its rows.
+    /// A trainer that is about to grow trees, and its rows.
     fn growing() -> (Trainer, Frame) {
         let numbers = || (0..200).map(f64::from);
         let rows = Frame::new(vec![
@@ -202,7 +202,7 @@ mod tests {
         assert_eq!(read(&written).unwrap().trainer.unwrap(), trainer);
         assert_eq!(write(&trainer, ClusterVersion::V2).unwrap(), written);
         written.pop();
-        assert!(read(&written).is_err(), "half a round is none");
+        assert!(read(&written).is_err(), "a truncated round is an error");
         trainer.grown(&coordinator).unwrap();
         assert_eq!(trainer.curve().learnt.len(), 3);
         let written = write(&trainer, ClusterVersion::V2).unwrap();

@@ -1,6 +1,6 @@
-//! The claim of a coordinator on a job: only the newest one moves it.
+//! A coordinator's claim on a job: only the newest claim can advance it.
 //!
-//! Invariant: the state machine refuses an older claim, whose coordinator then stops.
+//! Invariant: the state machine rejects an older claim, whose coordinator then stops.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::error::{Failure, chain};
 use crate::group_client::same_kind;
 
-/// How often to check, while the work is done, whether the job is still needed.
+/// How often a running job checks whether it should stop.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The name of the coordinator in the log.
 const COORDINATOR: &str = "job coordinator";
@@ -38,7 +38,7 @@ pub(crate) async fn unfinished(
     match open {
         Ok(open) => open.into_iter().filter_map(id).collect(),
         Err(error) => {
-            tracing::warn!(%group, error = chain(&error), "open jobs not looked at; it is tried again");
+            tracing::warn!(%group, error = chain(&error), "cannot list open jobs; retrying");
             Vec::new()
         }
     }
@@ -74,7 +74,7 @@ impl Claim {
         self.advance_after(0, checkpoint, loss).await
     }
 
-    /// Commits the next step, and keeps so many bytes of the checkpoint.
+    /// Commits the next step, keeping the first `kept` bytes of the checkpoint.
     pub(crate) async fn advance_after(
         &mut self,
         kept: usize,
@@ -138,7 +138,7 @@ impl Claim {
                 tracing::info!(job = id, %error, "another coordinator has the job");
             }
             error if error.may_pass() => {
-                tracing::warn!(job = id, %error, "job interrupted; it will be taken up again");
+                tracing::warn!(job = id, %error, "job interrupted; it will be resumed");
             }
             error => {
                 let reason = error.to_string();

@@ -1,4 +1,4 @@
-//! Selects the columns of a dataset that a model reads: the features of its service, with texts as categories.
+//! Selects the columns of a dataset that a model reads: the features of its service, with strings as categories.
 
 use arrow::datatypes::DataType as ArrowType;
 use covey_ml::Output;
@@ -45,15 +45,14 @@ fn spec(name: String, data_type: DataType) -> Result<FeatureSpec, Failure> {
         Some(FeatureKind::Numeric) => Ok(FeatureSpec::numeric(name)),
         None => {
             let reason = format!(
-                "`{name}` is {data_type}, and models read numbers, texts and truth values; exclude it"
+                "`{name}` is {data_type}, but models accept only numbers, strings and booleans; exclude it"
             );
             Err(Failure::invalid("exclude", reason))
         }
     }
 }
 
-/// The names of the classes that a model has learnt to tell apart: those in its label column. Classes that are numbers have none, and
-/// neither have those of a cluster with nodes of release 0.1.
+/// The class names from a model's label column. Empty for numeric classes, and in a cluster with release 0.1 nodes.
 pub(super) async fn classes(
     context: &Context,
     dataset: &DatasetManifest,

@@ -35,9 +35,9 @@ pub(super) struct GoOn;
 pub(super) struct Claimed {
     claim: Claim,
     dataset: DatasetManifest,
-    /// What was tried out before, or still is.
+    /// The hyperparameter search, finished or in progress.
     search: Option<Search>,
-    /// The bytes of the checkpoint that belong to it, once it is over.
+    /// The length of the checkpoint's search section, once the search is finished.
     searched: usize,
     trainer: Trainer,
 }
@@ -55,7 +55,7 @@ impl Actor for Coordinator {
         let claimed = match Claimed::claim(start).await {
             Ok(claimed) => Some(claimed),
             Err(error) => {
-                tracing::warn!(%error, "job not taken over");
+                tracing::warn!(%error, "cannot claim the job");
                 None
             }
         };
@@ -128,7 +128,7 @@ impl Claimed {
         Ok((dataset, search, searched, trainer))
     }
 
-    /// A trainer that begins.
+    /// A new trainer.
     fn trainer(context: &Context, job: &Job, dataset: &DatasetManifest) -> Result<Trainer, Failure> {
         let algorithm = settings::algorithm(&job.spec, context.control.current().version())?;
         let partitions = if algorithm.is_distributed() {
@@ -153,7 +153,7 @@ impl Claimed {
         Trainer::new(spec, partitions).map_err(|error| Failure::invalid("job", error.to_string()))
     }
 
-    /// Tries out the next setting, or takes over the best one. Returns false if this node should stop working on the job.
+    /// Runs the next trial, or adopts the best one. Returns false if this node should stop working on the job.
     async fn search(&mut self) -> Result<bool, Failure> {
         let Some(asked) = self.claim.job.spec.search.clone() else {
             return Ok(true);
@@ -171,7 +171,7 @@ impl Claimed {
             let outcome = tokio::select! {
                 outcome = searching::attempt(&watched, &self.dataset, (&*search, next), spec) => outcome?,
                 () = watched.taken_away() => {
-                    tracing::info!(job = watched.job.id, "search stopped here");
+                    tracing::info!(job = watched.job.id, "search stopped on this node");
                     return Ok(false);
                 }
             };
@@ -218,7 +218,7 @@ impl Claimed {
         let partials = tokio::select! {
             partials = fan_out::gather(context, &job.id, job.epoch, &order) => partials?,
             () = self.claim.taken_away() => {
-                tracing::info!(job = job.id, "training stopped here");
+                tracing::info!(job = job.id, "training stopped on this node");
                 return Ok(false);
             }
         };
@@ -230,7 +230,7 @@ impl Claimed {
         let (trainer, progress) =
             advanced.map_err(|error| Failure::invalid("training data", error.to_string()))?;
         let version = context.control.current().version();
-        // A column of texts shows itself only when it is read.
+        // A string label column is detected only when it is read.
         settings::check_cluster(&trainer.spec().algorithm, version)
             .map_err(|failure| Failure::invalid("label", failure.to_string()))?;
         let checkpoint = checkpoint::write(&trainer, version)?;
@@ -246,7 +246,7 @@ impl Claimed {
         let trainer = tokio::select! {
             trainer = growth::grow(&mut self.claim, &self.dataset, self.trainer.clone()) => trainer?,
             () = watched.taken_away() => {
-                tracing::info!(job = watched.job.id, "training stopped here");
+                tracing::info!(job = watched.job.id, "training stopped on this node");
                 return Ok(false);
             }
         };

@@ -1,7 +1,7 @@
-//! The workers that hold a job's rows while its trees grow: this node's own, and those of other nodes at the ends of streams.
+//! The workers that hold a job's rows while its trees grow: a local one, and remote ones connected by streams.
 //!
-//! Invariant: every partition is with exactly one worker when an order is answered. One that is lost only costs time, because others
-//! take its partitions and catch up.
+//! Invariant: each partition is on exactly one worker when a command completes. Losing a worker only costs time, because others
+//! take over its partitions and catch up.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ use super::order::Order;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// A worker that has not answered within this time is replaced.
+/// A worker that has not responded within this time is replaced.
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
-/// The pause after a round in which no worker could begin.
+/// The pause after a round in which no worker could start.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The workers of a job.
@@ -54,7 +54,7 @@ enum Link {
     },
 }
 
-/// Orders for workers here, and encoded for those elsewhere.
+/// Commands for the local worker, and their encoding for remote workers.
 #[derive(Clone)]
 struct Orders {
     plain: Arc<Vec<TreeOrder>>,
@@ -70,14 +70,14 @@ impl Orders {
             .map(encode)
             .collect::<Result<_, _>>();
         Ok(Self {
-            encoded: encoded.map_err(|error| Failure::internal("encoding orders", error))?,
+            encoded: encoded.map_err(|error| Failure::internal("encoding tree commands", error))?,
             plain: Arc::new(orders),
         })
     }
 }
 
 impl<'a> Crew<'a> {
-    /// A crew without workers. They are found when there is something to do.
+    /// An empty pool. Workers are started on demand.
     pub(super) fn new(
         context: &'a Context,
         (job, epoch): (&str, u64),
@@ -98,14 +98,14 @@ impl<'a> Crew<'a> {
         })
     }
 
-    /// Whether only this node works.
+    /// Whether all workers are local.
     pub(super) fn is_alone(&self) -> bool {
         self.workers
             .iter()
             .all(|worker| matches!(worker.link, Link::Here(_)))
     }
 
-    /// Lets all workers go if there is a node that has none, so that the partitions are dealt out anew.
+    /// Drops all workers if an eligible node has none, so that the partitions are reassigned.
     pub(super) fn welcome(&mut self) {
         let seated: BTreeSet<NodeId> = self.workers.iter().map(|worker| worker.node).collect();
         let has_room = seated.len() < self.order.partitions();
@@ -115,8 +115,8 @@ impl<'a> Crew<'a> {
         }
     }
 
-    /// The answer of all workers to the coordinator's next order, added up. Partitions that are with nobody get new workers, in the
-    /// beginning all of them.
+    /// Runs the coordinator's next command on all workers and sums the results. Starts workers for unassigned partitions, which
+    /// initially means all of them.
     pub(super) async fn ask(&mut self, coordinator: &Coordinator) -> Result<Answer, Failure> {
         let order = coordinator.order();
         let order = order.ok_or_else(|| Failure::internal("growing trees", "nothing is left to do"))?;
@@ -127,13 +127,13 @@ impl<'a> Crew<'a> {
             if missing.is_empty() {
                 break;
             }
-            // New workers first do what they have missed.
+            // New workers first replay the commands that they missed.
             let mut orders = coordinator.past();
             orders.push(order.clone());
             let workers = self.workers.len();
             last = self.begin(&mut answers, orders, &missing).await?.or(last);
             if self.workers.len() == workers {
-                // sleep: no node could begin; gives the nodes time to recover before the next round.
+                // sleep: no node could start a worker; gives the nodes time to recover before the next round.
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -156,7 +156,7 @@ impl<'a> Crew<'a> {
             .collect()
     }
 
-    /// Asks the workers that there are, and lets those go that fail.
+    /// Runs a command on the existing workers, and drops those that fail.
     async fn ask_workers(&mut self, order: &TreeOrder) -> Result<Vec<Answer>, Failure> {
         let orders = Orders::new(vec![order.clone()], self.is_alone())?;
         let asked = self.workers.drain(..).map(|mut worker| {
@@ -180,7 +180,7 @@ impl<'a> Crew<'a> {
         Ok(answers)
     }
 
-    /// Finds workers for some partitions. Returns why a node could not begin.
+    /// Starts workers for some partitions. Returns the last error of a node that failed to start.
     async fn begin(
         &mut self,
         answers: &mut Vec<Answer>,
@@ -220,7 +220,7 @@ impl<'a> Crew<'a> {
         Ok(last)
     }
 
-    /// Lets a node take in some partitions and answer the last of the orders.
+    /// Loads partitions on a node, runs the commands, and returns the result of the last one.
     async fn hire(
         &self,
         node: NodeId,
@@ -252,12 +252,12 @@ impl<'a> Crew<'a> {
         Ok((Link::There { requests, replies }, answer))
     }
 
-    /// Gives a node no more partitions of this job. An error in the data would be the same on every node, and ends the job.
+    /// Excludes a node from this job. An error in the data would be the same on every node, and ends the job.
     fn pass_over(&mut self, node: NodeId, error: &Failure) -> Result<(), Failure> {
         if let Failure::Invalid { field, reason } = error {
             return Err(Failure::invalid(field.clone(), reason.clone()));
         }
-        tracing::warn!(%node, job = self.first.job, %error, "worker passed over while trees grow");
+        tracing::warn!(%node, job = self.first.job, %error, "excluding a failed tree worker");
         self.passed_over.push(node);
         Ok(())
     }
@@ -285,7 +285,7 @@ impl Worker {
     }
 }
 
-/// The next answer of another node.
+/// Receives the next result from a remote worker.
 async fn next(node: NodeId, replies: &mut Streaming<node_v1::GrowReply>) -> Result<Answer, Failure> {
     let reply = replies.message().await.map_err(|status| refused(node, status))?;
     let reply = reply.ok_or_else(|| Failure::unavailable(format!("the worker on {node}")))?;

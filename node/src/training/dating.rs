@@ -1,6 +1,6 @@
-//! Tells a trainer which rows are the latest, if it holds some out and the training set may be in any order.
+//! Identifies the latest rows for a trainer's hold-out split when the training set may be unsorted.
 //!
-//! Invariant: the training set stays as it is, and one that is sorted by time trains the same model either way.
+//! Invariant: the training set is not modified, and one that is sorted by time trains the same model either way.
 
 use covey_ml::{Trainer, TrainingSpec};
 use covey_state::dataset::{DatasetManifest, Spine};
@@ -9,7 +9,7 @@ use super::evaluate;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// A trainer that has not begun, for the times that its rows have.
+/// Configures a new trainer with the timestamps of its rows.
 pub(super) async fn trainer(
     context: &Context,
     dataset: &DatasetManifest,

@@ -1,4 +1,4 @@
-//! Evaluates a registered version on rows of a dataset, for the gate of a pipeline, whichever library has trained it.
+//! Evaluates a registered version on rows of a dataset, for the gate of a pipeline, whichever library trained it.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,7 +25,7 @@ use crate::scorer::{Answers, READ_LIMIT, Scorer};
 /// requests, because the one for jobs may be full of cached training sets.
 const NAME: &str = "evaluation";
 const WAIT: Duration = Duration::from_secs(60);
-/// The share of the positives that is found by alerts on so large a share of the rows.
+/// Recall metrics, each with the fraction of rows that is flagged.
 const RECALLS: [(&str, f64); 3] = [
     ("recall_at_0.1_percent", 0.001),
     ("recall_at_1_percent", 0.01),
@@ -61,7 +61,7 @@ pub async fn evaluate(
         .await
 }
 
-/// The model of a version, ready to answer.
+/// Loads a version's model, ready to score.
 async fn load(context: &Context, version: &ModelVersion) -> Result<Scorer, Failure> {
     let spec = &version.spec;
     let file = spec
@@ -94,7 +94,7 @@ fn inputs(part: &Frame, version: &ModelVersion) -> Result<Frame, Failure> {
     Frame::new(columns).map_err(invalid)
 }
 
-/// The labels as the numbers that a model answers with: those of its classes, if it has any.
+/// The labels in the model's output encoding: class indexes, if it has classes.
 fn labels(part: &Frame, label: &str, scorer: &Scorer) -> Result<Vec<f64>, Failure> {
     let names = match scorer {
         Scorer::Own(model) => {
@@ -116,7 +116,7 @@ fn labels(part: &Frame, label: &str, scorer: &Scorer) -> Result<Vec<f64>, Failur
     match column {
         Some(ColumnValues::Text(_)) if names.is_empty() => {
             let reason = format!(
-                "`{label}` holds texts, and the model does not say of which class it gives the probability"
+                "`{label}` holds strings, but the model has no class names"
             );
             Err(Failure::invalid("dataset.label", reason))
         }
@@ -124,7 +124,7 @@ fn labels(part: &Frame, label: &str, scorer: &Scorer) -> Result<Vec<f64>, Failur
             let number = |text: Option<&str>| text.map_or(f64::NAN, place);
             Ok(texts.iter().map(number).collect())
         }
-        // Classes that are called by numbers can have any.
+        // Numeric class names can be arbitrary numbers.
         Some(ColumnValues::Float(numbers)) if names.iter().all(|name| name.parse::<f64>().is_ok()) => {
             let known: Vec<f64> = names.iter().filter_map(|name| name.parse().ok()).collect();
             let number = |label: &f64| match known.iter().position(|known| known == label) {
@@ -139,7 +139,7 @@ fn labels(part: &Frame, label: &str, scorer: &Scorer) -> Result<Vec<f64>, Failur
     }
 }
 
-/// The metrics of some answers. Rows without a label do not count.
+/// Computes the metrics for some predictions, ignoring rows without a label.
 fn measure(scorer: &Scorer, labels: &[f64], answers: Answers) -> Result<BTreeMap<String, f64>, Failure> {
     let width = scorer.outputs().len();
     let output = match scorer.class_names().len() {
@@ -177,7 +177,7 @@ fn measure(scorer: &Scorer, labels: &[f64], answers: Answers) -> Result<BTreeMap
     Ok(measured)
 }
 
-/// A column with numbers or times of a dataset, which is read partition by partition.
+/// Reads a numeric or timestamp column of a dataset, partition by partition.
 pub async fn column(context: &Context, dataset: &DatasetManifest, name: &str) -> Result<Vec<f64>, Failure> {
     let file = context.artifacts.stored(&dataset.artifact).await?;
     let (mut numbers, mut first) = (Vec::new(), 0);

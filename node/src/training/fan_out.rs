@@ -1,7 +1,7 @@
-//! Distributes a task to the workers of the cluster, and collects the answers in the order of the partitions.
+//! Distributes a task to the workers of the cluster, and collects the results in partition order.
 //!
-//! Invariant: the answer does not depend on which node computed which partition. A node that fails or does not answer only costs
-//! time, because other nodes get its partitions.
+//! Invariant: the result does not depend on which node computed which partition. A node that fails or does not respond only costs
+//! time, because its partitions are reassigned.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,11 +20,11 @@ use crate::error::{Failure, is_limit};
 
 /// The number of rounds after which a task fails.
 pub(super) const ROUNDS_MAX: usize = 8;
-/// A worker that has not answered within this time is skipped in the next rounds.
+/// A worker that has not responded within this time is skipped in the next rounds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(120);
-/// The longest deadline that another node accepts, for the training of a whole model by a library, whose duration is unknown.
+/// The longest deadline that a peer accepts. Used for library-based training, whose duration is unknown.
 const WHOLE_WITHIN: Duration = Duration::from_secs(6 * 3600);
-/// The pause after a round without any answer.
+/// The pause after a round without any response.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Returns the partial result of every partition, in the order of the partitions.
@@ -66,7 +66,7 @@ pub(super) async fn gather(
                 }
                 Err(Failure::Invalid { field, reason }) => return Err(Failure::Invalid { field, reason }),
                 Err(error) => {
-                    tracing::warn!(%node, job, %error, "training worker passed over");
+                    tracing::warn!(%node, job, %error, "excluding a failed training worker");
                     passed_over.push(node);
                     if matches!(error, Failure::TooLarge { .. } | Failure::Peer { .. }) {
                         too_large = Some(error);
@@ -75,7 +75,7 @@ pub(super) async fn gather(
             }
         }
         if !progressed {
-            // sleep: no node could answer; gives the nodes time to recover before the next round.
+            // sleep: no node responded; gives the nodes time to recover before the next round.
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -109,7 +109,7 @@ pub(super) fn workers(context: &Context, passed_over: &[NodeId]) -> Vec<NodeId> 
     }
 }
 
-/// Assigns the partitions to the nodes in turn. The assignment does not affect the model; this one balances the load.
+/// Assigns the partitions to the nodes round-robin. The assignment does not affect the model; this one balances the load.
 pub(super) fn share_out(nodes: &[NodeId], partitions: &[usize]) -> BTreeMap<NodeId, Vec<usize>> {
     let mut shares: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     for (partition, node) in partitions.iter().zip(nodes.iter().cycle()) {
@@ -118,8 +118,8 @@ pub(super) fn share_out(nodes: &[NodeId], partitions: &[usize]) -> BTreeMap<Node
     shares
 }
 
-/// Time limit for one answer. There is none for the training of a whole model by a library: its duration is unknown, and another
-/// node would need as long. A broken connection shows that a node is gone.
+/// The timeout for one response. Library-based training has none: its duration is unknown, and another node would take as long. A
+/// broken connection reveals a lost node.
 fn answer_within(order: &Order) -> Option<Duration> {
     (!order.whole).then_some(ANSWER_WITHIN)
 }
@@ -148,7 +148,7 @@ async fn ask(
                 })??,
         };
         if reply.partials.len() != share.len() {
-            return Err(Failure::unavailable(format!("a whole answer of {node}")));
+            return Err(Failure::unavailable(format!("a complete response from {node}")));
         }
         reply.partials.into_iter().map(decode).collect()
     };

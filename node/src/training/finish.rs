@@ -24,14 +24,14 @@ pub(crate) const MODEL_FILE: &str = "model.json";
 /// The file name of the reference profile.
 pub(crate) const PROFILE_FILE: &str = "profile.json";
 
-/// The file name of all settings that were tried out.
+/// The file name of the hyperparameter trials.
 const TRIALS_FILE: &str = "trials.json";
 
-/// What is known of a model besides itself.
+/// Metadata about a trained model.
 pub(super) struct Findings<'a> {
-    /// What was tried out before.
+    /// The hyperparameter search, if any.
     pub(super) search: Option<&'a Search>,
-    /// What it is worth.
+    /// The evaluation report.
     pub(super) report: Option<ModelReport>,
     /// The names of its classes, if they have any.
     pub(super) classes: Vec<String>,
@@ -98,8 +98,7 @@ pub(super) async fn register(
     Ok((version, metrics))
 }
 
-/// The metrics of the training, and for each feature with more distinct values than the model distinguishes, the number that it
-/// does.
+/// The training metrics, plus the number of retained values for each feature whose distinct values were truncated.
 fn metrics(trained: &Trained) -> BTreeMap<String, f64> {
     let mut metrics = trained.artifact.metrics.clone();
     for (feature, kept) in trained.artifact.cut_features() {

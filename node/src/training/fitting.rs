@@ -1,7 +1,7 @@
 //! Trains models with a library, each in a separate process, because a call of a library function cannot be aborted, but a
 //! process can.
 //!
-//! The process runs this binary with the hidden verb `fit`. It reads the task from its standard input, and writes its progress
+//! The process runs this binary with the hidden subcommand `fit`. It reads the task from its standard input, and writes its progress
 //! and the result to its standard output. It ends when its input is closed, so it never outlives the node.
 //!
 //! Invariant: dropping the future of [`run`] ends the process. The result does not depend on the node.
@@ -22,7 +22,7 @@ use crate::context::ComputePool;
 use crate::error::Failure;
 use crate::external::own_binary;
 
-/// The verb of the process.
+/// The subcommand of the process.
 const VERB: &str = "fit";
 /// The description of the operation, for error messages.
 const ACTION: &str = "fitting a model";
@@ -55,7 +55,7 @@ pub(super) async fn run(
     // The input stays open until the result has arrived, because the process ends when it is closed.
     let mut input = process.stdin.take().expect("its input is a pipe");
     let mut output = process.stdout.take().expect("its output is a pipe");
-    // If the process has ended early, its exit status tells more than this error.
+    // If the process has ended early, its exit status is more informative than this error.
     let _ = send(&mut input, &order).await;
     drop(order);
     loop {
@@ -81,25 +81,25 @@ async fn next(output: &mut ChildStdout) -> io::Result<Said> {
     decode(&said)
 }
 
-/// The failure if the process has ended without an answer.
+/// The error for a process that exited without a result.
 fn ended(status: ExitStatus) -> Failure {
     match status.signal() {
         // Only the operating system kills this process alone.
         Some(libc::SIGKILL) => {
             let reason =
-                "the system ended the fit, most likely for want of memory; train on fewer rows or features";
+                "the operating system killed the training process, most likely for lack of memory; train on fewer rows or features";
             Failure::invalid("task", reason)
         }
         // The whole node is being stopped. Another node, or this one after its next start, continues the job.
-        Some(libc::SIGTERM | libc::SIGINT | libc::SIGHUP) => Failure::unavailable("the process that fits"),
+        Some(libc::SIGTERM | libc::SIGINT | libc::SIGHUP) => Failure::unavailable("the training process"),
         Some(_) | None => Failure::invalid(
             "task",
-            format!("the fit failed ({status}); the node's log says why"),
+            format!("the fit failed ({status}); see the node's log"),
         ),
     }
 }
 
-/// The main function of the process. It returns when the answer was written or the input was closed; the training may then still
+/// The main function of the process. It returns when the result was written or the input was closed; the training may then still
 /// be running.
 pub(crate) fn serve() -> io::Result<()> {
     let mut input = io::stdin();

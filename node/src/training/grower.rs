@@ -1,6 +1,6 @@
-//! The rows of some partitions on this node while trees grow on them, in threads that give way to requests.
+//! Holds local partitions and grows trees on them, on low-priority threads.
 //!
-//! Invariant: dropping a [`Grower`] ends its threads after what they are doing, and gives the memory back.
+//! Invariant: dropping a [`Grower`] stops its threads after their current work, and releases the memory.
 
 use std::sync::{Arc, mpsc};
 
@@ -40,10 +40,10 @@ pub(super) struct Grower {
 }
 
 impl Grower {
-    /// Takes in the rows of some partitions.
+    /// Loads the rows of some partitions.
     pub(super) async fn open(context: &Context, order: &Order, partitions: &[u32]) -> Result<Self, Failure> {
         let Task::Grow { spec, plan } = &order.task else {
-            return Err(Failure::invalid("task", "it grows no trees"));
+            return Err(Failure::invalid("task", "it is not a tree-growing task"));
         };
         let rows = partitions
             .iter()
@@ -69,7 +69,7 @@ impl Grower {
             };
             let (spec, plan, held) = (spec.clone(), plan.clone(), Arc::clone(&held));
             let (orders, asked) = mpsc::channel();
-            // The rows are let go of as soon as they have been taken in.
+            // The source rows are released as soon as the shard is built.
             let shard = move || {
                 let read = |place: &Place| held.partition(place).map_err(unread);
                 take_in(&spec, &plan, (&places, keep), read)
@@ -83,16 +83,16 @@ impl Grower {
         })
     }
 
-    /// Does what the orders say, and answers the last one.
+    /// Runs the commands and returns the result of the last one.
     pub(super) async fn answer(&self, orders: Orders) -> Result<Answer, Failure> {
         let asked = self.threads.iter().map(|thread| {
             let (reply, answer) = oneshot::channel();
-            // If the thread has ended, the answer says so.
+            // If the thread has exited, the receiver reports it.
             let _ = thread.send((Arc::clone(&orders), reply));
             async move {
                 let answer = answer.await;
                 answer
-                    .map_err(|_| Failure::internal("growing trees", "a thread has ended"))?
+                    .map_err(|_| Failure::internal("growing trees", "a thread has exited"))?
                     .map_err(unfit)
             }
         });
@@ -107,7 +107,7 @@ fn unread(failure: Failure) -> covey_ml::Error {
     }
 }
 
-/// The sum of answers to the same order, in any grouping.
+/// Sums results for the same command, in any grouping.
 pub(super) fn sum(answers: impl IntoIterator<Item = Answer>) -> Result<Option<Answer>, Failure> {
     let mut answers = answers.into_iter();
     let Some(mut sum) = answers.next() else {
@@ -119,14 +119,14 @@ pub(super) fn sum(answers: impl IntoIterator<Item = Answer>) -> Result<Option<An
     Ok(Some(sum))
 }
 
-/// Answers until nobody can ask any more.
+/// Serves commands until all senders are dropped.
 fn serve(mut shard: covey_ml::Result<Shard>, asked: &mpsc::Receiver<(Orders, Reply)>) {
     while let Ok((orders, reply)) = asked.recv() {
         let answer = match &mut shard {
             Ok(shard) => last_answer(shard, &orders),
             Err(error) => Err(error.clone()),
         };
-        // An error means that nobody waits any more.
+        // An error means that the caller is no longer waiting.
         let _ = reply.send(answer);
     }
 }
@@ -173,7 +173,7 @@ async fn reply(
     }
     let grower = grower
         .as_ref()
-        .ok_or_else(|| Failure::invalid("begin", "the first request names the partitions"))?;
+        .ok_or_else(|| Failure::invalid("begin", "the first request must list the partitions"))?;
     let orders = request.orders.iter().map(|order| postcard::from_bytes(order));
     let orders = orders.collect::<Result<Vec<_>, _>>().map_err(undecodable)?;
     let answer = grower.answer(Arc::new(orders)).await?;

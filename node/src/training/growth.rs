@@ -1,7 +1,7 @@
-//! Grows the trees of a job. Sums travel between the nodes; the log gets every finished round, which is all that another coordinator
-//! needs to go on.
+//! Grows the trees of a job. Nodes exchange sums; each finished round is committed to the log, which is all that another
+//! coordinator needs to resume.
 //!
-//! Invariant: the trees depend on the plan and the dataset alone, not on who works, nor on how many rounds were committed at once.
+//! Invariant: the trees depend on the plan and the dataset alone, not on the workers or on how many rounds were committed at once.
 
 use covey_ml::boosting::coordinator::{Coordinator, Round};
 use covey_ml::training::trainer::Trainer;
@@ -15,16 +15,16 @@ use super::{checkpoint, progress};
 use crate::context::Context;
 use crate::error::Failure;
 
-/// Rounds that wait for the log, at most. If the log is slower than the trees, several rounds make one entry.
+/// The maximum number of uncommitted rounds. If the log is slower than training, several rounds share one entry.
 const UNSAVED_MAX: usize = 16;
-/// Leaves that workers on one node, on several nodes divide at a time, so that fewer messages travel.
+/// The number of leaves that workers split at once, on one node and on several, to reduce the number of messages.
 const AHEAD_ALONE: usize = 2;
 const AHEAD: usize = 6;
-/// The sums of a feature in a message, at most, and what the histograms of one message may take.
+/// The maximum size of one feature's sums, and of all histograms in one message.
 const FEATURE_BYTES: usize = 256 * 20;
 const MESSAGE_BYTES: usize = 48 << 20;
 
-/// Grows all trees that are missing, and moves the trainer on to its next stage.
+/// Grows the remaining trees, and advances the trainer to its next stage.
 pub(super) async fn grow(
     claim: &mut Claim,
     dataset: &DatasetManifest,
@@ -58,7 +58,7 @@ pub(super) async fn grow(
     Ok(trainer)
 }
 
-/// Grows all trees of an algorithm that is tried out. Nothing is committed. Returns the losses of its rounds, too.
+/// Grows all trees for a search trial without committing them. Also returns the loss of each round.
 pub(super) async fn grow_apart(
     claim: &Claim,
     dataset: &DatasetManifest,
@@ -78,7 +78,7 @@ pub(super) async fn grow_apart(
         task,
     };
     let crew = Crew::new(&claim.context, (&claim.job.id, claim.job.epoch), &order)?;
-    // Nobody takes the rounds.
+    // The finished rounds are discarded.
     let (finished, _) = mpsc::channel(1);
     let coordinator = grow_rounds(
         (&claim.context, ahead),
@@ -92,7 +92,7 @@ pub(super) async fn grow_apart(
     Ok((trainer, losses.collect()))
 }
 
-/// Leaves that workers divide at a time, for so many features.
+/// The number of leaves that workers split at once, for this many features.
 fn ahead(features: usize) -> usize {
     (MESSAGE_BYTES / FEATURE_BYTES / features).clamp(1, AHEAD)
 }
@@ -114,7 +114,7 @@ async fn grow_rounds(
             fail::fail_point!("training::round");
             rounds += 1;
             tell(rounds);
-            // If it is not taken, the other side has failed and says why.
+            // If the receiver is gone, it has failed and reports the error.
             let _ = finished.send(round.clone()).await;
             crew.welcome();
         }

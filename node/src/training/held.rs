@@ -1,7 +1,6 @@
-//! The rows of a training set on this node: decoded, or, if there is no room for that, read from disk partition by partition.
+//! A training set's rows on this node: decoded in memory or, if they do not fit, read from disk one partition at a time.
 //!
-//! Invariant: a partition has the same rows either way, and of those that are read from disk there are never more in memory than was
-//! reserved for.
+//! Invariant: a partition has the same rows either way, and partitions read from disk never exceed their memory reservation.
 
 use std::borrow::{Borrow, Cow};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +18,7 @@ use crate::error::Failure;
 use crate::features::frames::DatasetFile;
 use crate::memory::{Budget, Holder, Lease, Purpose};
 
-/// The purpose of the memory for what is kept of a dataset between the rounds of a clustering.
+/// The purpose of the memory for data cached between clustering rounds.
 const KEEPING: Purpose = Purpose {
     what: "clustering this training set",
     hint: "train on fewer rows or features",
@@ -35,13 +34,13 @@ pub struct Held {
     source: Source,
     places: Vec<Place>,
     _memory: Lease,
-    /// What a clustering keeps of each partition from round to round, and the memory for it.
+    /// Per-partition data cached between clustering rounds, and its memory.
     kept: Mutex<Option<(KeptPartitions, Lease)>>,
 }
 
 enum Source {
     Decoded(Vec<Frame>),
-    /// Read anew each time. Whoever reads a partition takes one of the turns.
+    /// Reread each time. Reading a partition holds one of the locks.
     OnDisk(Stored, Vec<Mutex<()>>),
 }
 
@@ -108,7 +107,7 @@ impl Held {
         }
     }
 
-    /// Where a partition lies.
+    /// The location of a partition.
     pub(super) fn place(&self, number: u32) -> Result<Place, Failure> {
         let place = usize::try_from(number)
             .ok()
@@ -119,7 +118,7 @@ impl Held {
         })
     }
 
-    /// The rows of a partition. Another one may have to wait until these are dropped, so nobody may ask for a second one before.
+    /// A partition's rows. Other readers may block until they are dropped, so a caller must not hold two partitions at once.
     pub(super) fn partition(&self, place: &Place) -> Result<Partition<'_>, Failure> {
         match &self.source {
             Source::Decoded(frames) => Ok(Partition {
@@ -138,7 +137,7 @@ impl Held {
         }
     }
 
-    /// What earlier rounds have kept. A task of another kind lets go of it, and without memory for it nothing is kept.
+    /// The data cached by earlier rounds. A task of another kind drops it, and nothing is cached without enough memory.
     pub(super) fn kept(&self, context: &Context, task: &Task) -> KeptPartitions {
         let rows = self.places.first().map_or(0, |place| place.rows_of_all as u64);
         let bytes = task.kept_bytes(rows);

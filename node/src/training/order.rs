@@ -16,7 +16,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    /// The number of partitions that must be answered.
+    /// The number of partitions to compute.
     pub(super) fn partitions(&self) -> usize {
         if self.whole {
             1

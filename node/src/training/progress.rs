@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::context::Context;
 
-/// Time limit for the answer of a node.
+/// The timeout for a node's response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// The progress of a running job, if any node reports it.
@@ -52,7 +52,7 @@ async fn ask(context: &Context, node: NodeId, job: &str) -> Option<v1::JobProgre
     answer.ok()?.into_inner().progress
 }
 
-/// The progress of trees that begin to grow.
+/// The initial progress of tree training.
 pub(super) fn of_trees(rows: u64) -> v1::JobProgress {
     v1::JobProgress {
         stage: "trees".to_owned(),
@@ -61,8 +61,7 @@ pub(super) fn of_trees(rows: u64) -> v1::JobProgress {
     }
 }
 
-/// The progress of a task that is distributed to all nodes. For a training by a library, the node that runs it reports the
-/// progress.
+/// The progress of a distributed task. Library-based training is reported by the node that runs it.
 pub(super) fn of_task(task: &Task, rows: u64) -> Option<v1::JobProgress> {
     let (stage, done, total) = match task {
         Task::Preprocess { .. } => ("reading", 0, 0),

@@ -1,4 +1,4 @@
-//! Makes the report of a trained model, with one more question to all partitions.
+//! Builds a trained model's report with one more pass over all partitions.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use super::order::Order;
 use crate::error::Failure;
 use crate::registry::report::{ModelReport, TrainedOn};
 
-/// The report; nothing in a cluster with nodes of release 0.1, which cannot answer. `names` are those of the classes, if they have any.
+/// The report; `None` in a cluster with release 0.1 nodes, which do not support it. `names` are the class names, if any.
 pub(super) async fn report(
     claim: &Claim,
     dataset: &DatasetManifest,
@@ -53,7 +53,7 @@ fn merged(partials: Vec<Partial>) -> Result<ReportSums, Failure> {
     let mut all: Option<ReportSums> = None;
     for partial in partials {
         let Partial::Report(next) = partial else {
-            let source = format!("a worker has answered `{}`", partial.name());
+            let source = format!("a worker returned `{}`", partial.name());
             return Err(Failure::internal("reporting on a model", source));
         };
         match &mut all {
@@ -72,12 +72,12 @@ fn trained_on(
     let best = search.and_then(Search::best);
     let mut parameters = job.spec.parameters.clone();
     parameters.extend(best.iter().flat_map(|trial| trial.parameters.clone()));
-    // The last parts that judged the chosen settings, when they had learnt from the most rows.
+    // The chosen trial's folds in its last rung, which trained on the most rows.
     let judged = best.and_then(|trial| trial.rungs.last());
     let mut search_metrics: BTreeMap<String, f64> = BTreeMap::new();
     for outcome in judged.into_iter().flatten() {
         for (name, value) in &outcome.metrics {
-            #[allow(clippy::cast_precision_loss, reason = "there are at most 20 parts")]
+            #[allow(clippy::cast_precision_loss, reason = "there are at most 20 folds")]
             let share = value / judged.map_or(1, Vec::len) as f64;
             *search_metrics.entry(name.clone()).or_default() += share;
         }

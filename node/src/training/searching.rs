@@ -1,6 +1,6 @@
-//! Tries settings out for a job, one training after another on all nodes, and remembers what came of each.
+//! Hyperparameter search: runs a job's trials one at a time on all nodes, and records each result.
 //!
-//! Invariant: what is tried next follows from the log alone, so another coordinator loses at most the training that was under way.
+//! Invariant: the next trial depends only on the log, so a new coordinator loses at most the training in progress.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +21,14 @@ use super::{evaluate, fan_out, growth};
 use crate::context::Context;
 use crate::error::Failure;
 
-/// The algorithm of a job with some of its hyper-parameters replaced.
+/// The algorithm of a job with some of its hyperparameters replaced.
 pub(super) fn algorithm(spec: &JobSpec, chosen: &BTreeMap<String, f64>) -> covey_ml::Result<Algorithm> {
     let mut numbers = spec.parameters.clone();
     numbers.extend(chosen.iter().map(|(name, value)| (name.clone(), *value)));
     Algorithm::worded(&spec.algorithm, &numbers, &spec.text_parameters, spec.seed)
 }
 
-/// What a job searches, without the rows. Refuses ranges that the algorithm does not take.
+/// A job's search plan, without folds. Rejects ranges that the algorithm does not accept.
 pub(super) fn plan(spec: &JobSpec, asked: &SearchSpec) -> Result<Plan, Failure> {
     let invalid = |field: &str, error: &Error| Failure::invalid(field, error.to_string());
     let mut ranges = BTreeMap::new();
@@ -42,7 +42,7 @@ pub(super) fn plan(spec: &JobSpec, asked: &SearchSpec) -> Result<Plan, Failure> 
         );
     }
     if ranges.is_empty() {
-        // What the job has set itself stays.
+        // Parameters that the job sets explicitly are not searched.
         let free = default_ranges(&spec.algorithm).filter(|(name, _)| algorithm_takes(spec, name));
         ranges.extend(free.map(|(name, range)| (name.to_owned(), range)));
     }
@@ -62,7 +62,7 @@ pub(super) fn plan(spec: &JobSpec, asked: &SearchSpec) -> Result<Plan, Failure> 
     Ok(plan)
 }
 
-/// Whether a hyper-parameter is not set yet, under any of its names.
+/// Whether a hyperparameter is not set yet, under any of its names.
 fn algorithm_takes(spec: &JobSpec, name: &str) -> bool {
     let Some((_, range)) = default_ranges(&spec.algorithm).find(|(known, _)| *known == name) else {
         return false;
@@ -71,12 +71,12 @@ fn algorithm_takes(spec: &JobSpec, name: &str) -> bool {
     !spec.parameters.contains_key(name) && algorithm(spec, &[(name.to_owned(), value)].into()).is_ok()
 }
 
-/// Refuses a search that cannot be carried out on this dataset.
+/// Rejects a search that cannot run on this dataset.
 pub(super) fn check(spec: &JobSpec, asked: &SearchSpec, dataset: &DatasetManifest) -> Result<(), Failure> {
     let clusters = algorithm(spec, &BTreeMap::new()).is_ok_and(|known| known.output() == Output::Cluster);
     if clusters {
         let reason = format!(
-            "`{}` learns no label by which settings could be judged",
+            "`{}` uses no label, so trials cannot be scored",
             spec.algorithm
         );
         return Err(Failure::invalid("search", reason));
@@ -85,14 +85,14 @@ pub(super) fn check(spec: &JobSpec, asked: &SearchSpec, dataset: &DatasetManifes
     fold::check(asked.folds).map_err(|error| Failure::invalid("search.folds", error.to_string()))?;
     match &asked.group_column {
         Some(column) if !dataset.columns.contains(column) => {
-            let reason = format!("`{column}` is no column of `{}`", dataset.spec.name);
+            let reason = format!("`{column}` is not a column of `{}`", dataset.spec.name);
             Err(Failure::invalid("search.group_column", reason))
         }
         _ => Ok(()),
     }
 }
 
-/// Begins the search of a job: draws the settings and divides the rows.
+/// Starts a job's search: samples the trials and splits the rows into folds.
 pub(super) async fn begin(
     context: &Context,
     (spec, asked): (&JobSpec, &SearchSpec),
@@ -111,7 +111,7 @@ pub(super) async fn begin(
     Ok(Search::new(Plan { folds, ..plan }))
 }
 
-/// Trains once, and measures the result on the rows that judge.
+/// Trains once, and evaluates on the validation fold.
 pub(super) async fn attempt(
     claim: &Claim,
     dataset: &DatasetManifest,
@@ -158,7 +158,7 @@ pub(super) async fn attempt(
     if search.plan.score(&metrics).is_nan() {
         let known: Vec<&str> = metrics.keys().map(String::as_str).collect();
         let reason = format!(
-            "cannot be measured on part {} of the rows, where there are {}",
+            "cannot be measured on fold {}; available metrics: {}",
             attempt.fold + 1,
             known.join(", ")
         );
@@ -170,7 +170,7 @@ pub(super) async fn attempt(
 /// A trainer for the best setting, with all rows.
 pub(super) fn best(spec: &JobSpec, search: &Search, trainer: &Trainer) -> Result<Trainer, Failure> {
     let chosen = search.best().map(|trial| &trial.parameters);
-    let chosen = chosen.ok_or_else(|| Failure::invalid("search", "no setting could be measured"))?;
+    let chosen = chosen.ok_or_else(|| Failure::invalid("search", "no trial could be scored"))?;
     let spec = TrainingSpec {
         algorithm: algorithm(spec, chosen).map_err(unfit)?,
         ..trainer.spec().clone()

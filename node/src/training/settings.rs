@@ -36,7 +36,7 @@ pub(super) fn algorithm(spec: &JobSpec, version: ClusterVersion) -> Result<Algor
     Ok(algorithm)
 }
 
-/// Refuses a dataset that lacks a column which the algorithm reads besides the features.
+/// Rejects a dataset that lacks a column which the algorithm reads besides the features.
 pub(super) fn check_columns(algorithm: &Algorithm, dataset: &DatasetManifest) -> Result<(), Failure> {
     match algorithm.plain() {
         Algorithm::GrownTrees {
@@ -44,14 +44,14 @@ pub(super) fn check_columns(algorithm: &Algorithm, dataset: &DatasetManifest) ->
             ..
         } if !dataset.columns.contains(column) => {
             let (name, columns) = (&dataset.spec.name, dataset.columns.join(", "));
-            let reason = format!("`{column}` is no column of `{name}`, which has {columns}");
+            let reason = format!("`{column}` is not a column of `{name}`, which has {columns}");
             Err(Failure::invalid("parameters.group_column", reason))
         }
         _ => Ok(()),
     }
 }
 
-/// Refuses a dataset on which trees cannot grow even if its rows and their bins stay on disk. Each of the nodes is taken to have as much
+/// Rejects a dataset that is too large for tree training even with its rows and bins on disk. Assumes that every node has as much
 /// memory as this one.
 pub(super) fn check_room(
     context: &Context,
@@ -71,19 +71,19 @@ pub(super) fn check_room(
         return Ok(());
     }
     Err(Failure::TooLarge {
-        what: "growing trees on this training set, with all that can stay on disk there,",
+        what: "growing trees on this training set, even when spilling to disk,",
         needed: ByteCount(needed),
         limit: ByteCount(limit),
         hint: "train on fewer rows or on more nodes",
     })
 }
 
-/// Nodes of release 0.1 cannot grow trees together, nor learn classes with names, nor read the models.
+/// Release 0.1 nodes support neither distributed tree training nor named classes, and cannot read such models.
 pub(super) fn check_cluster(algorithm: &Algorithm, version: ClusterVersion) -> Result<(), Failure> {
     let what = match algorithm {
         _ if version >= ClusterVersion::V2 => return Ok(()),
         Algorithm::GrownTrees { .. } | Algorithm::Wishing { .. } => "gradient boosting",
-        Algorithm::Named { .. } => "a label column of texts",
+        Algorithm::Named { .. } => "a string label column",
         _ => return Ok(()),
     };
     Err(Failure::Rejected(Rejection::WrongState {

@@ -1,7 +1,7 @@
-//! Bins of a training set that have no room in memory: a file without a name in the data directory, encrypted like all others. It is gone
-//! when nobody has it open any more, however the node ends.
+//! Spills training bins that do not fit in memory to an unlinked file in the data directory, encrypted like all others. The file
+//! disappears when it is closed, however the node exits.
 //!
-//! Invariant: there is always as much room left on the disk as all such a file may take.
+//! Invariant: spilling leaves at least as much disk space free as the files can take.
 
 use std::{fs, io};
 
@@ -13,7 +13,7 @@ use crate::byte_count::ByteCount;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// The share of the free disk that the bins of one training may take.
+/// One training's bins may use the free disk space divided by this.
 const SHARE: u64 = 2;
 
 /// The file.
@@ -30,7 +30,7 @@ impl Store for Spilled {
     }
 }
 
-/// Makes one of the files that take so many bytes together.
+/// Creates one of the spill files, which together take `bytes`.
 pub(super) fn keep(context: &Context, bytes: u64) -> Result<Keep, Failure> {
     context.disks.admit_file()?;
     let free = context.disks.here().0.free;
@@ -50,7 +50,7 @@ pub(super) fn keep(context: &Context, bytes: u64) -> Result<Keep, Failure> {
 
 fn refused(error: io::Error) -> Failure {
     Failure::Unavailable {
-        what: "room on the disk for growing trees on this training set".to_owned(),
+        what: "disk space for growing trees on this training set".to_owned(),
         source: Some(Box::new(error)),
     }
 }

@@ -1,7 +1,7 @@
 //! The worker of a node: an actor that caches datasets, and the functions that compute tasks on them for coordinators on
 //! any node.
 //!
-//! Invariant: an answer depends only on the order and the bytes of the dataset, so any worker can give it at any time.
+//! Invariant: a result depends only on the task and the dataset's bytes, so any worker can compute it at any time.
 
 use std::borrow::Borrow as _;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,7 +26,7 @@ use crate::error::Failure;
 use crate::features::frames::DatasetFile;
 use crate::memory::{Budget, Holder, Lease, Purpose};
 
-/// Limit of decoded datasets in the cache.
+/// The maximum number of cached datasets.
 const DATASETS_KEPT_MAX: usize = 3;
 
 /// The name under which memory for decoded datasets is reserved.
@@ -45,7 +45,7 @@ pub struct Work {
     dataset: DatasetManifest,
     /// Whether all partitions should be combined into one frame.
     whole: bool,
-    /// More memory that the caller needs for them, and what for.
+    /// Additional memory that the caller needs, and its purpose.
     room: (Purpose, u64),
     /// The span of the request, for its log lines.
     span: Span,
@@ -119,7 +119,7 @@ impl Kept {
         let mut rows = self.rows(&mut cached, dataset, whole).await?;
         let mut room = self.make_room(take);
         if room.is_err() && !whole && rows.is_decoded() {
-            // The rows can be read again; what is made of them needs the room.
+            // The rows can be reread from disk; the derived data needs the memory.
             cached.partitions = None;
             drop(rows);
             rows = self.on_disk(&mut cached, dataset)?;
@@ -131,7 +131,7 @@ impl Kept {
         Ok((rows, room?))
     }
 
-    /// Brings the file of a dataset to this node.
+    /// Fetches a dataset's file to this node.
     async fn open(&self, dataset: &DatasetManifest) -> Result<Cached, Failure> {
         let file = self.context.artifacts.stored(&dataset.artifact).await?;
         let opened = file.clone();
@@ -146,7 +146,7 @@ impl Kept {
         })
     }
 
-    /// The rows of a dataset: decoded if there is room, and else on disk.
+    /// A dataset's rows: decoded if they fit in memory, otherwise on disk.
     async fn rows(
         &mut self,
         cached: &mut Cached,
@@ -213,7 +213,7 @@ impl Kept {
     }
 }
 
-/// The memory for rows, and for what is made of them. Tests say how much there is for each.
+/// The budget for rows and derived data. Tests override its size with a fail point.
 pub(super) fn memory(context: &Context) -> Budget {
     fail::fail_point!("training::memory", |most| {
         let most = most.and_then(|most| most.parse().ok()).unwrap_or(0);
@@ -227,7 +227,7 @@ pub(super) fn name(context: &Context) -> String {
     format!("{}-training-worker", context.groups.node())
 }
 
-/// Answers the request `NodePeer.Train` of a coordinator on any node. Dropping this future stops the computation, at once or soon
+/// Serves `NodePeer.Train` for a coordinator on any node. Dropping this future stops the computation, at once or soon
 /// after.
 pub async fn train(
     context: &Context,
@@ -259,13 +259,13 @@ pub async fn train(
     Ok(node_v1::TrainReply { partials })
 }
 
-/// The rows for an order.
+/// The rows for a task.
 async fn frames(context: &Context, order: &Order) -> Result<Arc<Held>, Failure> {
     let (frames, _) = with_room(context, order, (DECODING, 0)).await?;
     Ok(frames)
 }
 
-/// The rows for an order, and more memory for what is made of them.
+/// The rows for a task, with additional memory for derived data.
 pub(super) async fn with_room(
     context: &Context,
     order: &Order,
@@ -280,7 +280,7 @@ pub(super) async fn with_room(
         span: Span::current(),
         reply
     })
-    .map_err(|error| Failure::internal("asking the training worker", error.to_string()))?
+    .map_err(|error| Failure::internal("calling the training worker", error.to_string()))?
 }
 
 /// Trains a model on the whole training set with a library, when no other job does so on this node.
@@ -322,7 +322,7 @@ fn encoded(partial: &Partial) -> Result<Bytes, Failure> {
     Ok(Bytes::from(bytes))
 }
 
-/// What a worker answers if its rows cannot be trained on. The disk is the only thing that another node may have a better one of.
+/// Converts a training error. Only a disk error may not recur on another node.
 pub(super) fn unfit(error: covey_ml::Error) -> Failure {
     match error {
         covey_ml::Error::Store { .. } => Failure::Unavailable {

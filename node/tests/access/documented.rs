@@ -13,11 +13,11 @@ use crate::machines::Machines;
 use crate::nodes::until;
 
 const MANUAL: &str = include_str!("../../../docs/security/setup.md");
-/// What stands before and behind the commands.
+/// The headings that delimit the commands.
 const FROM: &str = "## Create certificates";
 const TO: &str = "## Next steps";
 
-/// The operator's machine, those of the nodes, and one that does not belong to them.
+/// The operator's machine, the node machines, and one outside the cluster.
 const OPERATOR: &str = "operator";
 const STRANGER: &str = "stranger";
 const MACHINES: [(&str, Ipv4Addr); 5] = [
@@ -67,8 +67,8 @@ fn documented() -> Vec<(&'static str, String)> {
     lines.collect()
 }
 
-/// Copies the authority's certificate, and that of a node with its key, from the operator to where the node reads them: the first one has
-/// them under its name, the others where they have put what the cluster gave them.
+/// Copies the CA certificate and a node's certificate and key from the operator to the node. The first node stores them under its
+/// own name; the others where they saved the files issued by the cluster.
 fn copy_certificates(machines: &Machines, node: &str) {
     let from = machines.folder(OPERATOR).join("covey-certs");
     let (to, own) = match node {
@@ -89,9 +89,9 @@ async fn status(machines: &Machines) -> Option<Json> {
     serde_json::from_slice(&output.stdout).ok()
 }
 
-/// Waits until this many nodes take part, with all replicas in their places.
+/// Waits until this many nodes have joined and all replicas are placed.
 async fn settled(machines: &Machines, count: usize) {
-    until(&format!("{count} nodes take part"), || async {
+    until(&format!("{count} nodes have joined"), || async {
         let status = status(machines).await?;
         let nodes = status["nodes"].as_array()?;
         let is_still = status["groups_moving"] == 0 && status["groups_without_leader"] == 0;
@@ -101,7 +101,7 @@ async fn settled(machines: &Machines, count: usize) {
     .await;
 }
 
-/// Carries out what the manual says, and adds a third node as it adds the second.
+/// Runs the documented commands, and adds a third node the same way as the second.
 async fn follow_the_manual(machines: &mut Machines) {
     let mut token = String::new();
     let mut lines = documented();
@@ -111,7 +111,7 @@ async fn follow_the_manual(machines: &mut Machines) {
         if line.starts_with("covey start") {
             copy_certificates(machines, machine);
             machines.start(machine, &line);
-            until("the first node answers", || async {
+            until("the first node responds", || async {
                 let line = "covey status --endpoint https://10.0.0.1:7400 --ca covey-certs/ca.crt";
                 machines.run(OPERATOR, line, "").status.success().then_some(())
             })
@@ -129,11 +129,10 @@ async fn follow_the_manual(machines: &mut Machines) {
     }
 }
 
-/// What became of the requests of a client.
+/// A client's request count, or its first error.
 type Outcome = Result<u64, String>;
 
-/// Writes to and reads from a node without a pause until it is told to stop, every tenth time on a new connection. The first request
-/// that fails ends it.
+/// Continuously writes to and reads from a node until stopped, reconnecting every tenth request. Stops at the first failure.
 fn load(machines: &Machines, address: Ipv4Addr, stop: &Arc<AtomicBool>) -> JoinHandle<Outcome> {
     let (folder, stop) = (machines.folder(OPERATOR), Arc::clone(stop));
     machines.within(OPERATOR, move || {
@@ -195,7 +194,7 @@ async fn use_once(client: &Client, number: u64) -> Result<(), tonic::Status> {
     client.features().get_online_features(read).await.map(drop)
 }
 
-/// When the certificate of each node ends, by the node's address.
+/// Each node's certificate expiry, by address.
 async fn ends(machines: &Machines) -> Option<Vec<(String, String)>> {
     let status = status(machines).await?;
     let text = |node: &Json, field: &str| node[field].as_str().map(str::to_owned);
@@ -239,7 +238,7 @@ async fn replace_certificates_under_load(machines: &Machines) {
     }
 }
 
-/// Has a node with the certificate of another cluster, which has the same name, ask for admission.
+/// Tries to join a node whose certificate is from another cluster with the same name.
 async fn refuse_the_stranger(machines: &mut Machines) {
     machines.does(STRANGER, "covey cert create-ca --cluster fraud", "");
     machines.does(STRANGER, "covey cert create-node covey-4 --host 10.0.0.9", "");
@@ -257,7 +256,7 @@ async fn refuse_the_stranger(machines: &mut Machines) {
         ("both.crt", 7410, "received fatal alert"),
     ] {
         machines.start(STRANGER, &start(ca, port));
-        until(&format!("the stranger has heard `{told}`"), || async {
+        until(&format!("the outsider has logged `{told}`"), || async {
             machines.log(STRANGER).contains(told).then_some(())
         })
         .await;

@@ -1,4 +1,4 @@
-//! A cluster whose connections are encrypted: made by the commands alone, with certificates that change while it answers.
+//! A TLS cluster, set up with the CLI alone, whose certificates are rotated while it serves requests.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -19,7 +19,7 @@ pub(crate) fn covey(arguments: &[&str]) -> Output {
     output
 }
 
-/// The certificates of a cluster in a folder.
+/// The certificates of a cluster in a directory.
 pub(crate) struct Certificates(tempfile::TempDir);
 
 impl Certificates {
@@ -68,7 +68,7 @@ impl Certificates {
             .collect()
     }
 
-    /// What a client shows; without a name only whom it believes.
+    /// A client's TLS identity; without a name, it has only the trusted CA.
     pub(crate) fn identity(&self, name: Option<&str>) -> Identity {
         let own = name.map(|name| {
             (
@@ -108,7 +108,7 @@ async fn encrypted(certificates: &Certificates) -> Nodes {
         };
     }
     let client = client(nodes.node(0).api(), certificates.identity(None));
-    until("both nodes take part", || async {
+    until("both nodes have joined", || async {
         let status = status(&client).await?;
         (status.nodes.len() == 2 && status.nodes.iter().all(|node| node.reachable)).then_some(())
     })
@@ -122,7 +122,7 @@ async fn nodes_with_certificates_form_a_cluster_that_answers_nobody_else() {
     let nodes = encrypted(&certificates).await;
     assert!(
         nodes.node(0).status().await.is_none(),
-        "without TLS nobody is answered"
+        "plaintext requests get no response"
     );
     let others = Certificates::new("theirs");
     others.node("covey-3");
@@ -148,7 +148,7 @@ async fn a_node_with_the_certificate_of_another_one_takes_no_part() {
         Some(known.reachable)
     };
     let is_back = async || takes_part().await.filter(|is_reachable| *is_reachable);
-    until("the third node takes part", is_back).await;
+    until("the third node has joined", is_back).await;
 
     assert!(nodes.node_mut(position).stop().await);
     for kind in ["crt", "key"] {
@@ -156,17 +156,17 @@ async fn a_node_with_the_certificate_of_another_one_takes_no_part() {
         std::fs::copy(&other, &own).unwrap();
     }
     nodes.node_mut(position).start(None);
-    until("the first node refuses it", || async {
+    until("the first node rejects it", || async {
         let told = "node n3 has joined with the certificate of `covey-3`, and this is that of `covey-2`";
         nodes.node(0).log().contains(told).then_some(())
     })
     .await;
-    assert_eq!(takes_part().await, Some(false), "nobody calls it either");
+    assert_eq!(takes_part().await, Some(false), "no node calls it either");
 
     nodes.node_mut(position).kill();
     certificates.node("covey-3");
     nodes.node_mut(position).start(None);
-    until("it takes part with a certificate of its own", is_back).await;
+    until("it rejoins with its own certificate", is_back).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -243,5 +243,5 @@ async fn a_new_certificate_is_used_without_a_restart_and_no_request_fails() {
     })
     .await;
     let fresh = client(nodes.node(0).api(), certificates.identity(None));
-    assert!(status(&fresh).await.is_some(), "new connections are taken, too");
+    assert!(status(&fresh).await.is_some(), "new connections are accepted too");
 }

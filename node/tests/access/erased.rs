@@ -1,4 +1,4 @@
-//! What is erased by the command line is in no file of any of three nodes, in no log and in no backup.
+//! Data erased with the CLI remains in no file, log or backup of a three-node cluster.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use crate::forgotten::holds;
 use crate::nodes::{Nodes, until};
 use crate::operator::User;
 
-/// Compression keeps a text whole that it has not met before.
+/// Random strings, which compression stores verbatim.
 const ERASED: [&str; 3] = ["Zk3vQx9TqLw8RbY1", "hV4nXe8LoA2yKc6S", "W9rBf5MtG1zUj7Dq"];
 const KEPT: &str = "mP7dHs2JcUf5GnE4";
 
@@ -23,9 +23,9 @@ entity: card
 columns: [{name: owner, type: string, pii: true}]
 ";
 
-/// Waits until no file has one of these texts: RocksDB deletes replaced files in the background.
+/// Waits until no file has one of these strings: RocksDB deletes replaced files in the background.
 async fn until_gone(places: &[PathBuf], texts: &[&str]) {
-    until(&format!("no place has {texts:?}"), || async {
+    until(&format!("no directory has {texts:?}"), || async {
         let is_clean = |place: &PathBuf| texts.iter().all(|text| !holds(place, text));
         places.iter().all(is_clean).then_some(())
     })
@@ -48,7 +48,7 @@ async fn no_node_and_no_backup_has_a_byte_string_of_an_erased_entity() {
     user.does(&["feature", "push", "owners", "--file", &path("rows.csv")]);
     let backups = path("backups");
     let first = user.json(&["backup", "create", &backups]);
-    // Backups are named after their second.
+    // Backup names have one-second resolution.
     let made = Instant::now();
     until("the next second", || async {
         (made.elapsed().as_secs() > 0).then_some(())
@@ -57,7 +57,7 @@ async fn no_node_and_no_backup_has_a_byte_string_of_an_erased_entity() {
 
     let places = (0..3).map(|at| nodes.node(at).dir().to_owned());
     let places: Vec<PathBuf> = places.chain([PathBuf::from(&backups)]).collect();
-    until("every place has the rows", || async {
+    until("every directory has the rows", || async {
         places.iter().all(|place| holds(place, owner)).then_some(())
     })
     .await;
@@ -71,7 +71,7 @@ async fn no_node_and_no_backup_has_a_byte_string_of_an_erased_entity() {
         &backups,
     ]);
     until_gone(&places, &[former, owner]).await;
-    // The key may be the bound of a former file in RocksDB's manifest, which is written anew at a start.
+    // The key may remain as an old file's boundary in the RocksDB manifest, which is rewritten on restart.
     for at in 0..3 {
         assert!(nodes.node_mut(at).stop().await);
         nodes.node_mut(at).start(None);
@@ -80,7 +80,7 @@ async fn no_node_and_no_backup_has_a_byte_string_of_an_erased_entity() {
     until_gone(&places, &ERASED).await;
     assert!(
         places.iter().all(|place| holds(place, KEPT)),
-        "the search finds what is there"
+        "the search finds data that was not erased"
     );
 
     let left = user.json(&["backup", "list", &backups]);

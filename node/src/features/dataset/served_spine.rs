@@ -1,6 +1,6 @@
 //! Examples from the prediction log of a deployment, which includes the features exactly as they were served.
 //!
-//! The log is read as the examples are requested, and once before, to count them. If the training set has a label, only
+//! The log is read twice: first to count the examples, then as they are requested. If the training set has a label, only
 //! predictions with a known label are examples.
 
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl ServedSpine {
             until,
         } = &spec.spine
         else {
-            return Err(Failure::internal("reading a spine", "it is not a deployment"));
+            return Err(Failure::internal("reading a spine", "the spine is not a deployment"));
         };
         let group = ctx.groups.group_of_name(deployment);
         let reach = Reach {
@@ -117,7 +117,7 @@ impl ServedSpine {
             mut labels,
         }) = read
         else {
-            let reason = "predictions have gone, after their time, while it was read: build it again";
+            let reason = "predictions expired while the log was being read: rebuild the training set";
             return Err(Failure::invalid("spine.served", reason));
         };
         let first = left.take_first(rows);
@@ -167,7 +167,7 @@ fn column(rows: &ServedRows, name: &str, data_type: DataType) -> Result<Vec<Valu
         value.as_type(data_type).ok_or_else(|| {
             let served = column.data_type;
             let reason =
-                format!("`{name}` was served as {served} and is {data_type} now, which {value} is not");
+                format!("`{name}` was served as {served} but is now {data_type}, and {value} cannot be converted");
             Failure::invalid("spine.served", reason)
         })
     });

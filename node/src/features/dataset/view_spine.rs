@@ -1,6 +1,6 @@
 //! Examples from the history of a view, sorted by time and then by entity.
 //!
-//! A row without a time or without a label cannot be used for training, so it is no example. All examples stay in memory until
+//! A row without a time or without a label cannot be used for training, so it is skipped. All examples stay in memory until
 //! the last one is returned, because they must be sorted.
 
 use std::{mem, vec};
@@ -71,7 +71,7 @@ pub(super) async fn read(
         until,
     } = &spec.spine
     else {
-        return Err(Failure::internal("reading a spine", "it is not a view"));
+        return Err(Failure::internal("reading a spine", "the spine is not a view"));
     };
     let view = fixed
         .schemas
@@ -145,7 +145,7 @@ fn time_column(view: &InstalledView, name: &str) -> Result<usize, Failure> {
     })
 }
 
-/// Reads the pages of one group, one after the other.
+/// Reads the pages of one group sequentially.
 async fn read_group(
     ctx: &Context,
     caller: &Caller,
@@ -162,7 +162,7 @@ async fn read_group(
         let Reply::Spine(found) = reply else {
             return Err(Failure::internal(
                 "reading a spine",
-                "a group answered another question",
+                "unexpected reply type from a group",
             ));
         };
         let bytes: usize = found.rows.iter().map(SpineRow::bytes).sum();
@@ -216,7 +216,7 @@ fn examples(
     }
     let at: Vec<Timestamp> = rows.iter().map(|row| row.at).collect();
     let Spine::View { timestamp, .. } = &spec.spine else {
-        return Err(Failure::internal("reading a spine", "it is not a view"));
+        return Err(Failure::internal("reading a spine", "the spine is not a view"));
     };
     let label = spec
         .label

@@ -1,6 +1,6 @@
-//! Counts what queries take in the accounts of their views: the request where it is made, its time and its values where it is answered.
+//! Per-view usage accounting. Requests are counted on the node that issues a query; time and values on the node that executes it.
 //!
-//! What the cluster asks to look after a view, such as its profile, is no use of it and is not counted.
+//! Internal maintenance queries, such as profiling a view, do not count as usage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::control::ControlState;
 use crate::metrics::Metrics;
 
-/// The accounts, and the catalog with the names of the views.
+/// The usage counters, and the catalog for resolving view names.
 #[derive(Clone)]
 pub(super) struct Books {
     metrics: Arc<Metrics>,
@@ -43,7 +43,7 @@ impl Books {
         }
     }
 
-    /// Counts an answer. Views that were read together share its time by their rows.
+    /// Records a reply. Its time is split among the views in proportion to their rows.
     pub(super) fn answered(&self, query: &Query, reply: &Reply, took: Duration) {
         let accounts = &self.metrics.spending.reads;
         if let (Query::Vectors(reads), Reply::Vectors(answers)) = (query, reply) {
@@ -62,7 +62,7 @@ impl Books {
         }
     }
 
-    /// The view whose rows a query goes through for a user.
+    /// The view that a user query scans.
     fn scanned(&self, query: &Query) -> Option<&str> {
         let id = match query {
             Query::Spine(page) | Query::Newest(page) => page.view,

@@ -11,7 +11,7 @@ pub(crate) struct Bounds {
     pub(crate) consistency: Consistency,
     /// The last log index whose rows are visible; `None` for all rows.
     pub(crate) through: Option<u64>,
-    /// A replica that has not applied this index has only a part of a load that is read, whatever consistency it provides.
+    /// A replica that has not applied this index has only part of a bulk load, regardless of the consistency level.
     pub(super) whole_from: u64,
 }
 
@@ -33,7 +33,7 @@ impl Bounds {
         }
     }
 
-    /// The same, with all rows in a group that the last load of a view has brought.
+    /// These bounds, also requiring all of the group's rows from the view's last bulk load.
     pub(crate) fn with_load_of(self, view: &InstalledView, group: GroupId) -> Self {
         let loaded = view.loads.whole_from.get(&group).copied().unwrap_or(0);
         Self {
@@ -42,7 +42,7 @@ impl Bounds {
         }
     }
 
-    /// The bounds with which to ask again if a replica has answered as of this index; `None` if the answer holds.
+    /// The bounds to retry with after a reply as of `index`; `None` if the reply is recent enough.
     pub(super) fn beyond(self, index: u64) -> Option<Self> {
         (index < self.whole_from).then_some(Self {
             consistency: Consistency::AtLeast(self.whole_from),

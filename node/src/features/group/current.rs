@@ -1,4 +1,4 @@
-//! How many entities of a group have a row in a view, how new these rows are, and an even sample of them.
+//! Summarizes a view's current rows in one group: entity count, freshness and an evenly spaced sample.
 
 use std::ops::ControlFlow;
 
@@ -6,9 +6,9 @@ use covey_state::entity::EntityKey;
 use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
-/// How many rows are looked at, those of other views included. With more, the rest of the entities is not counted.
+/// The maximum number of rows scanned, including those of other views. Entities beyond it are not counted.
 const LOOKED_AT_MAX: usize = 200_000;
-/// A sample has fewer rows than this, and more than half of it if there are as many.
+/// A sample has fewer rows than this, and more than half as many if enough rows exist.
 const SAMPLE_MAX: usize = 2_000;
 
 /// The current rows of a view in one group.
@@ -16,17 +16,17 @@ const SAMPLE_MAX: usize = 2_000;
 pub(crate) struct CurrentRows {
     /// The entities that were counted.
     pub(crate) entities: u64,
-    /// Whether these are all.
+    /// Whether all entities were counted.
     pub(crate) complete: bool,
     /// The oldest and the newest event time.
     pub(crate) times: Option<(Timestamp, Timestamp)>,
-    /// The values of every so many-th row.
+    /// The values of every Nth row.
     pub(crate) sample: Vec<Vec<Value>>,
-    /// For how many rows each of the sample stands.
+    /// The number of rows that each sampled row represents.
     pub(crate) weight: u64,
 }
 
-/// Looks at the current rows of a view.
+/// Summarizes the current rows of a view.
 pub(super) fn look_at(group: &dyn StateReader, view: ViewId) -> Result<CurrentRows, Fault> {
     let mut found = CurrentRows {
         entities: 0,

@@ -17,10 +17,10 @@ pub(crate) struct FoundLetter {
     pub(crate) letter: DeadLetter,
 }
 
-/// The approximate limit for the values in an answer, in bytes. The newest dead letter is always included, however large it is.
+/// The approximate limit for the values in a reply, in bytes. The newest dead letter is always included, however large it is.
 const BYTES_MAX: usize = 1 << 20;
 
-/// The newest dead letters of the view, at most `limit` of them and about [`BYTES_MAX`]; the newest is the last.
+/// The newest dead letters of the view, at most `limit` of them and about [`BYTES_MAX`]; oldest first.
 pub(super) fn newest(group: &dyn StateReader, view: ViewId, limit: usize) -> Result<Vec<FoundLetter>, Fault> {
     let mut kept: VecDeque<FoundLetter> = VecDeque::new();
     let mut bytes = 0;

@@ -1,5 +1,5 @@
-//! Queries to groups of this node. Short ones, and those for hot entities, are answered at once by the thread that asks; the others are
-//! dealt out to the processors.
+//! Queries to local groups. Small queries and queries for hot entities run inline on the calling thread; the rest are distributed
+//! across CPUs.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -15,15 +15,16 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// Queries for at most this many rows in all are answered by the thread that asks, because another one would take longer to begin.
+/// Queries for at most this many rows in total run inline, because a thread handoff would take longer.
 const ROWS_AT_ONCE: usize = 16;
-/// So are queries for stored columns that find all their records in memory, up to so many rows, and so many bytes of answers without texts.
+/// Queries for stored columns whose records are all cached also run inline, up to this many rows and reply bytes (excluding
+/// strings).
 const HOT_ROWS_AT_ONCE: usize = 512;
 const HOT_BYTES_AT_ONCE: u64 = 1 << 20;
-/// The least number of rows for which one more processor begins to work.
+/// The minimum number of rows that justifies another CPU.
 const ROWS_PER_PROCESSOR: usize = 32;
 
-/// A query to a group, of which this node has a consistent view.
+/// A query with a consistent local view of its group.
 #[derive(Clone)]
 pub(super) struct Hosted {
     pub(super) view: GroupView,
@@ -32,7 +33,7 @@ pub(super) struct Hosted {
     pub(super) query: Arc<Query>,
 }
 
-/// Answers the queries, in the same order. The caller reserves memory for the texts that are read.
+/// Executes the queries and returns the replies in order. Memory for strings is charged to the caller.
 pub(super) async fn read(
     ctx: &Context,
     caller: &Caller,
@@ -67,7 +68,7 @@ pub(super) async fn read(
     answers
 }
 
-/// Answers queries with so many rows each in other threads.
+/// Executes queries on other threads, given the row count of each.
 async fn read_apart(
     ctx: &Context,
     caller: &Caller,
@@ -82,7 +83,7 @@ async fn read_apart(
             .filter_map(|place| Some((place, asked[place].take()?)))
             .collect();
         let (caller, budget) = (caller.clone(), ctx.memory.requests.clone());
-        // What a request waits for must not wait for jobs, and training sets are jobs.
+        // Online requests must not queue behind jobs, and training set builds are jobs.
         let is_job = share.iter().any(|(_, hosted)| hosted.through.is_some());
         let books = books.clone();
         let work = move || {
@@ -102,12 +103,12 @@ async fn read_apart(
     for (place, answer) in join_all(shares).await.into_iter().flatten() {
         answers[place] = Some(answer);
     }
-    let answer = |answer: Option<_>| answer.expect("every query is in one share");
+    let answer = |answer: Option<_>| answer.expect("every query is in one batch");
     answers.into_iter().map(answer).collect()
 }
 
 impl Hosted {
-    /// The memory of its answer without texts, if it wants nothing but stored columns of an online read.
+    /// The reply's memory excluding strings, if this is an online read of stored columns only.
     fn weight_if_plain(&self) -> Option<u64> {
         let is_plain =
             matches!(&*self.query, Query::Vectors(reads) if !reads.iter().any(ViewRead::has_windows));
@@ -125,8 +126,8 @@ impl Hosted {
     }
 }
 
-/// Deals out queries with so many rows each, the largest first, each to the processor that has the least to do. A query whose rows are not
-/// known beforehand is long.
+/// Assigns queries by row count, largest first, each to the least loaded CPU. A query with an unknown row count is treated as
+/// large.
 fn deal(rows: &[Option<usize>], processors: usize) -> Vec<Vec<usize>> {
     let weight = |rows: &Option<usize>| rows.unwrap_or(ROWS_PER_PROCESSOR);
     let all: usize = rows.iter().map(weight).sum();

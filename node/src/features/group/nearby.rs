@@ -1,7 +1,7 @@
-//! Caches neighbouring records while one entity is read at many times.
+//! Caches adjacent records while one entity is read at many timestamps.
 //!
-//! The times of a training set are close together, so their windows share most tiles, and their rows are neighbours in the
-//! history. Records that were scanned for one time are kept for the next. This works best from the newest time to the oldest.
+//! The timestamps of a training set are close together, so their windows share most tiles and their rows are adjacent in the
+//! history. Records scanned for one timestamp are cached for the next. This works best from newest to oldest.
 //!
 //! Invariant: the cache returns exactly the records of the underlying view. It holds ranges that were scanned without gaps. A scan that
 //! begins outside of them starts a new one; a scan that reaches the end of its range reads further records.
@@ -15,15 +15,15 @@ use covey_state::{Fault, Key, Record, StateReader};
 
 /// The number of records that are read from the underlying view at once.
 const CHUNK_RECORDS: usize = 64;
-/// Limit of the records in a range. A scan that begins with more of them starts it anew.
+/// The record limit of a range. A scan resets a range that exceeds it.
 const KEPT_RECORDS_MAX: usize = 12_500;
-/// Limit of the ranges of history: windows are read at their end, and where they begin within a tile.
+/// The maximum number of history ranges: a window is read at its end, and at its start if that falls inside a tile.
 const HISTORY_RANGES_MAX: usize = 4;
 
 /// A view of one group that caches the history and the tiles that were read.
 pub(super) struct Nearby<'a> {
     beneath: &'a dyn StateReader,
-    /// The range that was begun last is the last.
+    /// In creation order.
     history: RefCell<Vec<Kept>>,
     tiles: RefCell<BTreeMap<Hop, Kept>>,
 }

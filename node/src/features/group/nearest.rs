@@ -1,4 +1,4 @@
-//! The entities of a group whose vectors are nearest to a given one, by comparing all of them.
+//! Brute-force nearest neighbor search over the vectors in one group.
 
 use std::ops::ControlFlow;
 
@@ -7,23 +7,23 @@ use covey_state::value::vector::{Similarity, Vector};
 use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
-/// How many rows are looked at, those of other views included. With more there is no answer.
+/// The maximum number of rows scanned, including those of other views. Beyond it, the search fails.
 pub(crate) const LOOKED_AT_MAX: u64 = 2_000_000;
 
-/// What is searched for.
+/// A nearest neighbor query.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Wanted {
     pub(crate) view: ViewId,
     /// The position of the column with the vectors.
     pub(crate) column: usize,
-    /// What these are compared with, of the same dimension.
+    /// The query vector, with the column's dimension.
     pub(crate) vector: Vector,
     pub(crate) similarity: Similarity,
-    /// How many entities are wanted.
+    /// The number of entities to return.
     pub(crate) count: usize,
-    /// Rows from before this are left out.
+    /// Rows older than this are excluded.
     pub(crate) since: Option<Timestamp>,
-    /// An entity that is left out.
+    /// An entity to exclude.
     pub(crate) but: Option<EntityKey>,
 }
 
@@ -37,11 +37,11 @@ pub(crate) struct Neighbour {
 /// The nearest entities of a group.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct Neighbours {
-    /// The nearest first, and equally near ones in the order of their keys.
+    /// Nearest first, with ties in key order.
     pub(crate) found: Vec<Neighbour>,
     /// How many vectors were compared.
     pub(crate) compared: u64,
-    /// Whether there were more than [`LOOKED_AT_MAX`] rows; then the others are missing.
+    /// Whether there were more than [`LOOKED_AT_MAX`] rows, in which case the rest were skipped.
     pub(crate) is_cut: bool,
 }
 
@@ -69,7 +69,7 @@ impl Wanted {
                     entity: entity.clone(),
                     similarity: self.similarity.of(&self.vector, vector),
                 });
-                // Sorting now and then costs less than keeping the order with every row.
+                // Sorting periodically is cheaper than maintaining the order on every row.
                 if nearest.found.len() > 2 * self.count {
                     self.shorten(&mut nearest.found);
                 }
@@ -80,7 +80,7 @@ impl Wanted {
         Ok(nearest)
     }
 
-    /// Keeps the nearest ones, in their order.
+    /// Sorts the neighbors and keeps the nearest.
     pub(crate) fn shorten(&self, found: &mut Vec<Neighbour>) {
         let nearness = |neighbour: &Neighbour| self.similarity.nearness(neighbour.similarity);
         found.sort_by(|one, other| {
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(
             names(&wanted),
             ["a", "c"],
-            "equally near ones are in the order of their keys"
+            "ties are in key order"
         );
     }
 }

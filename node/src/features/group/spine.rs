@@ -1,4 +1,4 @@
-//! Reads the rows of a view in one group page by page, as examples for a training set or for a look at them.
+//! Reads the rows of a view in one group page by page, as examples for a training set or for browsing.
 //!
 //! A corrected fact (the same entity and event time again) is one example with the last correction. In a view with an event key,
 //! every event is one example.
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::memory;
 
-/// Rows of one page.
+/// The maximum number of rows per page.
 pub(crate) const PAGE_ROWS_MAX: usize = 20_000;
 /// Limit for the size of a page's rows, according to [`SpineRow::bytes`]; the last row may exceed it.
 pub(super) const PAGE_BYTES_MAX: usize = 8 << 20;
@@ -27,9 +27,9 @@ pub(crate) struct SpinePage {
     pub(crate) timestamp: Option<usize>,
     /// The earliest time of an example.
     pub(crate) from: Timestamp,
-    /// The end of the time range, which is excluded.
+    /// The exclusive end of the time range.
     pub(crate) until: Timestamp,
-    /// The positions of the requested columns, in the order of the answer.
+    /// The positions of the requested columns, in output order.
     pub(crate) columns: Vec<usize>,
     /// The last key of the previous page; `None` for the first page.
     pub(crate) after: Option<Key>,
@@ -127,7 +127,7 @@ pub(super) fn read_newest(group: &dyn StateReader, page: &SpinePage) -> Result<S
             bytes += example.bytes();
             found.rows.push(example);
         }
-        // The rows of other views count, too, so that a page takes a limited time.
+        // Rows of other views also count, which bounds the time per page.
         looked_at += 1;
         if looked_at < PAGE_ROWS_MAX && bytes < PAGE_BYTES_MAX {
             return ControlFlow::Continue(());

@@ -1,6 +1,6 @@
-//! Searches a group for what it holds of some entities, so that it can be erased.
+//! Finds a group's stored data for some entities, so that it can be erased.
 //!
-//! Join keys are compared as texts, because a row may have been refused for the type of its key.
+//! Join keys are compared as strings, because a row may have been rejected for the type of its key.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -11,36 +11,36 @@ use covey_state::served::ServedRows;
 use covey_state::{Fault, Key, Record, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
-/// Predictions that are looked at for one answer.
+/// The number of predictions scanned per reply.
 const PREDICTIONS_PER_PAGE: usize = 200_000;
 
-/// Join keys of entities, as texts, each in the same order.
+/// Join keys of entities, as strings, each in the same order.
 pub(crate) type KeyTexts = BTreeSet<Vec<String>>;
 
 /// What to look for.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Search {
-    /// The number of rows of an entity in a view, those included that were replaced.
+    /// The number of rows of an entity in a view, including replaced rows.
     Rows {
         /// The view.
         view: ViewId,
         /// The entity.
         entity: EntityKey,
     },
-    /// The refused rows of these entities in a view.
+    /// The rejected rows of these entities in a view.
     DeadLetters {
         /// The view.
         view: ViewId,
         /// The entities.
         keys: KeyTexts,
     },
-    /// The predictions for these entities in the record of what was served, whatever the deployment.
+    /// The logged predictions for these entities, across all deployments.
     Predictions {
         /// The names of the join keys.
         names: Vec<String>,
         /// The entities.
         keys: KeyTexts,
-        /// Where the last answer has ended.
+        /// The position where the previous page ended.
         after: ServedPlace,
     },
     /// The outcomes of predictions.
@@ -52,7 +52,7 @@ pub(crate) enum Search {
     },
 }
 
-/// What was found, of the same kind as the search.
+/// A search result. The variant matches the search.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Found {
     /// See [`Search::Rows`].
@@ -61,16 +61,16 @@ pub(crate) enum Found {
     DeadLetters(BTreeSet<(u64, u32)>),
     /// See [`Search::Predictions`].
     Predictions {
-        /// The ids by the place of the predictions.
+        /// The prediction ids by log position.
         found: Vec<(ServedPlace, BTreeSet<String>)>,
-        /// Where to go on; `None` at the end.
+        /// Where to resume; `None` at the end.
         next: Option<ServedPlace>,
     },
     /// See [`Search::Outcomes`]: at most [`TRACES_MAX`], each by the start of its window and its id.
     Outcomes(BTreeSet<(Timestamp, String)>),
 }
 
-/// A value of a join key as it is compared.
+/// The string form in which a join key value is compared.
 pub(crate) fn text_of(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -167,7 +167,7 @@ fn predictions(
     Ok(Found::Predictions { found, next })
 }
 
-/// The ids of the predictions for these entities. A deployment that is asked without one of the join keys has none.
+/// The ids of the predictions for these entities. Empty if the deployment's requests lack one of the join keys.
 fn ids_of(rows: &ServedRows, (names, keys): (&[String], &KeyTexts)) -> BTreeSet<String> {
     let column = |name: &String| {
         let mut columns = rows.keys.iter().chain(&rows.features);

@@ -29,11 +29,11 @@ pub(crate) enum FeatureStatus {
     Null,
     /// The entity has no row.
     NotFound,
-    /// The row is older than the time to live of its view.
+    /// The row is older than the view's TTL.
     OutsideMaxAge,
 }
 
-/// The answer to a [`ViewRead`]: one list for each feature, with one entry for each row.
+/// The result of a [`ViewRead`]: one list for each feature, with one entry for each row.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ViewValues {
     /// The values.
@@ -43,7 +43,7 @@ pub(crate) struct ViewValues {
 }
 
 impl ViewValues {
-    /// The answer if no entity has a row.
+    /// The result if no entity has a row.
     pub(crate) fn not_found(features: usize, rows: usize) -> Self {
         let nulls = || repeat_with(|| Value::Null).take(rows).collect();
         Self {
@@ -53,16 +53,16 @@ impl ViewValues {
     }
 }
 
-/// If an entity is read at this many times or more, the records are cached between the reads.
+/// Records are cached between reads if an entity is read at this many timestamps or more.
 const KEEP_MOMENTS_MIN: usize = 8;
-/// If an entity is read at this many times or more, one pass over its rows is tried before its tiles.
+/// If an entity is read at this many timestamps or more, a sweep over its rows is tried before its tiles.
 const SWEPT_MOMENTS_MIN: usize = 4;
-/// The most times of one such pass.
+/// The maximum number of timestamps per sweep.
 const SWEPT_MOMENTS_MAX: usize = 16_384;
-/// The most runs into which gaps cut the times of an entity.
+/// The maximum number of runs that an entity's timestamps are split into at gaps.
 const RUNS_MAX: i64 = 3;
 
-/// Reads the values. Rows after the log index `through` are not visible. Memory for texts is reserved as they are read.
+/// Reads the values. Rows after the log index `through` are not visible. Memory for strings is reserved as they are read.
 pub(super) fn read_values(
     group: &dyn StateReader,
     wanted: &ViewRead,
@@ -84,14 +84,14 @@ pub(super) fn read_values(
     answer.finish()
 }
 
-/// How a [`ViewRead`] is carried out.
+/// Executes a [`ViewRead`].
 struct Reader<'a> {
     wanted: &'a ViewRead,
     through: Option<u64>,
-    /// The positions of the wanted columns, and those of the wanted aggregates, in feature order.
+    /// The positions of the requested columns and aggregates, in feature order.
     columns: Vec<usize>,
     aggregates: Vec<usize>,
-    /// Whether other reads are likely to need the same sums of windows. One that replays the past would only push out theirs.
+    /// Whether other reads are likely to reuse the window sums. A historical replay would only evict theirs.
     shares_sums: bool,
 }
 
@@ -114,13 +114,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Whether the newest rows of the entities are likely to be the answer, which are read in bulk. Windows find the row anyway.
+    /// Whether a bulk read of each entity's newest row is likely to suffice. Window reads find that row anyway.
     fn reads_current(&self) -> bool {
         let is_now = |(_, moment): &(usize, Moment)| !matches!(moment, Moment::AsOf(_));
         self.aggregates.is_empty() && self.through.is_none() && self.wanted.rows.iter().all(is_now)
     }
 
-    /// Reads the newest row of each entity. Returns the entities for which that is not the answer as of all their moments.
+    /// Reads each entity's newest row. Returns the entities for which it is not current at all requested timestamps.
     fn read_current<'p>(
         &self,
         group: &dyn StateReader,
@@ -133,7 +133,7 @@ impl<'a> Reader<'a> {
         let columns = Columns::Only(&self.columns);
         group.newest_rows((&keys, view.id), columns, &mut |entity, newest| {
             let places = entities[entity];
-            // A row that is current as of the oldest moment is so as of all later ones.
+            // A row that is current at the oldest timestamp is current at all later ones.
             if read::is_current(group, (keys[entity], view), newest, self.as_of(places[0]))? {
                 return places
                     .iter()
@@ -145,7 +145,7 @@ impl<'a> Reader<'a> {
         Ok(earlier)
     }
 
-    /// Reads each entity as of all its moments.
+    /// Reads each entity as of all its timestamps.
     fn read_moments(
         &self,
         group: &dyn StateReader,
@@ -165,7 +165,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Cuts the moments of an entity where a good part of their time has none, and no window reaches over it: the rows there are not read.
+    /// Splits an entity's timestamps at large gaps that no window spans, so that the rows in the gaps are skipped.
     fn runs<'p>(&self, places: &'p [usize], reach_micros: i64) -> impl Iterator<Item = &'p [usize]> {
         let apart = |one: &usize, next: &usize| {
             let [one, next] = [one, next].map(|place| self.wanted.rows[*place].1.at().micros());
@@ -175,7 +175,7 @@ impl<'a> Reader<'a> {
         places.chunk_by(move |one, next| apart(one, next) <= gap)
     }
 
-    /// Reads an entity by one pass over its rows. Returns `false`, and has answered nothing, if that does not pay.
+    /// Reads an entity in one pass over its rows. Returns `false` without output if a sweep is not worthwhile.
     fn sweep(
         &self,
         group: &dyn StateReader,
@@ -203,7 +203,7 @@ impl<'a> Reader<'a> {
         Ok(true)
     }
 
-    /// Reads an entity from its tiles, from the newest moment to the oldest. `cover` is that of the moment that was read last.
+    /// Reads an entity from its tiles, newest timestamp first. `cover` belongs to the last timestamp read.
     fn read_tiles(
         &self,
         group: &dyn StateReader,
@@ -232,7 +232,7 @@ impl<'a> Reader<'a> {
             }
             let aggregates = windows.at(cover)?;
             if let Moment::Now(_) = moment {
-                // The current row may have an event time in the future, where no window reaches.
+                // The current row may have an event time in the future, outside every window.
                 let found = read::latest_row(group, entity, view, self.as_of(place))?;
                 answer.fill(place, found.as_ref(), aggregates)?;
             } else {

@@ -1,7 +1,7 @@
-//! Clears away the rows that loads have retired. It runs on the leader of the control group.
+//! Deletes the rows that bulk loads have replaced. Runs on the leader of the control group.
 //!
-//! Invariant: an id is forgotten only after every group has closed it and been searched to the end. Nothing is remembered, so another
-//! leader begins the search anew, and finds what is left.
+//! Invariant: an id is dropped only after every group has closed it and been fully scanned. Progress is not persisted, so a new
+//! leader restarts the scan and finds the remaining rows.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,9 +19,9 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::group_client::same_kind;
 
-/// How often to look for something to do.
+/// How often to check for work.
 const TICK: Duration = Duration::from_secs(1);
-/// How long replaced rows stay for the reads that have begun, in microseconds.
+/// How long replaced rows are retained for in-flight reads, in microseconds.
 const GRACE_MICROS: i64 = 10 * SECOND;
 /// How long a load may be open, in microseconds.
 const OPEN_MICROS_MAX: i64 = DAY;
@@ -40,7 +40,7 @@ pub(crate) async fn run(ctx: Context, stop: CancellationToken) {
                 .filter(|_| ctx.groups.leads(GroupId::CONTROL))
             {
                 if let Err(failure) = look_after(&ctx, view).await {
-                    tracing::warn!(view = %name, %failure, "replaced rows stay for now");
+                    tracing::warn!(view = %name, %failure, "cannot delete replaced rows yet");
                 }
             }
         }
@@ -77,12 +77,12 @@ async fn look_after(ctx: &Context, view: &InstalledView) -> Result<(), Failure> 
             }
         }
         decide(ctx, &driver(), LoadCommand::Forget(name.clone(), id)).await?;
-        tracing::info!(view = %name, "replaced rows are cleared away");
+        tracing::info!(view = %name, "deleted replaced rows");
     }
     Ok(())
 }
 
-/// Clears away the entities that have a key of the kind of `from` under an id, page by page.
+/// Deletes, page by page, the entities that have a key of the same kind as `from` under `id`.
 async fn clear(ctx: &Context, (group, id): (GroupId, ViewId), mut from: Key) -> Result<(), Failure> {
     loop {
         let caller = &driver();

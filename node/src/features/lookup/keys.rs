@@ -16,7 +16,7 @@ pub(super) struct KeyColumns<'a> {
     columns: Vec<&'a [Value]>,
 }
 
-/// Finds them, or names the one that is missing.
+/// Finds the join key columns, or returns an error naming the missing one.
 pub(super) fn key_columns<'a>(plan: &'a ViewPlan, table: &'a TableRows) -> Result<KeyColumns<'a>, Failure> {
     let mut columns = Vec::with_capacity(plan.keys.len());
     for key in &plan.keys {
@@ -33,7 +33,7 @@ pub(super) fn key_columns<'a>(plan: &'a ViewPlan, table: &'a TableRows) -> Resul
 }
 
 impl KeyColumns<'_> {
-    /// The key of a row, by which rows of the same entity are found without making one.
+    /// A borrowed key for grouping rows by entity without building an entity key.
     pub(super) fn key(&self, row: usize) -> RowKey<'_> {
         let columns = &self.columns;
         RowKey { columns, row }
@@ -59,7 +59,7 @@ impl KeyColumns<'_> {
     }
 }
 
-/// The values of a row's join keys, where they lie.
+/// A row's join key values, borrowed from the table.
 pub(super) struct RowKey<'a> {
     columns: &'a [&'a [Value]],
     row: usize,

@@ -1,6 +1,6 @@
-//! Holds a push to the limit `stored_rows` of its sender.
+//! Enforces the caller's `stored_rows` quota on pushes.
 //!
-//! Invariant: a push that was let in can be repeated under its id, also when it has filled the limit.
+//! Invariant: an admitted push can be retried with the same id, even if it exhausted the quota.
 
 use covey_cluster::Consistency;
 use covey_state::due::ANSWERS_SPAN_MICROS;
@@ -13,7 +13,7 @@ use crate::caller::Caller;
 use crate::context::Context;
 use crate::error::Failure;
 
-/// Refuses rows for which their sender's limit has no room. Of a repeated push, those need none that their groups have answered for.
+/// Rejects rows that exceed the caller's quota. On a retry, rows that their groups already applied do not count.
 pub(super) async fn admit(
     ctx: &Context,
     caller: &Caller,
@@ -43,7 +43,7 @@ pub(super) async fn admit(
     admit(new).await
 }
 
-/// Where a group may remember its answer to a request at `now`. Its clock may be a little ahead.
+/// The keys under which a group may have stored its response to a request at `now`. Its clock may be slightly ahead.
 fn answer_places(id: RequestId, now: Timestamp) -> Vec<Key> {
     let spans = -1..=RETENTION_MICROS / ANSWERS_SPAN_MICROS + 1;
     let spans = spans.map(|back| {

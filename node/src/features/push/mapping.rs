@@ -1,7 +1,7 @@
 //! Converts named columns to rows with a view's schema. Pure.
 //!
 //! The group of an entity validates each row, so that an invalid row becomes a dead letter and the valid ones are written. Errors
-//! that are independent of the schema are found here, and sent along with their row. The request as a whole is refused only for
+//! that are independent of the schema are found here, and sent along with their row. The request as a whole is rejected only for
 //! errors that concern all rows, such as a missing or an unknown column, and before anything is written.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use crate::rows::{TableRows, quoted};
 pub(crate) const EVENT_TIME: &str = "event_time";
 /// The column with the time at which the producer created the row.
 pub(crate) const CREATED_TIME: &str = "created_time";
-/// The number of characters of a refused value that are kept.
+/// The number of characters of a rejected value that are kept.
 const SHOWN_MAX: usize = 100;
 
 /// The converted rows, and the errors that do not depend on the schema.
@@ -89,7 +89,7 @@ fn marks_deletions(view: &InstalledView) -> bool {
     !view.definition.event_key.is_empty()
 }
 
-/// Finds values that no schema accepts, and replaces them by ones that can be stored in the dead letter.
+/// Finds values that no schema accepts, and replaces them with values that can be stored in the dead letter.
 #[derive(Default)]
 struct Judge {
     /// The first error in the row.
@@ -123,7 +123,7 @@ impl Judge {
                 self.blame(|| format!("`{name}` has {bytes} bytes, at most {VALUE_BYTES_MAX} are taken"));
                 Value::String(shortened(text))
             }
-            // Nodes of release 0.1 cannot read values of later types; a view that has such columns is not there before they are gone.
+            // Release 0.1 cannot read newer value types. Views with such columns exist only once no 0.1 node remains.
             late if wanted.is_early() && late.data_type().is_some_and(is_late) => {
                 late.stored_as(wanted).unwrap_or_else(|| {
                     let found = shortened(&late.to_string());
@@ -142,7 +142,7 @@ impl Judge {
     }
 }
 
-/// The beginning of a text.
+/// Truncates a string for display.
 fn shortened(text: &str) -> String {
     text.chars().take(SHOWN_MAX).collect()
 }

@@ -1,7 +1,7 @@
-//! Splits the rows of a request into commands: one for each group and thousand rows. Pure.
+//! Splits the rows of a request into commands of up to 1,000 rows for one group. Pure.
 //!
 //! Invariant: the parts depend only on the request, never on the view's schema or the load. So a retry is split in the same way,
-//! and each group recognises the parts that it has already answered.
+//! and each group recognizes the parts that it has already applied.
 
 use covey_state::entity::EntityKey;
 use covey_state::row::IncomingRow;
@@ -11,9 +11,9 @@ use covey_state::{DataType, GroupId, Value};
 
 use crate::rows::TableRows;
 
-/// The largest number of rows in a command.
+/// The maximum number of rows in a command.
 pub(crate) const COMMAND_ROWS_MAX: usize = 1_000;
-/// The largest size of the rows in a command, according to [`row_sizes`]. A larger row is sent alone.
+/// The maximum size of the rows in a command, according to [`row_sizes`]. A larger row is sent alone.
 pub(crate) const COMMAND_BYTES_MAX: usize = 1 << 20;
 
 /// Rows for one group in one command.
@@ -90,7 +90,7 @@ pub(crate) fn cut(
             bytes = 0;
         }
         bytes += sizes[origin];
-        let part = parts.last_mut().expect("there is a part to put the row into");
+        let part = parts.last_mut().expect("a part exists for the row");
         part.origins.push(origin);
         part.rows.push(row);
     }

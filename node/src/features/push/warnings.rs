@@ -10,7 +10,7 @@ use crate::rows::TableRows;
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct AffectedRows {
-    /// Their number.
+    /// The number of rows.
     pub(crate) count: u64,
     /// The position of the first one.
     pub(crate) first: u64,

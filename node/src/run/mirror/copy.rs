@@ -1,6 +1,6 @@
 //! Copies a whole group, or a file of the artifact store, from a cluster into the stores of its mirror.
 //!
-//! Invariant: a group replaces its state here only when all of it has come, with the files that it names, and is verified.
+//! Invariant: a group's local state is replaced only after the whole snapshot and its referenced files are received and verified.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +18,7 @@ use tonic::Status;
 use crate::run::node::Opened;
 use crate::run::restore::check_name;
 
-/// Replaces the state of a group by what the cluster has now, by way of the directory `staging`.
+/// Replaces a group's state with the cluster's current one, staging it in `staging`.
 pub(super) async fn group(
     source: &Client,
     stores: &Opened,
@@ -27,7 +27,7 @@ pub(super) async fn group(
     if staging.exists() {
         fs::remove_dir_all(staging)?;
     }
-    fs::create_dir_all(staging).with_context(|| format!("cannot make `{}`", staging.display()))?;
+    fs::create_dir_all(staging).with_context(|| format!("cannot create `{}`", staging.display()))?;
     let request = patiently(v1::BackupGroupRequest { group: group.get() });
     let mut parts = source
         .cluster()
@@ -55,13 +55,13 @@ pub(super) async fn group(
             }
             Some(Part::Data(data)) => {
                 open.as_ref()
-                    .context("bytes came without their file")?
+                    .context("received data before its file header")?
                     .write_at(written, &data)?;
                 written += data.len() as u64;
             }
             Some(Part::Artifact(artifact)) => named.push(artifact),
             Some(Part::End(end)) => break end,
-            None => bail!("the node ended early"),
+            None => bail!("the stream ended early"),
         }
     };
     if let Some(target) = open {
@@ -83,7 +83,7 @@ pub(super) async fn group(
     Ok(fs::remove_dir_all(staging)?)
 }
 
-/// Fetches the chunks of a file, unless all of them are here.
+/// Fetches the chunks of a file, unless all of them are already stored.
 pub(super) async fn file(source: &Client, store: &ArtifactStore, file: &v1::Artifact) -> anyhow::Result<()> {
     let Artifact { name, chunks, .. } = Artifact::try_from(file.clone())?;
     let is_here = || chunks.iter().all(|chunk| store.contains(*chunk));
@@ -117,7 +117,7 @@ pub(super) async fn file(source: &Client, store: &ArtifactStore, file: &v1::Arti
                 Err(status) => return Err(refused(status)),
             };
         }
-        ensure!(is_here(), "other chunks came than it names");
+        ensure!(is_here(), "the received chunks do not match the artifact");
         anyhow::Ok(())
     };
     fetched.await.with_context(|| format!("cannot fetch `{name}`"))
@@ -128,7 +128,7 @@ fn is_lost(status: &Status) -> bool {
     missing.is_some_and(|value| value == metadata::ARTIFACT_LOST)
 }
 
-/// What a cluster has answered, without the metadata of the answer.
+/// Converts a gRPC status to an error without its metadata.
 pub(super) fn refused(status: Status) -> anyhow::Error {
     anyhow!("{}", status.message())
 }

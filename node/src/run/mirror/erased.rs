@@ -1,6 +1,6 @@
-//! Removes from the files of a mirror what its cluster has erased.
+//! Purges data that the source cluster has erased from the mirror's files.
 //!
-//! Invariant: a group counts as cleaned only after the chunks that no record names are gone, so a crash in between repeats both.
+//! Invariant: a group counts as cleaned only after unreferenced chunks are gone, so a crash in between repeats both.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -44,7 +44,7 @@ pub(super) fn clean(stores: &Opened) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The chunks of every file that has to stay.
+/// The chunks of every referenced file.
 fn named(stores: &Opened) -> anyhow::Result<BTreeSet<Digest>> {
     let mut named = BTreeSet::new();
     for group in stores.statedb.groups()? {

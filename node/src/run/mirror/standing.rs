@@ -1,4 +1,4 @@
-//! What a mirror notes of itself in its directory, where others read it without stopping the mirror.
+//! The mirror's status file, which can be read while the mirror runs.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{MIRROR, replace};
 
-/// Whom a mirror follows, and how far it has come.
+/// A mirror's source cluster and progress.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Standing {
-    /// The id of the cluster; empty until that has answered.
+    /// The id of the cluster; empty until its first response.
     pub cluster_id: String,
-    /// Everything that the cluster has acknowledged before this time is here; `None` until the mirror has caught up once.
+    /// All writes acknowledged before this time are replicated; `None` until the mirror first catches up.
     pub as_of_micros: Option<i64>,
-    /// Whether its promotion has begun, after which its states are no longer those of the cluster.
+    /// Whether promotion has started, after which the state diverges from the source cluster.
     pub is_promoted: bool,
 }
 
 impl Standing {
-    /// That of a directory; `None` if it is no mirror.
+    /// Reads a directory's status; `None` if it is not a mirror.
     pub fn read(data_dir: &Path) -> anyhow::Result<Option<Self>> {
         let path = data_dir.join(MIRROR);
         let text = match std::fs::read(&path) {
@@ -29,7 +29,7 @@ impl Standing {
         };
         serde_json::from_slice(&text)
             .map(Some)
-            .with_context(|| format!("`{}` is damaged", path.display()))
+            .with_context(|| format!("`{}` is corrupt", path.display()))
     }
 
     pub(super) fn write(&self, data_dir: &Path) -> anyhow::Result<()> {
@@ -41,7 +41,7 @@ impl Standing {
     pub(super) fn remove(data_dir: &Path) -> anyhow::Result<()> {
         let path = data_dir.join(MIRROR);
         std::fs::remove_file(&path).with_context(|| format!("cannot remove `{}`", path.display()))?;
-        // Were it back after a crash, a promotion could be repeated on a node that has worked since.
+        // If the file reappeared after a crash, a node that has since been running could be promoted again.
         Ok(std::fs::File::open(data_dir)?.sync_all()?)
     }
 }

@@ -1,14 +1,14 @@
-//! Keeps what is one event in the log one event.
+//! Prevents log injection.
 //!
-//! Errors quote what clients have sent, and a quoted line break must not begin a line of the log. So all lines of an event but the first
-//! are indented, which no event begins with.
+//! Errors quote client input, and a quoted line break must not look like a new event. So continuation lines are indented, and no
+//! event starts with an indent.
 
 use std::io::{self, Write};
 
-/// What the further lines of an event begin with.
+/// The prefix of continuation lines.
 const INDENT: &[u8] = b"    ";
 
-/// Where events are written, each in one piece.
+/// A writer that receives one whole event per write.
 pub(super) struct Lines<W>(pub(super) W);
 
 impl<W: Write> Write for Lines<W> {
@@ -21,7 +21,7 @@ impl<W: Write> Write for Lines<W> {
         let mut indented = Vec::with_capacity(event.len() + 64);
         for (at, byte) in event.iter().enumerate() {
             match byte {
-                // It would have a terminal write over the line.
+                // A carriage return would make a terminal overwrite the line.
                 b'\r' => indented.extend_from_slice(b"\\r"),
                 b'\n' if at < last => indented.extend([b"\n", INDENT].concat()),
                 byte => indented.push(*byte),

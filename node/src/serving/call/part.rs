@@ -1,4 +1,4 @@
-//! The rows of one request in a call: those that the cache knows, and those that are computed.
+//! One request's rows in a call, split into cache hits and rows to compute.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,33 +22,33 @@ pub(super) struct Part {
     cached: Option<Cached>,
 }
 
-/// What the cache said about a request.
+/// The result of a request's cache lookup.
 struct Cached {
-    /// For each row its vector and its prediction, if that is known.
+    /// For each row its vector and its prediction, if cached.
     rows: Vec<(Vector, Option<f64>)>,
-    /// The time that this took.
+    /// The duration of the lookup.
     looked: Duration,
 }
 
-/// The answer to a request.
+/// The result of a request.
 #[derive(Debug, Default)]
 pub(in crate::serving) struct Scored {
-    /// The answers for each row.
+    /// The scores for each row.
     pub(in crate::serving) answers: Answers,
-    /// If any row has no answer, the reason for each row, which is empty for the others.
+    /// If any row failed, one reason per row, which is empty for successful rows.
     pub(in crate::serving) reasons: Vec<String>,
     /// The number of predictions from the cache.
     pub(in crate::serving) cached: u32,
-    /// The time in which the cache was asked; `None` if the model does not use it.
+    /// The time spent on the cache lookup; `None` if the model does not use it.
     pub(in crate::serving) looked: Option<Duration>,
     /// The time that the call took.
     pub(in crate::serving) computed: Duration,
-    /// The calls that are counted with this request: none if another request of the same call has it.
+    /// The executions attributed to this request: 0 if another request in the batch counts the call.
     pub(in crate::serving) executions: u64,
 }
 
 impl Scored {
-    /// The answers of a call of their own.
+    /// The result of an unbatched call.
     pub(super) fn of(loaded: &Loaded, inputs: &Frame, (mut answers, computed): (Answers, Duration)) -> Self {
         Self {
             reasons: unanswered::reasons(loaded, inputs, &mut answers),
@@ -59,7 +59,7 @@ impl Scored {
         }
     }
 
-    /// A row for which the model has no answer.
+    /// A row that the model could not score.
     pub(super) fn nothing(loaded: &Loaded, reason: String) -> Self {
         Self {
             answers: Answers::nothing(1, loaded.model.outputs().len()),
@@ -69,7 +69,7 @@ impl Scored {
         }
     }
 
-    /// Adds the answers for more rows.
+    /// Adds the results for more rows.
     pub(super) fn append(&mut self, more: Self) {
         let (known, added) = (self.answers.predictions.len(), more.answers.predictions.len());
         if !(self.reasons.is_empty() && more.reasons.is_empty()) {
@@ -84,7 +84,7 @@ impl Scored {
 }
 
 impl Part {
-    /// Asks the cache, if the model answers small requests with one number for each row.
+    /// Looks the rows up in the cache, if the request is small and the model has one output per row.
     pub(super) fn of(loaded: &Loaded, inputs: &Arc<Frame>) -> Result<Self, Failure> {
         let is_pure = loaded.is_row_by_row() && loaded.model.is_pure();
         let is_cacheable = is_pure && loaded.model.outputs().is_empty();
@@ -121,7 +121,7 @@ impl Part {
         &self.open
     }
 
-    /// The answers for all rows from those that were computed, which the cache keeps. `executions` and the time are those of the call.
+    /// Caches the computed scores and merges them with the cache hits. `executions` and the duration belong to the call.
     pub(super) fn complete(
         self,
         loaded: &Loaded,
@@ -147,7 +147,7 @@ impl Part {
         let prediction = |(vector, known): (Vector, Option<f64>)| {
             known.unwrap_or_else(|| {
                 let prediction = computed.next();
-                let prediction = prediction.expect("the model answers every row that it is asked for");
+                let prediction = prediction.expect("the model returns a prediction for every row");
                 cache.put(vector, prediction);
                 prediction
             })
@@ -156,7 +156,7 @@ impl Part {
         let spent = cache.take_spent();
         drop(cache);
         if let Some(spent) = spent {
-            // Giving back so many small pieces of memory takes longer than any request.
+            // Freeing this many small allocations takes longer than any request.
             tokio::task::spawn_blocking(move || drop(spent));
         }
         Scored {

@@ -1,4 +1,4 @@
-//! Tests of calls with models of other libraries: rows of several requests, panics, endless calls, and rows without an answer.
+//! Tests of calls to imported models: batching, panics, hung calls, and rows without a prediction.
 
 use std::pin::pin;
 
@@ -27,7 +27,7 @@ pub(in crate::serving) fn loaded(file: &[u8]) -> Loaded {
     loaded
 }
 
-/// A model that was not tried out, as one that refuses invented rows.
+/// A model without a warm-up, like one that rejects synthetic rows.
 fn untried(file: &[u8]) -> Loaded {
     let model = Scorer::import(file).unwrap();
     let signature = (0..model.inputs().len()).map(|place| SignatureField {
@@ -92,7 +92,7 @@ async fn each_request_gets_the_bits_that_it_would_get_alone() {
         let (together, apart) = (Arc::new(loaded(file)), Arc::new(loaded(file)));
         assert!(together.is_row_by_row());
         let asked: Vec<Arc<Frame>> = (0..20).map(|seed| rows(&apart, 1 + seed % 3, seed)).collect();
-        // The cache knows some of the rows already.
+        // Some of the rows are already cached.
         score(&together, &[&asked[4], &asked[9]], soon()).await.unwrap();
         let all: Vec<&Arc<Frame>> = asked.iter().collect();
         let scored = score(&together, &all, soon()).await.unwrap();
@@ -142,13 +142,13 @@ async fn of_many_rows_only_the_one_that_the_model_refuses_or_panics_at_has_no_an
     let loaded = Arc::new(loaded(CLASSES));
     let scenario = FailScenario::setup();
     let inputs = rows(&loaded, 4, 1);
-    // First all of them, then the second row: a refusal also of the half in which it is.
+    // The whole batch fails first, then the second row. A rejection also fails the half that contains it.
     for (faults, told) in [
         (
             "1*panic->1*off->1*panic->off",
             "version 3 of model `m` failed: it panicked",
         ),
-        ("2*return->1*off->1*return->off", "not as the test wants"),
+        ("2*return->1*off->1*return->off", "injected failure"),
     ] {
         fail::cfg("serving::call", faults).unwrap();
         let Scored { answers, reasons, .. } = row_by_row(&loaded, &inputs, soon().into()).await.unwrap();
@@ -252,7 +252,7 @@ async fn nan_is_no_answer() {
     columns[0] = Column::float("x0", numbers);
     let inputs = Arc::new(Frame::new(columns).unwrap());
     let Scored { answers, reasons, .. } = row_by_row(&loaded, &inputs, soon().into()).await.unwrap();
-    let expected = "version 3 of model `m` answers NaN without `x0`";
+    let expected = "version 3 of model `m` returns NaN without `x0`";
     assert_eq!(reasons, ["", expected, ""]);
     let refused: Vec<bool> = answers.predictions.iter().map(|answer| answer.is_nan()).collect();
     assert_eq!(refused, [false, true, false]);

@@ -1,6 +1,6 @@
-//! Answers a request with the models of a team.
+//! Serves a request with the models of an ensemble.
 //!
-//! Invariant: rows are counted, and predictions logged, after the whole answer is there, and only if the caller still waits for it.
+//! Invariant: rows are counted and predictions logged only once the result is complete, and only if the caller is still waiting.
 
 mod counting;
 
@@ -32,7 +32,7 @@ use crate::serving::replica_table::{ReplicaTable, ServedDeployment};
 use crate::serving::seat::{Seat, replica_of};
 use crate::serving::{inputs, judge, unanswered};
 
-/// A request to a team.
+/// A request to an ensemble.
 struct Asked<'a> {
     context: &'a Context,
     replica_table: &'a ReplicaTable,
@@ -43,20 +43,20 @@ struct Asked<'a> {
     query: &'a PredictQuery,
 }
 
-/// What one model of the team has answered.
+/// The result of one ensemble member.
 struct Answered {
-    /// Its position in the team.
+    /// Its position in the ensemble.
     part: usize,
-    /// The rows that it has answered.
+    /// The rows that it scored.
     rows: Vec<usize>,
     inputs: Arc<Frame>,
     answers: Answers,
     cached: u32,
-    /// If it has no answer for a row, the reason for each row, which is empty for the others.
+    /// If any row failed, one reason per row, which is empty for successful rows.
     reasons: Vec<String>,
 }
 
-/// Answers on this node, or fails as a single replica would.
+/// Predicts on this node, or fails as a single replica would.
 pub(in crate::serving) async fn answer(
     context: &Context,
     replica_table: &ReplicaTable,
@@ -65,7 +65,7 @@ pub(in crate::serving) async fn answer(
     (local, team): (&ServedDeployment, &Team),
 ) -> Result<Prediction, Failure> {
     if query.explains() {
-        let reason = "several models answer this deployment; ask one that a single model answers";
+        let reason = "explanations are not supported for an ensemble; use a deployment with a single model";
         return Err(Failure::invalid("explain", reason));
     }
     let seat = Seat::take(context, (&team.spec.name, local), query)?;
@@ -83,13 +83,13 @@ pub(in crate::serving) async fn answer(
     answer
 }
 
-/// The answer for no rows at all.
+/// The result for zero rows.
 fn of_nothing(context: &Context, team: &Team) -> Prediction {
     Prediction::of_nothing(&team.parts[0].loaded, context.groups.node())
 }
 
 impl Asked<'_> {
-    /// Answers, if the request wishes so, only for the valid rows.
+    /// Predicts only the valid rows, if the request is in row-by-row mode.
     async fn judged(self, caller: &Caller, seat: Seat<'_>) -> Result<Prediction, Failure> {
         let (context, team, query) = (self.context, self.team, self.query);
         check_version(query, &team.front)?;
@@ -166,10 +166,10 @@ impl Asked<'_> {
 
     fn ensemble(&self) -> &Ensemble {
         let ensemble = self.team.spec.ensemble.as_ref();
-        ensemble.expect("a team is made of an ensemble")
+        ensemble.expect("a loaded ensemble has an ensemble spec")
     }
 
-    /// The answers of the models that come after the steps. `own` is the place in the queue of the deployment's own model.
+    /// Scores the models that follow the steps. `own` is the queue slot of the primary model.
     async fn choose(
         &self,
         features: &TableRows,
@@ -196,7 +196,7 @@ impl Asked<'_> {
         try_join_all(scored.collect::<Vec<_>>()).await
     }
 
-    /// Has one model score these rows, or all.
+    /// Scores the given rows, or all rows, with one model.
     async fn score(
         &self,
         part: usize,
@@ -213,7 +213,7 @@ impl Asked<'_> {
                 Seat::take(self.context, (entry, &local), self.query)?
             }
         };
-        // The team may be older than what the replica serves now.
+        // The ensemble may be older than the replica's current version.
         (seat.loaded, seat.meter) = (Arc::clone(loaded), Arc::clone(meter));
         let (signature, started) = (&loaded.version.spec.signature, Instant::now());
         let rows = rows.unwrap_or_else(|| (0..features.len()).collect());
@@ -224,7 +224,7 @@ impl Asked<'_> {
         let inputs = Arc::new(inputs);
         let question = Question {
             inputs: Arc::clone(&inputs),
-            // The models after a step take an answer that is missing for a missing input.
+            // Later models treat a step's missing prediction as a missing input.
             row_by_row: self.query.row_by_row || self.is_step(part),
             prepared: started.elapsed(),
             counted: None,
@@ -250,7 +250,7 @@ impl Asked<'_> {
         (1..=self.ensemble().steps.len()).contains(&part)
     }
 
-    /// One answer of those of several models, and who has given it.
+    /// Combines the members' results into one prediction, recording which version produced it.
     fn combine(&self, finals: &[Answered]) -> Prediction {
         let prediction = of_nothing(self.context, self.team);
         let (rows, width) = (self.query.rows.len(), prediction.outputs.len());
@@ -298,7 +298,7 @@ impl Asked<'_> {
     }
 }
 
-/// For each row why it has no answer, if any row has none.
+/// The error reason for each row, if any row failed.
 fn reasons(rows: usize, finals: &[Answered]) -> Vec<String> {
     let mut all = Vec::new();
     for answered in finals.iter().filter(|answered| !answered.reasons.is_empty()) {

@@ -1,4 +1,4 @@
-//! Checks the models of an ensemble when it is declared: whether they exist, read what is given, and answer the same.
+//! Validates an ensemble when it is declared: its models must exist, have available inputs, and produce the same kind of output.
 
 use covey_state::ClusterVersion;
 use covey_state::deployment::Deployment;
@@ -15,7 +15,7 @@ use crate::rows::{TableRows, quoted};
 use crate::service_plan::ServicePlan;
 use crate::serving::pinned::{Pinned, resolve};
 
-/// Refuses an ensemble whose models do not fit together. The error names the field.
+/// Rejects an ensemble with incompatible models. The error names the field.
 pub(in crate::serving) async fn check(
     context: &Context,
     caller: &Caller,
@@ -26,7 +26,7 @@ pub(in crate::serving) async fn check(
     };
     check_deployment(spec)?;
     if context.control.current().version() < ClusterVersion::V2 {
-        // The command itself is refused, with what to do.
+        // The command itself is rejected with a hint.
         return Ok(());
     }
     let (own, members) = (spec.own(), ensemble.members());
@@ -47,7 +47,7 @@ pub(in crate::serving) async fn check(
     check_fallback(context, caller, ensemble, (&front, &meanings[0])).await
 }
 
-/// The version and the meaning of a member. Its model is loaded for this, one after the other.
+/// A member's version and output schema. This loads its model; members are loaded one at a time.
 async fn known(
     context: &Context,
     caller: &Caller,
@@ -64,7 +64,7 @@ async fn known(
     Ok((pinned.version().clone(), Meaning::of(pinned.model())))
 }
 
-/// Refuses a fallback that answers something else, or that needs more than the requests have.
+/// Rejects a fallback that has a different output, or needs inputs that requests lack.
 async fn check_fallback(
     context: &Context,
     caller: &Caller,
@@ -80,7 +80,7 @@ async fn check_fallback(
     let (version, meaning) = known(context, caller, (field, member)).await?;
     if meaning != *own {
         let reason = format!(
-            "{member} answers {}, the deployment's own model {}",
+            "{member} returns {}, but the deployment's own model returns {}",
             meaning.text(),
             own.text()
         );
@@ -102,11 +102,11 @@ async fn check_fallback(
 fn check_value(value: f64, own: &Meaning) -> Result<(), Failure> {
     let field = "ensemble.fallback.value";
     if !own.outputs.is_empty() {
-        let reason = format!("the deployment's own model answers {}; name a model", own.text());
+        let reason = format!("the deployment's own model returns {}; use a model as the fallback", own.text());
         return Err(Failure::invalid(field, reason));
     }
     if own.output == covey_ml::Output::Probability && !(0.0..=1.0).contains(&value) {
-        let reason = format!("{value} is not a probability, which the deployment's own model answers");
+        let reason = format!("{value} is not a probability, which the deployment's own model returns");
         return Err(Failure::invalid(field, reason));
     }
     Ok(())
@@ -125,7 +125,7 @@ fn needs(context: &Context, version: &ModelVersion) -> Result<Vec<String>, Failu
     Ok(inputs.inputs().into_iter().map(str::to_owned).collect())
 }
 
-/// The version that a deployment shows to clients: what all of its models read together. `own` is the version of its own model.
+/// The version that clients see, with the combined inputs of all models. `own` is the primary model's version.
 pub(in crate::serving) async fn described(
     context: &Context,
     caller: &Caller,

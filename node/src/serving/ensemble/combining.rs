@@ -1,4 +1,4 @@
-//! Makes one answer of several. Pure.
+//! Combines the predictions of several models. Pure.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,7 @@ use covey_state::ensemble::{Case, Member};
 
 use crate::scorer::{Answers, greatest};
 
-/// For each model the rows that it answers, by their values of a feature. A model has the position of its first case, from 1; the
-/// deployment's `own` is 0.
+/// Assigns rows to models by a feature's value. A model is numbered by its first case, from 1; the deployment's `own` model is 0.
 pub(super) fn deal(values: &[Value], cases: &[Case], own: &Member) -> BTreeMap<usize, Vec<usize>> {
     let first = |case: &Case| {
         let alike = |first: &Case| first.member == case.member;
@@ -30,7 +29,7 @@ pub(super) fn deal(values: &[Value], cases: &[Case], own: &Member) -> BTreeMap<u
     dealt
 }
 
-/// The answers for all `rows` rows, of which each model has answered some. A row has `width` answers if there are several.
+/// Merges per-model scores into all `rows` rows. A multi-output model has `width` outputs per row.
 pub(in crate::serving) fn gather<'a>(
     (rows, width): (usize, usize),
     parts: impl Iterator<Item = (&'a [usize], &'a Answers)>,
@@ -40,8 +39,8 @@ pub(in crate::serving) fn gather<'a>(
     all
 }
 
-/// The weighted mean of the answers of several models for the same rows. With more than two classes, the prediction is the position
-/// of the one that is the most probable on average.
+/// The weighted mean of several models' scores for the same rows. With more than two classes, the prediction is the index of the
+/// class with the highest mean probability.
 pub(super) fn mean(parts: &[(f64, &Answers)], (width, classes): (usize, bool)) -> Answers {
     let total: f64 = parts.iter().map(|(weight, _)| weight).sum();
     let mean = |numbers: fn(&Answers) -> &Vec<f64>| {
@@ -102,7 +101,7 @@ mod tests {
         assert_eq!(
             dealt,
             [(0, vec![0, 1, 3, 4]), (1, vec![2])].into(),
-            "the own model is asked once"
+            "the primary model is called once"
         );
         let dealt = deal(&values, &[case(3, 2), case(4, 2)], &member(1));
         assert_eq!(
@@ -132,9 +131,9 @@ mod tests {
             answers(&[2.0], &[0.1, 0.4, 0.5]),
         );
         let mixed = mean(&[(1.0, &one), (1.0, &two)], (3, true));
-        assert_eq!(mixed.predictions, [1.0], "neither of them says so alone");
+        assert_eq!(mixed.predictions, [1.0], "neither model predicts this class alone");
         let nothing = answers(&[f64::NAN], &[f64::NAN; 3]);
         let mixed = mean(&[(1.0, &one), (1.0, &nothing)], (3, true));
-        assert!(mixed.predictions[0].is_nan(), "it is no class");
+        assert!(mixed.predictions[0].is_nan(), "NaN yields no class");
     }
 }

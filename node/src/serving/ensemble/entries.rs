@@ -1,7 +1,7 @@
-//! The entries of the other models in the replica table: `fraud-live/fraud_nz@champion` beside `fraud-live`, and `fraud-live/fraud/5`
-//! for a new version that a rollout tries.
+//! Replica table entries for a deployment's additional models: `fraud-live/fraud_nz@champion` for a member of `fraud-live`, and
+//! `fraud-live/fraud/5` for a rollout candidate.
 //!
-//! Invariant: no deployment can have the name of such an entry, because names of deployments have no slash.
+//! Invariant: these names cannot collide with a deployment's, because deployment names have no slash.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::team::Lineup;
 use crate::control::ControlState;
 use crate::serving::replica_table::ReplicaTable;
 
-/// The entry of a model of this deployment. That of its own model is the deployment itself.
+/// The entry name for one of a deployment's models. The primary model uses the deployment's name.
 pub(super) fn entry(spec: &Deployment, member: &Member) -> String {
     match *member == spec.own() {
         true => spec.name.clone(),
@@ -20,7 +20,7 @@ pub(super) fn entry(spec: &Deployment, member: &Member) -> String {
     }
 }
 
-/// The entry of a model beside this deployment.
+/// The entry name for an additional model of this deployment.
 pub(in crate::serving) fn beside(deployment: &str, member: &Member) -> String {
     format!("{deployment}/{member}")
 }
@@ -40,8 +40,8 @@ pub(in crate::serving) fn declared<'a>(
     is_there.then_some(record)
 }
 
-/// The entries that this node should have besides the deployments, each as a deployment of its model. Those of a team or a new version
-/// that still answers are among them.
+/// The additional entries that this node should have, each as a deployment of its model. Includes those of an ensemble or rollout
+/// candidate that is still serving.
 pub(in crate::serving) fn records(
     catalog: &ControlState,
     replica_table: &ReplicaTable,
@@ -76,7 +76,7 @@ pub(in crate::serving) fn records(
     records
 }
 
-/// The other models of a deployment with their entries, the fallback among them.
+/// A deployment's additional models with their entries, including the fallback.
 fn others(spec: &Deployment) -> impl Iterator<Item = (String, &Member)> {
     let members = spec.ensemble.iter().flat_map(|ensemble| {
         let members = ensemble.members().into_iter().map(|(_, member)| member);

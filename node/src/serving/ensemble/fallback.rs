@@ -1,8 +1,7 @@
-//! Answers with the fallback of a deployment when its models cannot in time.
+//! Serves a deployment's fallback when its models cannot respond in time.
 //!
-//! Invariants: a replica anywhere that can answer with the models themselves goes first; they are given up early enough for the
-//! fallback to answer before the deadline. A request that is wrong, or that asks for one version or for explanations,
-//! gets no fallback.
+//! Invariants: any replica of the regular models is preferred; they are abandoned early enough for the fallback to respond before
+//! the deadline. Invalid requests, and requests for a specific version or for explanations, get no fallback.
 
 use std::time::Duration;
 
@@ -20,9 +19,9 @@ use crate::serving::query::PredictQuery;
 use crate::serving::replica_table::ReplicaTable;
 use crate::serving::route::{self, PATIENCE, ROUND_PAUSE};
 
-/// The part of the remaining time that is kept for the fallback.
+/// The remaining time is divided by this to get the time reserved for the fallback.
 const KEPT_PART: u32 = 4;
-/// The most time that is kept for it.
+/// The maximum time reserved for the fallback.
 const KEPT_MAX: Duration = Duration::from_millis(100);
 
 /// Predicts with a replica on any node, or with the fallback of the deployment.
@@ -104,13 +103,13 @@ fn fallback_of(context: &Context, query: &PredictQuery) -> Option<(Fallback, Str
     is_any.then_some((fallback, entry))
 }
 
-/// When the models are given up so that the fallback can answer by the deadline.
+/// When the models are abandoned so that the fallback can respond by the deadline.
 fn given_up(now: Instant, deadline: Instant) -> Instant {
     let remaining = deadline.saturating_duration_since(now);
     deadline - (remaining / KEPT_PART).min(KEPT_MAX)
 }
 
-/// The answer of a fallback that is a value.
+/// The reply of a constant fallback.
 fn constant(context: &Context, value: f64, rows: usize) -> v1::PredictReply {
     v1::PredictReply {
         predictions: vec![value; rows],
@@ -119,7 +118,7 @@ fn constant(context: &Context, value: f64, rows: usize) -> v1::PredictReply {
     }
 }
 
-/// Whether the models have failed, and not the request.
+/// Whether the fault is with the models rather than the request.
 fn is_covered(failure: &Failure) -> bool {
     match failure {
         Failure::Unavailable { .. }

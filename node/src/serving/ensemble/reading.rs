@@ -1,6 +1,6 @@
-//! What the models of an ensemble read. Pure.
+//! Derives the combined input signature of an ensemble. Pure.
 //!
-//! Invariant: an input of a model is either a feature or the answer of an earlier step, never both and never neither.
+//! Invariant: an input of a model is either a feature or the output of an earlier step, never both and never neither.
 
 use std::collections::BTreeMap;
 
@@ -13,15 +13,15 @@ use crate::error::Failure;
 /// The features of the service that all models read, and its name.
 pub(super) type Given<'a> = (&'a str, BTreeMap<&'a str, FeatureKind>);
 
-/// The feature service that gives the inputs; `None` if the request has them.
+/// The feature service that provides the inputs; `None` if the request has them.
 pub(super) fn service<'a>(spec: &'a Deployment, own: &'a ModelVersion) -> Option<&'a str> {
     let ensemble = spec.ensemble.as_ref();
     let named = ensemble.and_then(|ensemble| ensemble.service.as_deref());
     named.or(own.spec.service.as_deref())
 }
 
-/// The ensemble as one version that reads what all of its models read. `versions` has the deployment's own model first and then the
-/// members in their order; `given` is `None` if the request has the inputs. The error names the field of the model that does not fit.
+/// The ensemble as a single version with the inputs of all its models. `versions` has the primary model first, then the members
+/// in order; `given` is `None` if the request has the inputs. The error names the field of the incompatible model.
 pub(super) fn front(
     spec: &Deployment,
     versions: &[&ModelVersion],
@@ -61,10 +61,10 @@ pub(super) fn front(
     })
 }
 
-/// The inputs so far.
+/// Accumulates the inputs of the models.
 struct Inputs<'a> {
     given: Option<&'a Given<'a>>,
-    /// The answers of the steps so far, each with whether a model reads it.
+    /// The outputs of the steps so far, each with whether a model reads it.
     answers: Vec<(&'a str, bool)>,
     /// The features that are read.
     signature: Vec<SignatureField>,
@@ -78,7 +78,7 @@ impl Inputs<'_> {
                 |reason: String| Err(Failure::invalid(field, format!("{model} reads `{name}`{reason}")));
             if let Some((_, is_read)) = self.answers.iter_mut().find(|(answer, _)| answer == name) {
                 if *kind == FeatureKind::Categorical {
-                    return refused(" as a text, and the answer of a step is a number".to_owned());
+                    return refused(" as a string, but a step's output is a number".to_owned());
                 }
                 *is_read = true;
                 continue;
@@ -87,12 +87,12 @@ impl Inputs<'_> {
                 match features.get(name.as_str()) {
                     None => {
                         let reason =
-                            format!(", which neither feature service `{service}` nor an earlier step gives");
+                            format!(", which neither feature service `{service}` nor an earlier step provides");
                         return refused(reason);
                     }
                     Some(found) if found != kind => {
                         return refused(format!(
-                            " as {kind:?}, feature service `{service}` gives {found:?}"
+                            " as {kind:?}, but feature service `{service}` provides {found:?}"
                         ));
                     }
                     Some(_) => {}
@@ -118,7 +118,7 @@ impl Inputs<'_> {
         }
     }
 
-    /// Takes in the feature whose value decides which model answers.
+    /// Adds the feature whose value selects the model.
     fn decide(&mut self, feature: &str, cases: &[Case]) -> Result<(), Failure> {
         let field = "ensemble.switch.feature";
         let is_text = |case: &Case| case.value.as_input().is_none();
@@ -131,14 +131,14 @@ impl Inputs<'_> {
             (Some(_), _) => FeatureKind::Numeric,
             (None, None) => kind,
             (None, Some((service, features))) => *features.get(feature).ok_or_else(|| {
-                let reason = format!("neither feature service `{service}` nor a step gives `{feature}`");
+                let reason = format!("neither feature service `{service}` nor a step provides `{feature}`");
                 Failure::invalid(field, reason)
             })?,
         };
         let differing = |case: &Case| is_text(case) != (found == FeatureKind::Categorical);
         if let Some(place) = cases.iter().position(differing) {
             let reason = format!(
-                "{} can be no value of `{feature}`, which is {found:?}",
+                "{} is not a valid value of `{feature}`, which is {found:?}",
                 cases[place].value
             );
             return Err(Failure::invalid(
@@ -155,7 +155,7 @@ impl Inputs<'_> {
         }
     }
 
-    /// Refuses an answer that nothing reads, and one that has the name of a feature.
+    /// Rejects a step output that is unused or has the name of a feature.
     fn check_answers(&self) -> Result<(), Failure> {
         for (place, (answer, is_read)) in self.answers.iter().enumerate() {
             let is_feature = self.signature.iter().any(|field| field.name == *answer)
@@ -163,7 +163,7 @@ impl Inputs<'_> {
                     .given
                     .is_some_and(|(_, features)| features.contains_key(answer));
             let reason = match (is_feature, is_read) {
-                (true, _) => format!("`{answer}` is a feature, too"),
+                (true, _) => format!("`{answer}` is also a feature"),
                 (false, false) => format!("no later model reads `{answer}`"),
                 (false, true) => continue,
             };
@@ -185,7 +185,7 @@ mod tests {
 
     const SERVICE: &str = "cards";
 
-    /// A version that reads these numbers.
+    /// A version with these numeric inputs.
     fn reads(model: &str, inputs: &[&str]) -> ModelVersion {
         let field = |name: &&str| SignatureField {
             name: (*name).to_owned(),
@@ -209,7 +209,7 @@ mod tests {
         }
     }
 
-    /// A deployment of `fraud` with a step that gives `risk`, and a switch.
+    /// A deployment of `fraud` with a step that outputs `risk`, and a switch.
     fn deployment(feature: &str, value: Value) -> Deployment {
         let member = |model: &str| Member {
             model: model.to_owned(),
@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(names.unwrap(), ["amount", "country"]);
         let by_risk = deployment("risk", Value::Float64(1.0));
         let names = fit(&by_risk, [&["amount"], &["amount"], &["amount"]]);
-        assert_eq!(names.unwrap(), ["amount"], "the answer of the step decides");
+        assert_eq!(names.unwrap(), ["amount"], "the step's output selects the model");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The models of a deployment that answer together on this node, and when they do.
+//! Tracks which of a deployment's models serve its requests on this node.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,58 +18,58 @@ use crate::serving::loaded::Loaded;
 use crate::serving::replica_table::{ReplicaTable, Served, ServedDeployment};
 use crate::serving::rollout::Split;
 
-/// Models that are loaded and fit together.
+/// An ensemble whose models are loaded and compatible.
 #[derive(Debug)]
 pub(in crate::serving) struct Team {
-    /// The declaration that they fulfil.
+    /// The spec that they implement.
     pub(super) spec: Deployment,
-    /// The deployment's own model first, then the members in the order of the ensemble.
+    /// The primary model first, then the members in ensemble order.
     pub(super) parts: Vec<Part>,
-    /// All of them as one version, which reads what all of them read.
+    /// The ensemble as a single version with the inputs of all its models.
     pub(super) front: ModelVersion,
 }
 
-/// A model of a team.
+/// A model of an ensemble.
 #[derive(Debug)]
 pub(super) struct Part {
     /// Its entry in the replica table.
     pub(super) entry: String,
-    /// The version that answers.
+    /// The loaded version.
     pub(super) loaded: Arc<Loaded>,
     /// Its metrics.
     pub(super) meter: Arc<Meter>,
 }
 
-/// Who answers the requests of a deployment on this node.
+/// The models that serve a deployment's requests on this node.
 #[derive(Debug, Clone)]
 pub(in crate::serving) enum Who {
-    /// Its own model.
+    /// The primary model.
     Own,
-    /// This version of its own model, until the models of a new declaration can answer.
+    /// This version of the primary model, until the models of a new spec are ready.
     Before(Served),
-    /// Nobody yet, for this reason.
+    /// No model is ready yet, for this reason.
     Nobody(String),
     /// Several models.
     Team(Arc<Team>),
-    /// Its own model, while a rollout tries a new version of it.
+    /// The primary model, during the rollout of a new version.
     Rollout(Arc<Split>),
 }
 
-/// Who answers, and since which declaration.
+/// The current serving mode and the revision that it implements.
 #[derive(Debug)]
 pub(in crate::serving) struct Lineup(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
     who: Who,
-    /// The revision of the deployment that they fulfil.
+    /// The deployment revision being served.
     revision: u64,
-    /// Why the present declaration is not fulfilled; empty if it is.
+    /// Why the current spec is not being served; empty if it is.
     lacking: String,
 }
 
 impl Lineup {
-    /// The lineup of a deployment that is new on this node.
+    /// The routing of a deployment that is new on this node.
     pub(in crate::serving) fn new(spec: &Deployment) -> Self {
         let who = match wanted(spec) {
             Some(_) => Who::Nobody(String::new()),
@@ -82,12 +82,12 @@ impl Lineup {
         }))
     }
 
-    /// Who answers.
+    /// The current serving mode.
     pub(in crate::serving) fn who(&self) -> Who {
         self.state().who.clone()
     }
 
-    /// The team, if there is one.
+    /// The active ensemble, if there is one.
     pub(super) fn team(&self) -> Option<Arc<Team>> {
         match &self.state().who {
             Who::Team(team) => Some(Arc::clone(team)),
@@ -95,7 +95,7 @@ impl Lineup {
         }
     }
 
-    /// How a rollout divides the requests, if there is one.
+    /// The rollout's traffic split, if any.
     pub(in crate::serving) fn split(&self) -> Option<Arc<Split>> {
         match &self.state().who {
             Who::Rollout(split) => Some(Arc::clone(split)),
@@ -103,7 +103,7 @@ impl Lineup {
         }
     }
 
-    /// Has the requests that its own model answers divided like this, or no longer.
+    /// Sets or clears the traffic split for the primary model.
     pub(in crate::serving) fn divide(&self, split: Option<Arc<Split>>) {
         let who = &mut self.state().who;
         if let Who::Own | Who::Rollout(_) = who {
@@ -111,7 +111,7 @@ impl Lineup {
         }
     }
 
-    /// The version of the deployment's own model that answers, if that need not be the one that was loaded last.
+    /// The serving version of the primary model, if it may differ from the one loaded last.
     pub(in crate::serving) fn answering(&self) -> Option<Served> {
         match &self.state().who {
             Who::Own | Who::Nobody(_) | Who::Rollout(_) => None,
@@ -123,7 +123,7 @@ impl Lineup {
         }
     }
 
-    /// The revision that is fulfilled, whether anybody answers, and what the present declaration lacks.
+    /// The served revision, whether any model is serving, and why the current spec is pending.
     pub(in crate::serving) fn report(&self) -> (u64, bool, String) {
         let state = self.state();
         let is_answering = !matches!(state.who, Who::Nobody(_));
@@ -138,7 +138,7 @@ impl Lineup {
         };
     }
 
-    /// Notes what the present declaration lacks. `own` is what the deployment's own model is now: a later version of it may need other
+    /// Records why the current spec is pending. Pins `own`, the current primary version, because a later one may need other
     /// models.
     fn lack(&self, reason: String, own: Option<Served>) {
         let mut state = self.state();
@@ -163,7 +163,7 @@ fn wanted(spec: &Deployment) -> Option<&Ensemble> {
         .filter(|ensemble| !ensemble.members().is_empty())
 }
 
-/// Lets the models of the present declaration answer, if all are loaded and fit together.
+/// Activates the current spec's models if all are loaded and compatible.
 pub(in crate::serving) fn renew(
     catalog: &ControlState,
     replica_table: &ReplicaTable,
@@ -172,7 +172,7 @@ pub(in crate::serving) fn renew(
     let (spec, own) = (&record.spec, local.served());
     let who = match (wanted(spec), local.lineup.who()) {
         (None, who @ (Who::Own | Who::Rollout(_))) => Ok(who),
-        // Its own model may have read what other models gave.
+        // The primary model may have depended on other models' outputs.
         (None, Who::Before(_) | Who::Nobody(_) | Who::Team(_)) => match &own {
             Some((own, _)) if is_target(&own.version, &spec.own()) => Ok(Who::Own),
             _ => Err(format!("{} is not loaded yet", spec.own())),
@@ -196,7 +196,7 @@ fn is_target(version: &ModelVersion, member: &Member) -> bool {
     is_version && version.model == member.model
 }
 
-/// The team of a declaration: the known one, if nothing has changed.
+/// Builds the ensemble for a spec, reusing the current one if nothing changed.
 fn assemble(
     catalog: &ControlState,
     replica_table: &ReplicaTable,
@@ -238,7 +238,7 @@ fn assemble(
     .map_err(|failure| failure.to_string())
 }
 
-/// The versions as one, see [`reading::front`].
+/// Combines the versions into one; see [`reading::front`].
 pub(super) fn fitted(
     catalog: &ControlState,
     spec: &Deployment,
@@ -252,7 +252,7 @@ pub(super) fn fitted(
     reading::front(spec, versions, given.as_ref())
 }
 
-/// What the answers of a model mean.
+/// The type and names of a model's outputs.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::serving) struct Meaning {
     pub(super) output: Output,
@@ -269,13 +269,13 @@ impl Meaning {
         }
     }
 
-    /// The meaning for people.
+    /// A human-readable description.
     pub(in crate::serving) fn text(&self) -> String {
         let output = match (self.classes, self.output) {
-            (true, _) => "the probabilities of classes",
+            (true, _) => "class probabilities",
             (false, Output::Probability) => "a probability",
             (false, Output::Number) => "a number",
-            (false, Output::Cluster | Output::Class) => "the number of a cluster or class",
+            (false, Output::Cluster | Output::Class) => "a cluster or class index",
         };
         match self.outputs.as_slice() {
             [] => output.to_owned(),
@@ -284,15 +284,14 @@ impl Meaning {
     }
 }
 
-/// Refuses models that answer the same rows with something else. `meanings` is in the order of a team; what steps answer may mean
-/// anything.
+/// Rejects final models whose outputs differ. `meanings` is in ensemble order; steps may have any output.
 pub(super) fn check_meanings(ensemble: &Ensemble, meanings: &[Meaning]) -> Result<(), Failure> {
     let Some((own, others)) = meanings.split_first() else {
         return Ok(());
     };
     let is_average = matches!(ensemble.choice, Choice::Average { .. });
     if is_average && own.output == Output::Cluster && !own.classes {
-        let reason = format!("an average of {} means nothing", own.text());
+        let reason = format!("an average of {} is meaningless", own.text());
         return Err(Failure::invalid("ensemble.average", reason));
     }
     let members = ensemble.members();
@@ -300,7 +299,7 @@ pub(super) fn check_meanings(ensemble: &Ensemble, meanings: &[Meaning]) -> Resul
     for ((field, member), meaning) in answering {
         if meaning != own {
             let reason = format!(
-                "{member} answers {}, the deployment's own model {}",
+                "{member} returns {}, but the deployment's own model returns {}",
                 meaning.text(),
                 own.text()
             );

@@ -1,4 +1,4 @@
-//! Tests that nothing keeps a version that is no longer served.
+//! Tests that a version is freed once it is no longer served.
 
 use covey_state::deployment::Target;
 

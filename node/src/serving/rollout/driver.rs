@@ -1,6 +1,6 @@
-//! Tells the log of new versions and of what is known of them. It runs on every node, and works on the leader of the control group.
+//! Proposes new rollout targets and evidence to the log. Runs on every node, but acts only on the control group's leader.
 //!
-//! Invariant: it keeps nothing between two looks, so another leader goes on where this one stopped.
+//! Invariant: it keeps no state between checks, so a new leader continues where this one stopped.
 
 use std::time::Duration;
 
@@ -17,15 +17,15 @@ use crate::error::{Failure, chain};
 use crate::registry;
 use crate::serving::ask_reports;
 
-/// How often the rollouts are looked at.
+/// How often the rollouts are checked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Time limit for one of them.
+/// The timeout for checking one rollout.
 const LOOK_WITHIN: Duration = Duration::from_secs(5);
 
 /// The actor type.
 pub(in crate::serving) struct Driver;
 
-/// The message that triggers a look at all rollouts.
+/// The message that triggers a check of all rollouts.
 pub(in crate::serving) struct Look;
 
 impl Actor for Driver {
@@ -55,7 +55,7 @@ impl Actor for Driver {
                 look_at(context, record).await;
             }
         }
-        // Schedules the next look only after this one, because looks that take longer than the interval would pile up.
+        // Schedules the next check only after this one, because checks that take longer than the interval would pile up.
         myself.send_after(LOOK_EVERY, || Look);
         Ok(())
     }
@@ -77,15 +77,15 @@ async fn look_at(context: &Context, record: &DeploymentRecord) {
     };
     match told.await {
         Ok(()) => {}
-        // It was decided by an old copy of the catalog; the next look uses a newer one.
+        // The decision was based on a stale catalog; the next check uses a newer one.
         Err(Failure::Rejected(
             Rejection::Conflict { .. } | Rejection::NotFound { .. } | Rejection::WrongState { .. },
         )) => {}
-        Err(error) => tracing::warn!(deployment = name, error = chain(&error), "rollout not looked at"),
+        Err(error) => tracing::warn!(deployment = name, error = chain(&error), "cannot check the rollout"),
     }
 }
 
-/// What the log should know: that another version is wanted, or what moves the rollout that is going on.
+/// The change to propose: a new target version, or evidence that advances or rolls back the current rollout.
 async fn news(
     context: &Context,
     caller: &Caller,
@@ -110,7 +110,7 @@ async fn news(
         Verdict::Wait(_) => None,
         Verdict::GoOn(reason) | Verdict::RollBack(reason) => {
             let (version, step) = (current.version, current.step);
-            tracing::info!(deployment = spec.name, version, ?step, reason, "rollout moves");
+            tracing::info!(deployment = spec.name, version, ?step, reason, "rollout step decided");
             Some(RolloutChange::Judge {
                 number: progress.number,
                 step,

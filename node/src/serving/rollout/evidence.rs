@@ -1,4 +1,4 @@
-//! What the cluster knows of a new version: the counts of all nodes in this step, and what labels say.
+//! Evidence about a candidate version: the counts of all nodes in this step, and its quality on labels.
 
 use covey_proto::node::v1 as node_v1;
 use covey_proto::node::v1::deployment_replicas::Tried;
@@ -12,10 +12,10 @@ use crate::drift;
 use crate::error::{Failure, chain};
 use crate::serving::Reports;
 
-/// The longest reason of a node that is told on, in bytes.
+/// The maximum length of a node's error in the evidence, in bytes.
 const FAULT_BYTES_MAX: usize = 1_000;
 
-/// How the rollouts of a deployment stand; `None` if it has none.
+/// A deployment's rollout status; `None` if it has no rollouts.
 pub(in crate::serving) async fn status(
     context: &Context,
     caller: &Caller,
@@ -44,7 +44,7 @@ pub(in crate::serving) async fn status(
     })
 }
 
-/// What is known of the version that is tried; nothing without one.
+/// Gathers the evidence for the candidate; empty without one.
 pub(super) async fn gather(
     context: &Context,
     caller: &Caller,
@@ -71,13 +71,13 @@ pub(super) async fn gather(
     })
 }
 
-/// The sums over all nodes with replicas, as far as they are of this step.
+/// Sums the counts for this step over all nodes with replicas.
 fn counted(record: &DeploymentRecord, at: (u64, Option<u32>), reports: &Reports) -> Evidence {
     let mut nodes = record.placement.clone();
     nodes.sort_unstable();
     nodes.dedup();
     let mut all = Evidence {
-        // Without replicas there is nothing to load; the first request brings both versions.
+        // Without replicas there is nothing to load; the first request loads both versions.
         is_loaded: !nodes.is_empty() || record.replicas() == 0,
         ..Evidence::default()
     };
@@ -87,7 +87,7 @@ fn counted(record: &DeploymentRecord, at: (u64, Option<u32>), reports: &Reports)
         let tried = report.and_then(|report| report.iter().find(of_it)?.tried.as_ref());
         let tried = tried.filter(|tried| (tried.rollout, tried.step) == at);
         let fault = match tried {
-            None => "it does not answer, or has not heard of this step yet",
+            None => "the node is not responding, or has not reached this step yet",
             Some(tried) => tried.fault.as_str(),
         };
         if !fault.is_empty() {
@@ -111,13 +111,13 @@ fn counted(record: &DeploymentRecord, at: (u64, Option<u32>), reports: &Reports)
     all
 }
 
-/// The quality of two versions of a model over the windows in which both have labels of both classes, each window with the weight of
-/// the new version's labels.
+/// The quality of two model versions over the windows in which both have labels of both classes, weighted by the candidate's
+/// label count.
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     clippy::cast_precision_loss,
-    reason = "areas are between 0 and 1, and numbers of labels far below what a float holds"
+    reason = "AUCs are between 0 and 1, and label counts fit in a float exactly"
 )]
 fn quality(windows: &[v1::Performance], model: &str, (new, before): (u64, u64)) -> Option<Quality> {
     let of = |version: u64| {
@@ -163,7 +163,7 @@ mod tests {
         }
     }
 
-    /// The report of a node that has asked the new version in this step.
+    /// The report of a node that sent requests to the candidate in this step.
     fn report(
         node: u64,
         step: Option<u32>,

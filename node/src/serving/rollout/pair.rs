@@ -1,7 +1,7 @@
-//! A request that both versions are asked: one of them answers it, the other one is asked the same afterwards, with the same features.
+//! Compares both versions on one request: one serves it, and the other then scores the same features.
 //!
-//! Invariant: only what the version before has answered says something of the new one, so a wrong request or a store that fails never
-//! speaks against it.
+//! Invariant: only requests that succeed on the stable version count, so an invalid request or a store failure never counts
+//! against the candidate.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,24 +27,24 @@ use crate::serving::question::{Answered, Question};
 use crate::serving::replica_table::ServedDeployment;
 use crate::serving::seat::Seat;
 
-/// The most time that the other version gets, if the request had more.
+/// The upper bound on the second version's timeout.
 const AGAIN_WITHIN: Duration = Duration::from_secs(5);
 
-/// The task to compare the answers of both versions to one request. Dropping it gives back its place.
+/// A pending comparison of both versions on one request. Dropping it releases its slot.
 pub(super) struct Pair {
     split: Arc<Split>,
-    /// The version that answers the request.
+    /// The version that serves the request.
     side: Side,
 }
 
-/// What one version has made of a request.
+/// One version's result for a request.
 struct Outcome {
-    /// The answer for each row; `None` if it has failed.
+    /// The prediction for each row; `None` if the request failed.
     predictions: Option<Vec<f64>>,
     took: Duration,
 }
 
-/// What is known of the new version.
+/// The candidate's comparison statistics.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     asked: AtomicU64,
@@ -59,7 +59,7 @@ impl Pair {
         Self { split, side }
     }
 
-    /// Answers a request. The other version is asked when the answer is there, so nobody waits for it.
+    /// Serves a request. The other version runs afterwards in the background, so the caller does not wait for it.
     pub(super) async fn answer(self, asked: Asked<'_>, query: &PredictQuery) -> Result<Prediction, Failure> {
         let (begun, patience) = (Instant::now(), asked.caller.remaining().min(AGAIN_WITHIN));
         let answer = asked.ask(self.side, &query.with_features()).await;
@@ -82,7 +82,7 @@ impl Pair {
         })
     }
 
-    /// Asks the other version, and counts what became of both.
+    /// Runs the other version and records both outcomes.
     async fn compare(
         self,
         context: &Context,
@@ -91,7 +91,7 @@ impl Pair {
         (query, features): (&PredictQuery, Option<TableRows>),
     ) {
         let named = self.split.named(self.side.other(), local);
-        // Without a place in its queue it says nothing.
+        // Skip the comparison if the queue is full.
         let Some(seat) = Seat::beside(context, named) else {
             return;
         };
@@ -118,7 +118,7 @@ impl Drop for Pair {
     }
 }
 
-/// Asks a version what another one has answered, if possible with the features that were read for it.
+/// Replays a request on the other version, reusing the features if possible.
 async fn again(
     context: &Context,
     caller: &Caller,
@@ -147,7 +147,7 @@ async fn again(
     seat.ask(caller, question).await
 }
 
-/// Whether the answers of a model can be a little different.
+/// Whether a model's predictions are continuous.
 fn are_numbers(model: &Scorer) -> bool {
     let is_most_probable = model.gives_classes() && model.outputs().len() > 2;
     match model.output() {
@@ -157,7 +157,7 @@ fn are_numbers(model: &Scorer) -> bool {
 }
 
 impl Counts {
-    /// Counts a request that the version before has answered like this.
+    /// Records a request for which the stable version predicted `right`.
     fn add(&self, new: &Outcome, right: &[f64], are_numbers: bool) {
         let predictions = new.predictions.as_deref().unwrap_or_default();
         let pairs = predictions.iter().zip(right).filter(|(_, right)| !right.is_nan());
@@ -196,11 +196,11 @@ impl Counts {
     }
 }
 
-/// How far two answers are apart, in millionths. A sum of many stays far below what a counter holds.
+/// The distance between two predictions, in millionths. Sums stay far below the counter's range.
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "it is not negative, and cut off below"
+    reason = "the value is non-negative and capped"
 )]
 fn difference(new: f64, before: f64, are_numbers: bool) -> u64 {
     match are_numbers {

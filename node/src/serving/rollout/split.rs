@@ -1,4 +1,4 @@
-//! How a node divides the requests of a deployment between two versions in one step of a rollout, and what it counts there.
+//! Splits a deployment's traffic between two versions during one rollout step, and holds this node's counts for it.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,12 +23,12 @@ use crate::serving::loaded::Loaded;
 use crate::serving::query::PredictQuery;
 use crate::serving::replica_table::{ReplicaTable, ServedDeployment};
 
-/// The pause between two requests that both versions are asked: a few hundred a second tell as much as all of them.
+/// The minimum interval between comparisons: a few hundred per second are as informative as comparing every request.
 const PAIR_PAUSE: Duration = Duration::from_millis(2);
-/// Requests for which the other version may be asked at the same time.
+/// The maximum number of concurrent comparisons.
 const PAIRS_MAX: u32 = 16;
 
-/// Two versions, and the rows that each of them answers.
+/// The assignment of rows to two versions.
 pub(in crate::serving) struct Split {
     /// The new version.
     pub(in crate::serving) member: Member,
@@ -39,11 +39,11 @@ pub(in crate::serving) struct Split {
     at: (u64, Option<u32>),
     share: u32,
     salt: String,
-    /// The columns whose values decide.
+    /// The columns whose values determine a row's version.
     by: Vec<String>,
     pub(super) counts: Counts,
     begun: Instant,
-    /// When the next request is due that both versions are asked, in microseconds since the beginning.
+    /// When the next comparison is due, in microseconds since the start.
     next: AtomicU64,
     pub(super) pairs: AtomicU32,
 }
@@ -54,7 +54,7 @@ impl fmt::Debug for Split {
     }
 }
 
-/// Brings the division of a deployment's requests to what the log says.
+/// Updates a deployment's traffic split to match the log.
 pub(in crate::serving) fn renew(
     context: &Context,
     replica_table: &ReplicaTable,
@@ -77,7 +77,7 @@ pub(in crate::serving) fn renew(
         && Some(loaded.id.number) == stable
         && local.loaded().is_none_or(|own| own.id != loaded.id)
     {
-        // It goes on answering without being loaded a second time.
+        // The promoted candidate keeps serving without being reloaded.
         let meter = context
             .metrics
             .inference
@@ -88,7 +88,7 @@ pub(in crate::serving) fn renew(
 }
 
 impl Split {
-    /// The division in a step of a rollout: the known one, if nothing has changed. `None` before the new version has replicas here.
+    /// The split for a rollout step, reusing the current one if nothing changed. `None` until the candidate has local replicas.
     fn of(
         catalog: &ControlState,
         replica_table: &ReplicaTable,
@@ -122,7 +122,7 @@ impl Split {
         }))
     }
 
-    /// The rows for the version before, and those for the new one.
+    /// The rows for the stable version, and those for the candidate.
     pub(super) fn deal(&self, query: &PredictQuery) -> (Vec<usize>, Vec<usize>) {
         let all = || (0..query.rows.len()).collect::<Vec<usize>>();
         let Some(candidate) = self.candidate.loaded() else {
@@ -144,7 +144,7 @@ impl Split {
             is_chosen(&self.salt, values, self.share)
         };
         let (new, before): (Vec<usize>, Vec<usize>) = all().into_iter().partition(is_new);
-        // Explanations are of one version.
+        // Explanations must come from a single version.
         match query.explains() && !before.is_empty() {
             true => (all(), Vec::new()),
             false => (before, new),
@@ -156,7 +156,7 @@ impl Split {
         &self.candidate
     }
 
-    /// A version with the name of its entry. `own` is that of the deployment itself.
+    /// One side's entry name and deployment. `own` is the deployment itself.
     pub(super) fn named<'a>(
         &'a self,
         side: Side,
@@ -168,8 +168,8 @@ impl Split {
         }
     }
 
-    /// The task to ask the other version, too, if this request is one for both: each that the new version answers, and in a shadow
-    /// those that it does not, as far as there is time for them.
+    /// Starts a comparison if this request qualifies and the rate limit allows. Requests that the candidate serves qualify, and
+    /// in a shadow step all requests do.
     pub(super) fn pair(self: &Arc<Self>, side: Side, query: &PredictQuery) -> Option<Pair> {
         let is_shadow = self.share == 0 && self.at.1.is_some();
         let is_wanted = (side == Side::New || is_shadow) && query.version().is_none();
@@ -194,7 +194,7 @@ impl Split {
         now >= next && taken().is_ok()
     }
 
-    /// What this node knows of the new version. `own` is the deployment itself.
+    /// This node's statistics for the candidate. `own` is the deployment itself.
     pub(in crate::serving) fn report(&self, own: &ServedDeployment) -> Tried {
         let (rollout, step) = self.at;
         Tried {
@@ -205,7 +205,7 @@ impl Split {
         }
     }
 
-    /// Why the new version cannot answer here; empty if it can.
+    /// Why the candidate cannot serve on this node; empty if it can.
     fn fault(&self, own: &ServedDeployment) -> String {
         let (Some(new), Some(own)) = (self.candidate.loaded(), own.loaded()) else {
             let error = self.candidate.error();
@@ -217,7 +217,7 @@ impl Split {
         let [new, before] = [new, own].map(|loaded| Meaning::of(&loaded.model));
         match new == before {
             true => String::new(),
-            false => format!("it answers {}, the version before {}", new.text(), before.text()),
+            false => format!("it returns {}, but the previous version returns {}", new.text(), before.text()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a job or a pipeline run looks like as a run.
+//! Converts a job or pipeline run to a tracking run.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +16,11 @@ use crate::context::Context;
 use crate::error::Failure;
 use crate::tracking::{ask, short_id};
 
-/// The tag that names the run that another one is a part of, as clients of MLflow set it.
+/// The tag that MLflow clients use for the parent run.
 const PARENT: &str = "mlflow.parentRunId";
 /// The metric with the loss of each step.
 const LOSS: &str = "loss";
-/// The longest reason of a failure that is shown, in characters.
+/// The maximum length of a failure reason, in characters.
 const REASON_CHARS_MAX: usize = 1_000;
 
 /// A job or a pipeline run, as a run.
@@ -33,22 +33,22 @@ pub(super) struct Shown {
     tags: BTreeMap<String, String>,
     points: Vec<Point>,
     dataset: Option<DatasetInput>,
-    /// How it has ended, and when.
+    /// The final status and end time.
     end: Option<(RunStatus, Timestamp)>,
-    /// The run that is a part of this one, if there is one already.
+    /// The child run, if it exists yet.
     part: Option<String>,
 }
 
-/// The id of the run that shows a job.
+/// The id of a job's run.
 fn id_of_job(job: &str) -> String {
     short_id(Digest::of(format!("job/{job}").as_bytes()), RunKind::Run)
 }
 
 impl Shown {
-    /// A record of a job or a pipeline run; `None` for others.
+    /// Converts a job or pipeline run record; `None` for others.
     pub(super) fn of(record: &Record) -> Option<Self> {
         match record {
-            // A program logs its runs itself.
+            // A custom job logs its own runs.
             Record::Job(job) if job.spec.run.is_none() => Some(Self::job(job)),
             Record::PipelineRun(run) => Some(Self::pipeline_run(run)),
             _ => None,
@@ -59,7 +59,7 @@ impl Shown {
         let point = |metric: &str, value: f64, step: u64| Point {
             metric: metric.to_owned(),
             value: MetricValue::new(value),
-            // The moment of a step is not kept, and one that this node takes would differ from that of the next leader.
+            // Step times are not stored, and this node's current time would differ from the next leader's.
             at: job.submitted_at,
             step: i64::try_from(step).unwrap_or(i64::MAX),
             other: None,
@@ -160,7 +160,7 @@ impl Shown {
         }
     }
 
-    /// Its run, if it is there.
+    /// The stored run, if it exists.
     pub(super) async fn run(&self, context: &Context, caller: &Caller) -> Result<Option<Run>, Failure> {
         let (group, key) = (
             context.groups.group_of_name(&self.id),
@@ -176,7 +176,7 @@ impl Shown {
         }
     }
 
-    /// Whether its run shows everything, or somebody has deleted it.
+    /// Whether the stored run is up to date, or a user has deleted it.
     pub(super) fn is_settled(&self, run: Option<&Run>) -> bool {
         run.is_some_and(|run| match self.end {
             _ if run.deleted_at.is_some() => true,
@@ -185,7 +185,7 @@ impl Shown {
         })
     }
 
-    /// Writes what there is to show; its run has the first `logged` points already.
+    /// Writes the run, which already has the first `logged` points.
     pub(super) async fn write(self, context: &Context, experiment: u64, logged: u64) -> Result<(), Failure> {
         let caller = &Caller::internal("runs of jobs");
         let create = TrackingCommand::CreateRun(RunSpec {
@@ -219,7 +219,7 @@ impl Shown {
                 ..Links::default()
             })
         }));
-        // The status comes last: who sees the end sees everything.
+        // Write the status last, so that a finished run is always complete.
         changes.extend(self.end.map(|(status, at)| {
             RunChange::Update(RunUpdate {
                 status: Some(status),
@@ -247,7 +247,7 @@ impl Shown {
     }
 }
 
-/// Changes a run, unless somebody has deleted it or it is not there yet.
+/// Changes a run, unless it was deleted or does not exist yet.
 async fn change(context: &Context, caller: &Caller, run: &str, change: RunChange) -> Result<(), Failure> {
     match ask(
         context,
@@ -262,7 +262,7 @@ async fn change(context: &Context, caller: &Caller, run: &str, change: RunChange
     }
 }
 
-/// What a job was given, as parameters.
+/// A job's settings as run parameters.
 fn params_of(job: &Job) -> Vec<(String, String)> {
     let spec = &job.spec;
     let numbers = spec
@@ -288,7 +288,7 @@ fn params_of(job: &Job) -> Vec<(String, String)> {
     params.into_iter().collect()
 }
 
-/// A version of a training set, as runs name datasets.
+/// A training set version as a run's dataset input.
 fn dataset(name: &str, version: u64) -> Option<DatasetInput> {
     let context = (DatasetInput::CONTEXT.to_owned(), "training".to_owned());
     (!name.is_empty()).then(|| DatasetInput {

@@ -1,4 +1,4 @@
-//! The values that a read of a view has found so far, and the memory that their texts take.
+//! Accumulates the values of a view read and reserves memory for their strings.
 
 use covey_state::read::{self, RowStatus};
 use covey_state::{Fault, Row, Value};
@@ -8,20 +8,20 @@ use crate::features::group::Pay;
 use crate::memory;
 use crate::service_plan::FeatureSource;
 
-/// Memory for texts is reserved in steps of this many bytes.
+/// Memory for strings is reserved in steps of this many bytes.
 const PAID_BYTES: u64 = 1 << 20;
 
-/// The answer to a [`ViewRead`] while it is filled in.
+/// Builds the result of a [`ViewRead`].
 pub(super) struct Answer<'a> {
     wanted: &'a ViewRead,
     values: ViewValues,
-    /// The memory of texts that is not reserved yet.
+    /// String memory that is not reserved yet.
     texts: u64,
     pay: Pay<'a>,
 }
 
 impl<'a> Answer<'a> {
-    /// An answer without any values.
+    /// An empty builder.
     pub(super) fn new(wanted: &'a ViewRead, pay: Pay<'a>) -> Self {
         Self {
             wanted,
@@ -31,7 +31,7 @@ impl<'a> Answer<'a> {
         }
     }
 
-    /// Sets the values of a row of the request. `aggregates` are those of the wanted ones, in feature order.
+    /// Sets the values of a request row. `aggregates` holds the requested aggregates in feature order.
     pub(super) fn fill(
         &mut self,
         place: usize,
@@ -61,7 +61,7 @@ impl<'a> Answer<'a> {
         self.pay_from(PAID_BYTES)
     }
 
-    /// Copies the values of a row of the request that asks for the same.
+    /// Copies the values of an identical request row.
     pub(super) fn copy(&mut self, from: usize, to: usize) -> Result<(), Fault> {
         let lists = self.values.columns.iter_mut().zip(&mut self.values.statuses);
         for (column, statuses) in lists {
@@ -72,7 +72,7 @@ impl<'a> Answer<'a> {
         self.pay_from(PAID_BYTES)
     }
 
-    /// Reserves the memory of texts if it is so much.
+    /// Reserves the outstanding string memory once it reaches `bytes`.
     fn pay_from(&mut self, bytes: u64) -> Result<(), Fault> {
         match self.texts >= bytes {
             true => (self.pay)(std::mem::take(&mut self.texts)),
@@ -80,7 +80,7 @@ impl<'a> Answer<'a> {
         }
     }
 
-    /// The values, after the memory of the last texts is reserved.
+    /// Reserves the remaining string memory and returns the values.
     pub(super) fn finish(mut self) -> Result<ViewValues, Fault> {
         self.pay_from(1)?;
         Ok(self.values)

@@ -1,4 +1,4 @@
-//! A request for features of one view, as a node holds it and as it travels to another one.
+//! A request for features of one view, and its wire encoding.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ pub(crate) struct ViewRead {
     pub(crate) view: Arc<InstalledView>,
     /// The features.
     pub(crate) sources: Arc<[FeatureSource]>,
-    /// The entities, each one once.
+    /// The distinct entities.
     pub(crate) entities: Vec<EntityKey>,
-    /// For each row the place of its entity, and the time as of which it is read.
+    /// For each row, the index of its entity and its as-of timestamp.
     pub(crate) rows: Vec<(usize, Moment)>,
 }
 
 impl ViewRead {
-    /// A request for rows that name their entities themselves.
+    /// Builds a request from rows that each carry their entity key.
     pub(crate) fn of_rows(
         view: Arc<InstalledView>,
         sources: Arc<[FeatureSource]>,
@@ -48,13 +48,12 @@ impl ViewRead {
         }
     }
 
-    /// The entity of the row at this place.
+    /// The entity of the row at this index.
     pub(crate) fn entity(&self, row: usize) -> &EntityKey {
         &self.entities[self.rows[row].0]
     }
 
-    /// The places of the rows entity by entity, and of each entity from the oldest time to the newest, so that neighbouring records are read
-    /// together. A counting sort.
+    /// Row indexes grouped by entity, oldest first within each, so that adjacent records are read together. Uses a counting sort.
     pub(super) fn reading_order(&self) -> Vec<usize> {
         let rows = &self.rows;
         let mut next = vec![0; self.entities.len()];
@@ -74,7 +73,7 @@ impl ViewRead {
         order
     }
 
-    /// Whether no two of its times are more than so many microseconds apart.
+    /// Whether all timestamps are within `micros` of each other.
     pub(super) fn is_within(&self, micros: i64) -> bool {
         let times = self.rows.iter().map(|(_, moment)| moment.at());
         let ends = times.clone().min().zip(times.max());
@@ -87,7 +86,7 @@ impl ViewRead {
         sources.any(|source| matches!(source, FeatureSource::Aggregate(_)))
     }
 
-    /// Replaces the schema by the group's own one: the schema from another node lacks fields that later releases have added.
+    /// Replaces the schema with the group's copy: the schema from another node lacks fields that later releases have added.
     pub(in crate::features::group) fn use_schema_of(&mut self, group: &dyn StateReader) -> Result<(), Fault> {
         let schema = Key::Schema(self.view.id, self.view.schema_version);
         if let Some(Record::View(schema)) = group.get(&schema)? {
@@ -97,7 +96,7 @@ impl ViewRead {
     }
 }
 
-/// Between nodes every row names its entity, which is what nodes of all releases understand.
+/// On the wire every row carries its entity key, a format that all releases can decode.
 impl Serialize for ViewRead {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let rows = self.rows.iter();

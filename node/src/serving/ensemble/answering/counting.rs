@@ -1,5 +1,4 @@
-//! Counts what a team has served: for drift monitoring each model with the rows that it has scored, for the log of predictions each
-//! row once.
+//! Records an ensemble's predictions: per model for drift monitoring, and once per row in the prediction log.
 
 use covey_ml::Frame;
 use covey_state::ensemble::Choice;
@@ -15,7 +14,7 @@ use crate::serving::ingredients;
 use crate::serving::loaded::Loaded;
 
 impl Asked<'_> {
-    /// Counts the rows of all models whose answers are part of the answer. If any row has none, there is a reason for each.
+    /// Counts the rows of all models that contributed to the result. If any row failed, `reasons` has an entry per row.
     pub(super) fn count(
         &self,
         now: Timestamp,
@@ -53,7 +52,7 @@ impl Asked<'_> {
         }
     }
 
-    /// Logs the answer of each row with an id, under the version that gave it; an average under that of the deployment's own model.
+    /// Logs each row that has an id under the version that predicted it; an average is logged under the primary model.
     pub(super) fn log(
         &self,
         now: Timestamp,
@@ -83,12 +82,12 @@ impl Asked<'_> {
         }
     }
 
-    /// Whether the deployment keeps the predictions of this request.
+    /// Whether the deployment logs the predictions of this request.
     pub(super) fn is_logged(&self) -> bool {
         !self.query.ids.is_empty() && self.local.logs_predictions()
     }
 
-    /// Adds the answers of the steps to the features, as the later models have read them.
+    /// Adds the step outputs to the features, as the later models read them.
     fn add_steps(&self, made: &mut Ingredients, features: &TableRows) {
         for step in &self.ensemble().steps {
             if let Some(values) = features.column(&step.input) {

@@ -1,4 +1,4 @@
-//! Tests of who answers while a declaration changes.
+//! Tests of which models serve while a spec changes.
 
 use covey_state::Timestamp;
 use covey_state::ensemble::{Choice, Weighted};
@@ -55,7 +55,7 @@ fn the_version_before_a_declaration_answers_until_all_of_its_models_can() {
     );
     let keeps_first = |(who, revision): (Who, u64)| {
         let Who::Before((kept, _)) = who else {
-            panic!("{who:?} answers");
+            panic!("unexpected mode {who:?}");
         };
         assert!(Arc::ptr_eq(&kept, &first));
         assert_eq!(revision, 1);
@@ -63,10 +63,10 @@ fn the_version_before_a_declaration_answers_until_all_of_its_models_can() {
     keeps_first(renewed(&together));
     local.switch(second, metrics.meter("live", 3));
     keeps_first(renewed(&together));
-    let (told, _) = local.lineup.answering().expect("somebody answers");
+    let (told, _) = local.lineup.answering().expect("a version is serving");
     assert!(
         Arc::ptr_eq(&told, &first),
-        "nobody is told that the second one serves"
+        "the second version is not reported as serving"
     );
     assert!(
         matches!(renewed(&record(None, 3)), (Who::Own, 3)),
