@@ -1,10 +1,10 @@
-//! Who may do what: roles, what they grant, and to whom they are bound.
+//! Role-based access control (RBAC): roles, grants and role bindings.
 //!
-//! A role is a list of grants; a grant names actions, kinds of objects, and patterns for the names of the objects. What no grant
-//! names is not allowed, and there is nothing that takes a right away again. [`Rules::decide`] is the only place that judges.
+//! A role is a list of grants, each with actions, object kinds and name patterns. Access is denied by default, and there are no
+//! deny rules. [`Rules::decide`] makes every authorization decision.
 //!
-//! Actions mean the same for every kind: `describe` shows what is declared and how it is, `read` and `write` concern data, `alter`
-//! declares, changes and removes. Who may do anything with an object may also describe it.
+//! Actions mean the same for every kind: `describe` shows definitions and status, `read` and `write` access data, and `alter`
+//! creates, updates and deletes. Any permission on an object implies `describe`.
 
 mod built_in;
 mod command;
@@ -41,10 +41,10 @@ macro_rules! named_enum {
         }
 
         impl $name {
-            /// Every one, in the order of their numbers.
+            /// All variants, in numeric order.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// Its name, as people write it.
+            /// The user-facing name.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $text,)*
@@ -72,57 +72,57 @@ macro_rules! named_enum {
 }
 
 named_enum! {
-    /// What a right is about.
+    /// The kind of object that a permission applies to.
     ObjectKind, "a kind of object" {
         /// The cluster: nodes, groups, placement, upgrades. There is one.
         Cluster = 0 "cluster",
-        /// Roles, bindings, tokens and their settings. Who alters them can give any right to anybody.
+        /// Roles, bindings, tokens and their settings. Altering them allows granting any permission.
         Access = 1 "access",
         /// The audit trail.
         Audit = 2 "audit",
-        /// A namespace; to `write` to it is to declare entities in it.
+        /// A namespace; `write` allows declaring entities in it.
         Namespace = 3 "namespace",
         /// An entity.
         Entity = 4 "entity",
         /// A feature view with its rows and dead letters.
         View = 5 "view",
-        /// A column with personal data, named as its feature is: `view__column`.
+        /// A PII column, identified by its feature name: `view__column`.
         Column = 6 "column",
-        /// A feature service; to `read` it is to read features.
+        /// A feature service; `read` allows reading features.
         Service = 7 "service",
         /// A training set.
         Dataset = 8 "dataset",
-        /// Files by their hashes: models, training sets, results. They have no names.
+        /// Unnamed, content-addressed files: models, training sets and results.
         Artifact = 9 "artifact",
-        /// A model; to `write` it is to register versions, to `alter` it is to move its aliases.
+        /// A model; `write` allows registering versions, and `alter` moving aliases.
         Model = 10 "model",
-        /// A deployment with its monitors, its drift, its labels and the record of its predictions.
+        /// A deployment with its monitors, drift data, labels and prediction log.
         Deployment = 11 "deployment",
-        /// A training, a batch prediction or a program; to `read` it is to read the program's log.
+        /// A training, batch prediction or custom job; `read` allows reading a custom job's log.
         Job = 12 "job",
-        /// A pipeline; to `write` it is to start a run.
+        /// A pipeline; `write` allows starting a run.
         Pipeline = 13 "pipeline",
-        /// An experiment with its runs and their files; to `write` to it is to log runs.
+        /// An experiment with its runs and their files; `write` allows logging runs.
         Experiment = 14 "experiment",
     }
 }
 
 named_enum! {
-    /// What somebody does with an object.
+    /// An operation on an object.
     Action, "an action" {
-        /// Sees what is declared, its state and its reports.
+        /// Views definitions, status and reports.
         Describe = 0 "describe",
         /// Reads data.
         Read = 1 "read",
         /// Writes data, or starts work.
         Write = 2 "write",
-        /// Asks for predictions.
+        /// Requests predictions.
         Predict = 3 "predict",
         /// Declares, changes or removes it.
         Alter = 4 "alter",
-        /// Takes part in the cluster as a node.
+        /// Joins the cluster as a node.
         Join = 5 "join",
-        /// Has nodes run a program of their own choice, as a job.
+        /// Runs arbitrary code on nodes as a custom job.
         Run = 6 "run",
     }
 }
@@ -133,7 +133,7 @@ pub struct Object {
     /// Its kind.
     #[n(0)]
     pub kind: ObjectKind,
-    /// Its name; `None` for all of them, and where a kind has only one.
+    /// Its name; `None` for all objects of the kind, or for a singleton.
     #[n(1)]
     pub name: Option<String>,
 }
@@ -150,7 +150,7 @@ impl Object {
         Self { kind, name }
     }
 
-    /// The same object as an audit record can hold it. A name that no object can have is left out.
+    /// Sanitizes the object for an audit record by dropping an invalid name.
     #[must_use]
     pub fn recordable(mut self) -> Self {
         self.name = self.name.filter(|name| is_label(name));
@@ -171,7 +171,7 @@ impl fmt::Display for Object {
 impl FromStr for Object {
     type Err = String;
 
-    /// Reads `deployment/fraud`; `deployment` and `deployment/*` are all deployments.
+    /// Parses `deployment/fraud`; `deployment` and `deployment/*` are all deployments.
     fn from_str(text: &str) -> Result<Self, String> {
         let (kind, name) = text.split_once('/').unwrap_or((text, "*"));
         let kind = kind.parse()?;
@@ -183,22 +183,22 @@ impl FromStr for Object {
     }
 }
 
-/// Rights of a role: each of the actions on each object of the kinds whose name fits one of the patterns.
+/// Permits the listed actions on objects of the listed kinds whose names match a pattern.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Grant {
-    /// What may be done.
+    /// The permitted actions.
     #[n(0)]
     pub actions: BTreeSet<Action>,
-    /// With what.
+    /// The object kinds they apply to.
     #[n(1)]
     pub kinds: BTreeSet<ObjectKind>,
-    /// Patterns for names, in which `*` stands for any characters, also none.
+    /// Name patterns, where `*` matches zero or more characters.
     #[n(2)]
     pub names: Vec<String>,
 }
 
 impl Grant {
-    /// Whether it gives this right.
+    /// Whether it permits `action` on `object`.
     pub fn gives(&self, action: Action, object: &Object) -> bool {
         let does = self.actions.contains(&action) || action == Action::Describe;
         let fits = |pattern: &String| match &object.name {
@@ -209,14 +209,14 @@ impl Grant {
     }
 }
 
-/// Whether a name fits a pattern, in which `*` stands for any characters, also none.
+/// Whether `name` matches `pattern`, where `*` matches zero or more characters.
 fn matches(pattern: &str, name: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else {
         return pattern == name;
     };
     let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
     let inner = name.strip_prefix(start).and_then(|inner| inner.strip_suffix(end));
-    // The first place where a part is found leaves the most for those after it.
+    // Taking the earliest match leaves the most input for the remaining parts.
     let left = inner.and_then(|inner| {
         middle.split('*').try_fold(inner, |left, part| {
             left.find(part).map(|at| &left[at + part.len()..])
@@ -225,32 +225,32 @@ fn matches(pattern: &str, name: &str) -> bool {
     left.is_some()
 }
 
-/// A named set of rights.
+/// A named set of permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Role {
     /// Unique name.
     #[n(0)]
     pub name: String,
-    /// What it is for, for people.
+    /// Human-readable description.
     #[n(1)]
     pub description: String,
-    /// What it allows.
+    /// Its permissions.
     #[n(2)]
     pub grants: Vec<Grant>,
-    /// What those are held to who have it.
+    /// Limits for callers with this role.
     #[n(3)]
     #[cbor(skip_if = "Limits::is_none")]
     #[serde(skip)]
     pub limits: Limits,
 }
 
-/// Who gets a role.
+/// The subject of a role binding.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 pub enum Subject {
-    /// The user whom a certificate or an identity provider names so.
+    /// A user, as named by a certificate or identity provider.
     #[n(0)]
     User(#[n(0)] String),
-    /// Everybody whom a certificate or an identity provider counts among this group.
+    /// All members of a group, according to a certificate or identity provider.
     #[n(1)]
     Group(#[n(0)] String),
 }
@@ -267,7 +267,7 @@ impl fmt::Display for Subject {
 impl FromStr for Subject {
     type Err = String;
 
-    /// Reads `user:NAME` and `group:NAME`.
+    /// Parses `user:NAME` and `group:NAME`.
     fn from_str(text: &str) -> Result<Self, String> {
         match text.split_once(':') {
             Some(("user", name)) => Ok(Self::User(name.to_owned())),
@@ -280,7 +280,7 @@ impl FromStr for Subject {
     }
 }
 
-/// Gives a role to users and groups.
+/// Assigns a role to users and groups.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct RoleBinding {
     /// Unique name.
@@ -289,7 +289,7 @@ pub struct RoleBinding {
     /// The role.
     #[n(1)]
     pub role: String,
-    /// Who gets it.
+    /// The users and groups.
     #[n(2)]
     pub subjects: BTreeSet<Subject>,
 }

@@ -1,6 +1,6 @@
-//! Alert rules, and the alerts that they have raised.
+//! Alert rules and their alerts.
 //!
-//! Invariant: an alert keeps its id from the moment it is raised until its receivers have heard of its end, whichever node tells them.
+//! Invariant: an alert keeps its id from when it fires until its receivers are notified of its resolution, by any node.
 
 use std::collections::BTreeMap;
 
@@ -9,60 +9,60 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{Digest, Timestamp};
 
-/// The most alerts of one rule that are raised at one time.
+/// Maximum number of concurrent alerts per rule.
 pub const RAISED_MAX: usize = 1_000;
-/// The most receivers of a rule.
+/// Maximum number of receivers per rule.
 pub const RECEIVERS_MAX: usize = 20;
 
-/// What a rule watches.
+/// The signal that a rule monitors.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
 )]
 #[cbor(index_only)]
 pub enum Watch {
-    /// The newest final verdict on the drift of a deployment.
+    /// A deployment's latest final drift report.
     #[n(0)]
     Drift,
-    /// The area under the curve of a deployment's newest window with labels.
+    /// The AUC of a deployment's latest labeled window.
     #[n(1)]
     Quality,
-    /// The seconds that 99 of 100 predictions of a deployment took at most.
+    /// A deployment's p99 prediction latency, in seconds.
     #[n(2)]
     Latency,
-    /// The share of the requests of a call that were refused or failed.
+    /// The fraction of a method's requests that were rejected or failed.
     #[n(3)]
     Errors,
     /// The seconds since the newest event time of a feature view.
     #[n(4)]
     Freshness,
-    /// Nodes that do not answer.
+    /// Unresponsive nodes.
     #[n(5)]
     Node,
-    /// The room on the nodes' disks.
+    /// Free disk space on the nodes.
     #[n(6)]
     Disk,
     /// The nodes' clocks.
     #[n(7)]
     Clock,
-    /// The files that nodes may open.
+    /// The nodes' open file limits.
     #[n(8)]
     Limits,
-    /// The memory that nodes may use.
+    /// The nodes' memory limits.
     #[n(9)]
     Memory,
-    /// The ends of the nodes' certificates.
+    /// Node certificate expiry.
     #[n(10)]
     Certificate,
     /// Leaders and replicas of the groups.
     #[n(11)]
     Replicas,
-    /// Settings that contradict each other.
+    /// Conflicting settings.
     #[n(12)]
     Settings,
 }
 
 impl Watch {
-    /// Everything that can be watched.
+    /// All signals.
     pub const ALL: [Self; 13] = [
         Self::Drift,
         Self::Quality,
@@ -79,7 +79,7 @@ impl Watch {
         Self::Settings,
     ];
 
-    /// Its name in declarations. From `node` on they are the topics of findings.
+    /// Its name in declarations. Names from `node` onward are also finding topics.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Drift => "drift",
@@ -98,7 +98,7 @@ impl Watch {
         }
     }
 
-    /// Whether a number is compared with the limit of the rule.
+    /// Whether the signal is compared with the rule's threshold.
     pub const fn has_limit(self) -> bool {
         matches!(
             self,
@@ -107,14 +107,14 @@ impl Watch {
     }
 }
 
-/// How urgent an alert is.
+/// Alert severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Urgency {
-    /// Somebody should look at it.
+    /// Needs attention.
     #[n(0)]
     Warning,
-    /// Somebody has to look at it now.
+    /// Needs immediate attention.
     #[n(1)]
     Critical,
 }
@@ -125,31 +125,31 @@ pub struct AlertRule {
     /// Unique name.
     #[n(0)]
     pub name: String,
-    /// What it watches.
+    /// The monitored signal.
     #[n(1)]
     pub watch: Watch,
-    /// The deployment, view, call or node; `*` at the end stands for anything, and an empty text for all.
+    /// The deployment, view, method or node. A trailing `*` is a wildcard, and an empty string matches all.
     #[n(2)]
     pub of: String,
-    /// The largest number that is fine, for quality the smallest; 0 where nothing is compared.
+    /// The maximum acceptable value (the minimum for quality); 0 if unused.
     #[n(3)]
     pub limit: f64,
-    /// How long it has to last before an alert is raised, in microseconds.
+    /// How long the condition must hold before an alert fires, in microseconds.
     #[n(4)]
     pub lasts_micros: i64,
-    /// How urgent its alerts are.
+    /// The severity of its alerts.
     #[n(5)]
     pub urgency: Urgency,
-    /// After this time receivers are told again, in microseconds.
+    /// Interval between repeated notifications, in microseconds.
     #[n(6)]
     pub repeat_micros: i64,
-    /// The receivers, by the names that the nodes' operators have given them.
+    /// Receiver names, as configured on the nodes.
     #[n(7)]
     pub receivers: Vec<String>,
 }
 
 impl AlertRule {
-    /// Whether the rule is about something with this name.
+    /// Whether the rule applies to `name`.
     pub fn is_about(&self, name: &str) -> bool {
         match self.of.strip_suffix('*') {
             Some(beginning) => name.starts_with(beginning),
@@ -164,30 +164,30 @@ pub struct Raised {
     /// When it was raised.
     #[n(0)]
     pub since: Timestamp,
-    /// What was found then.
+    /// The finding that raised it.
     #[n(1)]
     pub what: String,
-    /// When it ended; `None` while it goes on.
+    /// When it was resolved; `None` while firing.
     #[n(2)]
     pub ended: Option<Timestamp>,
 }
 
-/// A rule with what became of it.
+/// A rule and the state of its alerts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct AlertBook {
     /// The rule.
     #[n(0)]
     pub rule: AlertRule,
-    /// Until then nobody is told of its alerts.
+    /// Notifications are silenced until this time.
     #[n(1)]
     pub silent_until: Timestamp,
-    /// Its alerts by what they are about. One that has ended stays until its receivers know.
+    /// Its alerts by subject. A resolved alert remains until its receivers are notified.
     #[n(2)]
     pub raised: BTreeMap<String, Raised>,
 }
 
 impl AlertBook {
-    /// The id of an alert: the same for every node and every repetition, and another one when it is raised anew.
+    /// The alert's id. It is stable across nodes and repeat notifications, and changes if the alert fires again.
     pub fn id_of(&self, subject: &str, raised: &Raised) -> String {
         let parts = [&self.rule.name, subject, &raised.since.micros().to_string()];
         let mut id = Digest::of(parts.join("\n").as_bytes()).to_string();
@@ -196,35 +196,35 @@ impl AlertBook {
     }
 }
 
-/// A change of the rules or of their alerts.
+/// A change to rules or their alerts.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum AlertCommand {
-    /// Declares or changes a rule. Its alerts stay.
+    /// Declares or changes a rule. Its alerts are preserved.
     #[n(0)]
     Put(#[n(0)] AlertRule),
     /// Removes a rule with its alerts.
     #[n(1)]
     Remove(#[n(0)] String),
-    /// Tells nobody of a rule's alerts until this moment.
+    /// Silences a rule's alerts until this time.
     #[n(2)]
     Silence(#[n(0)] String, #[n(1)] Timestamp),
-    /// Raises an alert of a rule about something, unless it is raised.
+    /// Raises an alert for a subject, unless it is already firing.
     #[n(3)]
     Raise {
         /// The rule.
         #[n(0)]
         rule: String,
-        /// What it is about.
+        /// The affected object.
         #[n(1)]
         subject: String,
-        /// What was found.
+        /// The finding.
         #[n(2)]
         what: String,
     },
-    /// Ends an alert, if it is raised.
+    /// Resolves an alert, if it is firing.
     #[n(4)]
     End(#[n(0)] String, #[n(1)] String),
-    /// Forgets an alert that has ended: its receivers know.
+    /// Deletes a resolved alert once its receivers are notified.
     #[n(5)]
     Forget(#[n(0)] String, #[n(1)] String),
 }

@@ -1,4 +1,4 @@
-//! The answers to commands that were carried out, and their encoding for the proposer.
+//! Responses to applied commands, and their encoding for the proposer.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -7,21 +7,21 @@ use crate::id::{NodeId, ViewId};
 use crate::rejection::Rejection;
 use crate::version::ClusterVersion;
 
-/// A row that was refused within a push that was carried out.
+/// A rejected row in an otherwise successful push.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct RefusedRow {
     /// Its position in the command.
     #[n(0)]
     pub ordinal: u32,
-    /// Why, naming field and value.
+    /// The reason, naming field and value.
     #[n(1)]
     pub reason: String,
 }
 
-/// The answer to a command that was carried out.
+/// The response to a successful command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum Answer {
-    /// The command was carried out and has no other result.
+    /// The command succeeded and returns no value.
     #[n(0)]
     Done,
     /// The node's id.
@@ -33,13 +33,13 @@ pub enum Answer {
     /// The resulting number: a version, an epoch, a run, a revision or a sequence number.
     #[n(3)]
     Number(#[n(0)] u64),
-    /// Rows taken and rows refused.
+    /// Accepted and rejected rows.
     #[n(4)]
     Rows {
         /// Rows that were accepted, deletions included.
         #[n(0)]
         accepted: u32,
-        /// Rows that went to the dead letters.
+        /// Rows stored as dead letters.
         #[n(1)]
         refused: Vec<RefusedRow>,
         /// Rows that were skipped because the group has them already.
@@ -51,7 +51,7 @@ pub enum Answer {
     /// Labels joined, and labels without a prediction.
     #[n(5)]
     Labels {
-        /// Labels that found their prediction.
+        /// Labels that matched a prediction.
         #[n(0)]
         joined: u32,
         /// Labels that did not.
@@ -70,35 +70,34 @@ pub enum Answer {
 
 #[allow(
     clippy::trivially_copy_pass_by_ref,
-    reason = "the encoder hands fields out by reference"
+    reason = "the encoder passes fields by reference"
 )]
 const fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
-/// The first byte of an outcome with numbered fields. At cluster version 1 an outcome begins with 0 for an answer or 1 for a
-/// refusal.
+/// The first byte of an outcome with numbered fields. At cluster version 1, the first byte is 0 for success or 1 for a rejection.
 const NUMBERED: u8 = 2;
 
 /// The bytes cannot be decoded as an outcome.
 #[derive(Debug, thiserror::Error)]
-#[error("an answer cannot be decoded: {0}")]
+#[error("a response cannot be decoded: {0}")]
 pub struct NoOutcome(String);
 
-/// Encodes an outcome for the proposer of the request, whose node understands `version`.
+/// Encodes an outcome for the proposer of the request, whose node supports `version`.
 pub fn encode_outcome(outcome: &Result<Answer, Rejection>, version: ClusterVersion) -> Vec<u8> {
     if version < ClusterVersion::V2 {
-        return postcard::to_allocvec(outcome).expect("an answer holds only types that postcard can write");
+        return postcard::to_allocvec(outcome).expect("a response contains only types that postcard can serialize");
     }
     let mut bytes = vec![NUMBERED];
-    minicbor::encode(outcome, &mut bytes).expect("a vector takes all bytes");
+    minicbor::encode(outcome, &mut bytes).expect("writing to a Vec cannot fail");
     bytes
 }
 
 /// Decodes the bytes of [`encode_outcome`].
 ///
 /// # Errors
-/// When the bytes are something else, or hold an answer that only a newer binary knows.
+/// When the bytes are malformed, or contain a response that requires a newer binary.
 pub fn decode_outcome(bytes: &[u8]) -> Result<Result<Answer, Rejection>, NoOutcome> {
     match bytes.split_first() {
         Some((&NUMBERED, body)) => minicbor::decode(body).map_err(|error| NoOutcome(error.to_string())),

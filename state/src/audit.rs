@@ -1,12 +1,12 @@
-//! The audit trail of a group: who has done what, and the proof that nothing of it was changed afterwards.
+//! A group's tamper-evident audit log.
 //!
-//! Every record is sealed with the SHA-256 of the seal before it and of itself, so no record can be changed, left out or put
-//! between others without a new seal for all that follow. Whoever keeps the last seal elsewhere notices that, too.
+//! Records form a hash chain: each seal is the SHA-256 of the previous seal and the record. Modifying, removing or inserting a
+//! record requires resealing all later ones, which an external copy of the last seal also detects.
 //!
-//! A change of something that is declared has a record of its own. What comes in masses, such as rows, labels, reads and denials,
-//! is counted for [`COUNTED_MICROS`], by principal, source, object and outcome, and gets one record afterwards.
+//! Each change to a definition gets its own record. High-volume events, such as rows, labels, reads and denials, are aggregated
+//! for [`COUNTED_MICROS`] into one record per principal, source, object and outcome.
 //!
-//! Invariants: records hold names, never values of features, texts of refusals or secrets; records go from the oldest on.
+//! Invariants: records contain names, never feature values, rejection messages or secrets; records expire oldest first.
 
 use std::ops::ControlFlow;
 
@@ -23,33 +23,33 @@ use crate::state_reader::{Fault, StateReader};
 use crate::tracking::{RunChange, TrackingCommand};
 use crate::window::{DAY, MINUTE};
 
-/// How long records are kept unless the operator says otherwise, in microseconds.
+/// Default audit log retention, in microseconds.
 pub const AUDIT_KEPT_MICROS: i64 = 400 * DAY;
-/// For how long requests that come in masses are counted before they get their record, in microseconds.
+/// The period over which high-volume requests are aggregated into one record, in microseconds.
 pub const COUNTED_MICROS: i64 = 10 * MINUTE;
 
-/// What the node that received a request says about it.
+/// Audit metadata from the node that received a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Origin {
-    /// How the sender was proved.
+    /// The authentication method.
     #[n(0)]
     pub method: Method,
-    /// The address that it came from, without a port.
+    /// The source address, without a port.
     #[n(1)]
     pub source: String,
-    /// What the call does.
+    /// The requested action.
     #[n(2)]
     pub action: Action,
-    /// With what.
+    /// The target object.
     #[n(3)]
     pub object: Object,
-    /// How long records are kept, in microseconds.
+    /// Audit log retention, in microseconds.
     #[n(4)]
     pub kept_micros: i64,
 }
 
 impl Command {
-    /// Whether clients send many of these, so that the trail counts them instead of recording each.
+    /// Whether the command is so frequent that the audit log aggregates it instead of recording each one.
     pub const fn comes_in_masses(&self) -> bool {
         matches!(
             self,
@@ -63,85 +63,85 @@ impl Command {
     }
 }
 
-/// How a request has ended.
+/// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Outcome {
-    /// It was carried out.
+    /// It succeeded.
     #[n(0)]
     Done,
-    /// The principal had no right to it.
+    /// The principal lacked permission.
     #[n(1)]
     Denied,
 }
 
-/// Requests that changed nothing in the log and belong into the trail: denials, and reads of personal data.
+/// Audited requests that changed nothing in the log: denials and PII reads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Observation {
-    /// Who it was.
+    /// The principal.
     #[n(0)]
     pub by: String,
-    /// What the node says about it.
+    /// Metadata from the receiving node.
     #[n(1)]
     pub origin: Origin,
-    /// How it ended.
+    /// The outcome.
     #[n(2)]
     pub outcome: Outcome,
     /// The last of these requests.
     #[n(3)]
     pub request: RequestId,
-    /// How many they are, at least 1.
+    /// The request count, at least 1.
     #[n(4)]
     pub times: u64,
 }
 
-/// Who has done what.
+/// An audit log record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct AuditRecord {
-    /// When, by the group's clock; of several requests, the last one.
+    /// The time of the request (the last one, if aggregated), by the group's clock.
     #[n(0)]
     pub at: Timestamp,
     /// The principal.
     #[n(1)]
     pub by: String,
-    /// How it was proved.
+    /// The authentication method.
     #[n(2)]
     pub method: Method,
-    /// The address that the request came from.
+    /// The source address.
     #[n(3)]
     pub source: String,
-    /// What was done or tried.
+    /// The attempted action.
     #[n(4)]
     pub action: Action,
-    /// With what.
+    /// The target object.
     #[n(5)]
     pub object: Object,
-    /// How it ended.
+    /// The outcome.
     #[n(6)]
     pub outcome: Outcome,
-    /// The request; of several, the last one.
+    /// The request (the last one, if aggregated).
     #[n(7)]
     pub request: RequestId,
-    /// How many requests they were.
+    /// The request count.
     #[n(8)]
     pub times: u64,
-    /// SHA-256 of the object's record before; `None` if there was none.
+    /// SHA-256 of the object's record before the change; `None` if there was none.
     #[n(9)]
     pub before: Option<Digest>,
-    /// SHA-256 of the object's record after it.
+    /// SHA-256 of the object's record after the change.
     #[n(10)]
     pub after: Option<Digest>,
 }
 
 impl AuditRecord {
-    /// The seal of this record after one with the seal `last`.
+    /// Computes this record's seal, chained to the previous seal `last`.
     pub(crate) fn seal(&self, last: Digest) -> Digest {
         let mut bytes = last.as_bytes().to_vec();
-        minicbor::encode(self, &mut bytes).expect("a vector takes all bytes");
+        minicbor::encode(self, &mut bytes).expect("writing to a Vec cannot fail");
         Digest::of(&bytes)
     }
 
-    /// What requests have in common that are counted together.
+    /// The key by which requests are aggregated.
     pub(crate) fn common(&self) -> Digest {
         let parts = (
             &self.by,
@@ -150,31 +150,31 @@ impl AuditRecord {
             self.action,
             (&self.object, self.outcome),
         );
-        Digest::of(&minicbor::to_vec(parts).expect("a vector takes all bytes"))
+        Digest::of(&minicbor::to_vec(parts).expect("writing to a Vec cannot fail"))
     }
 }
 
-/// A record of the trail with its seal.
+/// An audit record with its seal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct SealedRecord {
     /// The record.
     #[n(0)]
     pub record: AuditRecord,
-    /// SHA-256 of the seal before it and of the record.
+    /// SHA-256 of the previous seal and the record.
     #[n(1)]
     pub seal: Digest,
 }
 
-/// Where the trail of a group begins and ends.
+/// The bounds of a group's audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct AuditBook {
-    /// The number of the oldest record that is kept; they count from 1.
+    /// The number of the oldest retained record. Numbers start at 1.
     #[n(0)]
     pub first: u64,
     /// The seal before that record.
     #[n(1)]
     pub before: Digest,
-    /// The number that the next record gets.
+    /// The next record number.
     #[n(2)]
     pub next: u64,
     /// The seal of the newest record.
@@ -183,13 +183,13 @@ pub struct AuditBook {
     /// The day of the newest record.
     #[n(4)]
     pub day: Timestamp,
-    /// How long records are kept, in microseconds, as it was said last.
+    /// The most recently configured retention, in microseconds.
     #[n(5)]
     pub kept_micros: i64,
 }
 
 impl AuditBook {
-    /// The trail of a group that has no record yet.
+    /// The bounds of an empty audit log.
     pub(crate) fn new() -> Self {
         let seal = Digest::of(&[]);
         Self {
@@ -203,12 +203,12 @@ impl AuditBook {
     }
 }
 
-/// What the check of a trail has found.
+/// The result of verifying an audit log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Checked {
-    /// All records are as they were written, and none is missing.
+    /// No record is modified or missing.
     Whole,
-    /// This record is the first that does not fit: it was changed, or is missing.
+    /// The first record that is modified or missing.
     Broken {
         /// Its number.
         number: u64,
@@ -217,18 +217,18 @@ pub enum Checked {
     },
 }
 
-/// The check of a group's trail, record by record. It needs no view of the whole map, so that a trail can be read in pages.
+/// Verifies a group's audit log record by record, so that the log can be read in pages.
 #[derive(Debug)]
 pub struct Check {
     book: AuditBook,
-    /// The number that the next record should have, and the seal before it.
+    /// The expected number of the next record, and the previous seal.
     next: u64,
     seal: Digest,
     broken: Option<(u64, &'static str)>,
 }
 
 impl Check {
-    /// Begins the check of the trail that this book describes; a group without a book has no record yet.
+    /// Starts verifying the audit log with these bounds; `None` means an empty log.
     pub fn of(book: Option<AuditBook>) -> Self {
         let book = book.unwrap_or_else(AuditBook::new);
         Self {
@@ -239,12 +239,12 @@ impl Check {
         }
     }
 
-    /// Where the trail begins and ends.
+    /// The bounds of the audit log.
     pub const fn book(&self) -> &AuditBook {
         &self.book
     }
 
-    /// Takes the next record. Breaks at the first that does not fit.
+    /// Verifies the next record. Breaks at the first mismatch.
     pub fn take(&mut self, number: u64, sealed: &SealedRecord) -> ControlFlow<()> {
         self.seal = sealed.record.seal(self.seal);
         if number != self.next {
@@ -259,7 +259,7 @@ impl Check {
         ControlFlow::Break(())
     }
 
-    /// What was found, once all records were taken.
+    /// Returns the result after all records have been verified.
     pub fn end(self) -> (AuditBook, Checked) {
         let Self {
             book,
@@ -279,8 +279,7 @@ impl Check {
     }
 }
 
-/// Checks every record of a group's trail against its seal, from the oldest to the newest. Returns where the trail begins and ends
-/// as well.
+/// Verifies every record in a group's audit log against its seal, oldest first. Also returns the log's bounds.
 ///
 /// # Errors
 /// When the map cannot be read.

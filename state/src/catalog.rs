@@ -1,4 +1,4 @@
-//! The catalog: entities, feature views and feature services, as users declare them and as the cluster holds them.
+//! The catalog: entities, feature views and feature services, in their declared and stored forms.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,13 @@ use crate::transformation::Transformation;
 use crate::value::{DataType, Value};
 use crate::window::{Aggregate, Hop};
 
-/// Who answers for an object of the catalog, and words to find it by.
+/// The owner and tags of a catalog object.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Annotations {
-    /// A person or a team; empty if nobody is named.
+    /// A person or a team; empty if unset.
     #[n(0)]
     pub owner: String,
-    /// Words of the users' own.
+    /// User-defined tags.
     #[n(1)]
     pub tags: Vec<String>,
 }
@@ -41,29 +41,29 @@ pub struct JoinKey {
     pub data_type: DataType,
 }
 
-/// The kind of thing that features are about.
+/// The kind of object that features describe.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Entity {
     /// Unique name.
     #[n(0)]
     pub name: String,
-    /// What it is, for people.
+    /// Human-readable description.
     #[n(1)]
     pub description: String,
     /// The join keys, in key order; at least one.
     #[n(2)]
     pub join_keys: Vec<JoinKey>,
-    /// The namespace whose groups hold its rows; fixed for ever.
+    /// The namespace whose groups hold its rows; immutable.
     #[n(3)]
     pub namespace: String,
-    /// Who answers for it, and words to find it by.
+    /// Owner and tags.
     #[n(4)]
     #[cbor(skip_if = "Annotations::is_empty")]
     #[serde(skip)]
     pub annotations: Annotations,
 }
 
-/// What a value of a column must satisfy; a row that does not goes to the dead letters.
+/// A constraint on a column's values. Rows that violate it become dead letters.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum Rule {
     /// A number must not be below this.
@@ -86,13 +86,13 @@ pub struct Column {
     /// The type of its values.
     #[n(1)]
     pub data_type: DataType,
-    /// Whether a row may leave it out.
+    /// Whether a row may omit it.
     #[n(2)]
     pub nullable: bool,
-    /// Further conditions, all of which must hold.
+    /// Additional constraints, all of which must hold.
     #[n(3)]
     pub rules: Vec<Rule>,
-    /// Whether it holds personal data, which only those see who have the right to read this column.
+    /// Whether it contains PII, which requires read permission on this column.
     #[n(4)]
     #[cbor(skip_if = "is_unmarked")]
     #[serde(skip)]
@@ -113,7 +113,7 @@ pub struct FeatureView {
     /// Unique name.
     #[n(0)]
     pub name: String,
-    /// What it is, for people.
+    /// Human-readable description.
     #[n(1)]
     pub description: String,
     /// The entity whose join keys its rows carry.
@@ -122,7 +122,7 @@ pub struct FeatureView {
     /// The columns, in row order.
     #[n(3)]
     pub columns: Vec<Column>,
-    /// How long a row is current after its event time, in microseconds; `None` for ever.
+    /// How long a row is current after its event time, in microseconds; `None` for no expiry.
     #[n(4)]
     pub ttl_micros: Option<i64>,
     /// How far ahead of the cluster's clock an event time may be, in microseconds.
@@ -131,18 +131,18 @@ pub struct FeatureView {
     /// Aggregates over windows, in feature order.
     #[n(6)]
     pub aggregates: Vec<Aggregate>,
-    /// For how long after their event times rows and tiles are kept, in microseconds; `None` for ever. The current row of an
-    /// entity stays.
+    /// Retention of rows and tiles from their event time, in microseconds; `None` for unlimited. An entity's current row is
+    /// always retained.
     #[n(8)]
     #[serde(skip)]
     pub retention_micros: Option<i64>,
     /// The columns whose values identify an event: a later row with the same values replaces the earlier one. Empty if every row
-    /// is a separate event. Fixed for ever.
+    /// is a separate event. Immutable.
     #[n(9)]
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub event_key: Vec<String>,
-    /// Who answers for it, and words to find it by.
+    /// Owner and tags.
     #[n(10)]
     #[cbor(skip_if = "Annotations::is_empty")]
     #[serde(skip)]
@@ -156,21 +156,21 @@ pub enum Phase {
     /// The control group has accepted the schema; the data groups are still installing it.
     #[n(0)]
     Installing,
-    /// Every data group knows the schema.
+    /// Every data group has installed the schema.
     #[n(1)]
     Active,
 }
 
-/// A feature view as the cluster holds it.
+/// A stored feature view.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct InstalledView {
-    /// The short number that keys carry.
+    /// The compact id used in keys.
     #[n(0)]
     pub id: ViewId,
-    /// Counts up with every change of the columns or aggregates, from 1.
+    /// Starts at 1 and increments whenever the columns or aggregates change.
     #[n(1)]
     pub schema_version: u32,
-    /// Whether every data group knows this version.
+    /// Whether every data group has installed this version.
     #[n(2)]
     pub phase: Phase,
     /// The join keys of its entity, copied so that a data group does not need the entity.
@@ -182,21 +182,21 @@ pub struct InstalledView {
     /// The declaration.
     #[n(5)]
     pub definition: FeatureView,
-    /// When control accepted this version.
+    /// When the control group accepted this version.
     #[n(6)]
     pub changed_at: Timestamp,
     /// Rows with an earlier event time may be deleted already: an earlier version of the view had a shorter retention.
     #[n(7)]
     #[serde(skip)]
     pub kept_since: Option<Timestamp>,
-    /// What bulk loads have done to it.
+    /// Bulk load state.
     #[n(8)]
     #[cbor(skip_if = "Loads::is_empty")]
     #[serde(skip)]
     pub loads: Loads,
 }
 
-/// A feature given by the caller with the request, not read from the store.
+/// A feature supplied by the caller with the request, not read from the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct RequestFeature {
     /// The feature's name in requests and in model signatures.
@@ -216,11 +216,11 @@ pub struct ViewSelection {
     /// Names of columns or aggregates; empty means all of them.
     #[n(1)]
     pub features: Vec<String>,
-    /// What its entities are here, such as `buyer`, if a service reads the view for several entities of a request.
+    /// The entity's role, such as `buyer`, if a service reads the view for several entities per request.
     #[n(2)]
     #[serde(skip)]
     pub role: Option<String>,
-    /// The names that join keys have in requests, by their own names. Those that are not here keep theirs.
+    /// Maps join keys to their names in requests. Unlisted keys keep their names.
     #[n(3)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
@@ -233,21 +233,21 @@ pub struct FeatureService {
     /// Unique name.
     #[n(0)]
     pub name: String,
-    /// What it is, for people.
+    /// Human-readable description.
     #[n(1)]
     pub description: String,
-    /// What is read from the store, in feature order; see [`ViewSelection::name_of`] for the names in vectors.
+    /// Features read from the store, in feature order; see [`ViewSelection::name_of`] for the names in vectors.
     #[n(2)]
     pub views: Vec<ViewSelection>,
     /// The features that the caller supplies; in feature order they follow those of the views.
     #[n(3)]
     pub request: Vec<RequestFeature>,
-    /// Who answers for it, and words to find it by.
+    /// Owner and tags.
     #[n(4)]
     #[cbor(skip_if = "Annotations::is_empty")]
     #[serde(skip)]
     pub annotations: Annotations,
-    /// The features that are computed from those before them; in feature order they come last.
+    /// Features computed from preceding ones; they come last in feature order.
     #[n(5)]
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
@@ -268,21 +268,21 @@ impl ViewSelection {
         self.keys.get(join_key).map_or(join_key, String::as_str)
     }
 
-    /// Whether release 0.1 understands it.
+    /// Whether release 0.1 supports it.
     pub fn is_early(&self) -> bool {
         self.role.is_none() && self.keys.is_empty()
     }
 }
 
 impl InstalledView {
-    /// The event time from which on every row is still stored at `now`; `None` if rows are never deleted.
+    /// The event time from which every row is still stored at `now`; `None` if rows are never deleted.
     pub fn kept_since(&self, now: Timestamp) -> Option<Timestamp> {
         let retention = self.definition.retention_micros;
         let since = retention.map(|retention| now.plus_micros(-retention));
         since.max(self.kept_since)
     }
 
-    /// The earliest moment as of which features can still be computed at `now`; `None` if there is no limit.
+    /// The earliest time as of which features can still be computed at `now`; `None` if there is no limit.
     pub fn told_since(&self, now: Timestamp) -> Option<Timestamp> {
         let reach = self.definition.reach_micros();
         self.kept_since(now)
@@ -291,21 +291,21 @@ impl InstalledView {
 }
 
 impl FeatureView {
-    /// How far back a read of its features looks, in microseconds: the time to live, or the longest window with its hop if that
-    /// is longer. `None` if the current row may have any age.
+    /// The lookback of a feature read, in microseconds: the larger of the TTL and the longest window plus its hop. `None` if the
+    /// current row never expires.
     pub fn reach_micros(&self) -> Option<i64> {
         let windows = self.aggregates.iter();
         let windows = windows.map(|window| window.window_micros + window.hop().micros());
         self.ttl_micros.map(|ttl| windows.fold(ttl, i64::max))
     }
 
-    /// The positions among the row's values of [`Self::event_key`].
+    /// The positions of the [`Self::event_key`] columns in a row.
     pub fn event_positions(&self) -> Vec<usize> {
         let names = self.event_key.iter();
         names.filter_map(|name| self.column_position(name)).collect()
     }
 
-    /// The hop sizes that its windows need, smallest first, each once.
+    /// The distinct hop sizes of its windows, in ascending order.
     pub fn hops(&self) -> Vec<Hop> {
         let mut hops: Vec<Hop> = self.aggregates.iter().map(Aggregate::hop).collect();
         hops.sort_unstable();
@@ -318,8 +318,8 @@ impl FeatureView {
         self.columns.iter().position(|column| column.name == name)
     }
 
-    /// The columns with personal data that a feature tells of: the column itself, or the one that is aggregated and those that decide
-    /// which rows count. A count tells of no value.
+    /// The PII columns that a feature exposes: the column itself, or the aggregated column and the filter columns. A count does
+    /// not expose the aggregated column.
     pub fn personal_columns<'a>(&'a self, feature: &str) -> impl Iterator<Item = &'a Column> {
         let mut windows = self.aggregates.iter();
         let window = windows.find(|window| window.name() == feature);

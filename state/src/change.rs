@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::key::Key;
 use crate::record::Record;
 
-/// One change of a group's replicated map. Staging it cannot fail.
+/// One change to a group's replicated map. Staging it cannot fail.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Change {
     /// Stores the record under the key.

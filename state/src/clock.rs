@@ -9,32 +9,32 @@ use crate::id::Timestamp;
 use crate::record::{Record, WrongKind};
 use crate::version::ClusterVersion;
 
-/// What a group keeps under [`crate::Key::Clock`].
+/// The record stored under [`crate::Key::Clock`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct GroupClock {
-    /// The largest time any entry has carried.
+    /// The maximum timestamp of any entry.
     #[n(0)]
     pub now: Timestamp,
     /// See [`ClusterVersion`].
     #[n(1)]
     pub version: ClusterVersion,
-    /// No scheduled deletion is due before this moment.
+    /// No scheduled deletion is due before this time.
     #[n(2)]
     pub next_due: Timestamp,
-    /// Whether answers from cluster version 1 are left under [`crate::Key::Request`].
+    /// Whether responses from cluster version 1 remain under [`crate::Key::Request`].
     #[n(3)]
     pub early_answers: bool,
-    /// When the group rose to version 2.
+    /// When the group was upgraded to version 2.
     #[n(4)]
     #[cbor(skip_if = "Timestamp::is_default")]
     #[serde(skip)]
     pub raised_at: Timestamp,
-    /// The index of the last entry that has erased an entity; 0 if there was none. Files and logs up to there must hold nothing of it.
+    /// The index of the last entry that erased an entity, or 0. The entity must be purged from files and logs up to this index.
     #[n(5)]
     #[cbor(skip_if = "is_zero")]
     #[serde(skip)]
     pub erased: u64,
-    /// Whether the group refuses what would change its content, because another cluster has taken over.
+    /// Whether the group rejects writes because another cluster has taken over.
     #[n(6)]
     #[cbor(skip_if = "crate::request::is_false")]
     #[serde(skip)]
@@ -43,7 +43,7 @@ pub struct GroupClock {
 
 #[allow(
     clippy::trivially_copy_pass_by_ref,
-    reason = "the encoder hands fields out by reference"
+    reason = "the encoder passes fields by reference"
 )]
 const fn is_zero(index: &u64) -> bool {
     *index == 0
@@ -53,7 +53,7 @@ impl GroupClock {
     /// The clock of a group that has applied no entry yet.
     pub const START: Self = Self::early(Timestamp::MIN);
 
-    /// The clock of a group at version 1, which kept only the time.
+    /// The clock of a group at version 1, which stored only the time.
     const fn early(now: Timestamp) -> Self {
         Self {
             now,

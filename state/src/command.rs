@@ -1,4 +1,4 @@
-//! The commands that a group accepts. Laid out by hand, with the number of each field in front of it.
+//! The commands that a group accepts. Formatted manually to keep field numbers inline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,27 +16,27 @@ use crate::{GroupId, NodeId, Timestamp, ViewId, dataset, deployment, job, namesp
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 #[rustfmt::skip]
 pub enum Command {
-    /// Control: makes the cluster, once; its first node is `first`.
+    /// Control: creates the cluster, once; its first node is `first`.
     #[n(0)]
     InitCluster {
         /// Random identity.
         #[n(0)] id: u128,
-        /// A name for people.
+        /// Human-readable name.
         #[n(1)] name: String,
         /// Data groups, a power of two.
         #[n(2)] groups: u64,
         /// Voters per group when there are enough nodes.
         #[n(3)] replication_factor: u32,
-        /// The node that makes it.
+        /// The bootstrap node.
         #[n(4)] first: NodeSpec,
     },
-    /// Control: gives a joining node its id.
+    /// Control: assigns a joining node its id.
     #[n(1)]
     RegisterNode(#[n(0)] NodeSpec),
     /// Control: a known node has new addresses, labels or a new binary.
     #[n(2)]
     UpdateNode(#[n(0)] NodeId, #[n(1)] NodeSpec),
-    /// Control: changes whether a node takes part.
+    /// Control: changes a node's membership state.
     #[n(3)]
     SetNodeState(#[n(0)] NodeId, #[n(1)] NodeState),
     /// Control: sets the desired members of a group if its placement is still at `expected` (0 for none).
@@ -49,12 +49,12 @@ pub enum Command {
         /// The new placement; its revision is set by the decision.
         #[n(2)] placement: Placement,
     },
-    /// Control: makes a namespace, or changes what its groups are to survive.
+    /// Control: creates a namespace, or changes its placement policy.
     #[n(5)]
     PutNamespace {
         /// Its name.
         #[n(0)] name: String,
-        /// What its groups are to survive.
+        /// The failures that its groups must survive.
         #[n(1)] policy: namespace::Policy,
         /// The number of groups, a power of two. `None` is one for a new namespace and no change for an existing one.
         #[n(2)] groups: Option<u64>,
@@ -116,13 +116,13 @@ pub enum Command {
         #[n(0)] view: ViewId,
         /// The schema version that the values follow.
         #[n(1)] schema_version: u32,
-        /// The rows; each is accepted or refused on its own.
+        /// The rows; each is accepted or rejected individually.
         #[cbor(n(2), with = "crate::packed")] rows: Vec<row::IncomingRow>,
-        /// Rows to refuse whatever the schema says, by position, with the reason, for instance a missing time.
+        /// Rows to reject regardless of schema, by position, with a reason such as a missing timestamp.
         #[cbor(n(3), skip_if = "BTreeMap::is_empty")]
         #[serde(skip)]
         faults: BTreeMap<u32, String>,
-        /// For each row its number among equal rows of the upload, from 1: fewer must be stored already. Empty to store all.
+        /// Each row's rank among identical rows in the upload, from 1; it is stored only if fewer exist. Empty to store all.
         #[cbor(n(4), skip_if = "Vec::is_empty")]
         #[serde(skip)]
         copies: Vec<u32>,
@@ -144,21 +144,21 @@ pub enum Command {
     CreateVersion {
         /// The model's name.
         #[n(0)] model: String,
-        /// What it is.
+        /// The version's specification.
         #[n(1)] spec: VersionSpec,
     },
-    /// Data: moves an alias if it still points to `expected` (`None`: without this check).
+    /// Data: moves an alias if it still points to `expected` (`None` skips this check).
     #[n(20)]
     SetAlias {
         /// The model's name.
         #[n(0)] model: String,
         /// The alias.
         #[n(1)] alias: String,
-        /// The version to point to; `None` takes the alias away.
+        /// The version to point to; `None` removes the alias.
         #[n(2)] version: Option<u64>,
         /// The version that it must point to; `Some(None)` means that the alias must not be set.
         #[cbor(n(3), with = "crate::packed")] expected: Option<Option<u64>>,
-        /// Why, for people.
+        /// Human-readable reason.
         #[n(4)] reason: String,
     },
     /// Data: registers a built dataset; its version and time are set by the decision.
@@ -169,7 +169,7 @@ pub enum Command {
     SubmitJob {
         /// Unique id.
         #[n(0)] id: String,
-        /// What to do.
+        /// The job's specification.
         #[n(1)] spec: job::JobSpec,
     },
     /// Data: a coordinator takes a job over and gets the next epoch.
@@ -189,32 +189,32 @@ pub enum Command {
         #[n(1)] epoch: u64,
         /// The number of this iterate: one more than the last.
         #[n(2)] step: u64,
-        /// The trainer's state after it, or what is new of it.
+        /// The resulting trainer state, or its new suffix.
         #[cbor(n(3), with = "minicbor::bytes")] checkpoint: Vec<u8>,
-        /// The loss after it.
+        /// The resulting loss.
         #[n(4)] loss: f64,
-        /// So many bytes of the checkpoint before stay, in front of this one.
+        /// Length of the previous checkpoint's prefix to keep before these bytes.
         #[cbor(n(5), skip_if = "crate::request::is_zero")]
         #[serde(skip)]
         kept: u64,
     },
-    /// Data: a job is done.
+    /// Data: completes a job.
     #[n(25)]
     FinishJob {
         /// The job.
         #[n(0)] id: String,
         /// The epoch of the coordinator.
         #[n(1)] epoch: u64,
-        /// The version that it made, or that has predicted.
+        /// The version that it produced, or used for prediction.
         #[n(2)] version: u64,
         /// Metrics by name.
         #[n(3)] metrics: BTreeMap<String, f64>,
-        /// The files that it has written, if it is a batch prediction.
+        /// The output files of a batch prediction.
         #[cbor(n(4), skip_if = "Vec::is_empty")]
         #[serde(skip)]
         output: Vec<Artifact>,
     },
-    /// Data: a job cannot go on.
+    /// Data: marks a job as failed.
     #[n(26)]
     FailJob {
         /// The job.
@@ -224,7 +224,7 @@ pub enum Command {
         /// What went wrong.
         #[n(2)] reason: String,
     },
-    /// Data: stops a job for good.
+    /// Data: cancels a job permanently.
     #[n(27)]
     CancelJob {
         /// The job.
@@ -235,20 +235,20 @@ pub enum Command {
     FlushDrift {
         /// The deployment.
         #[n(0)] deployment: String,
-        /// The node whose counters these are.
+        /// The node that collected the counters.
         #[n(1)] source: FlushSource,
         /// Increases with every flush of the source; a flush whose number is not larger than the last one is ignored.
         #[n(2)] sequence: u64,
         /// The deltas: version, start of window, counters.
         #[cbor(n(3), with = "crate::packed")] windows: Vec<(VersionId, Timestamp, WindowCounts)>,
-        /// Predictions to keep until their labels come.
+        /// Predictions to keep until their labels arrive.
         #[n(4)] predictions: Vec<LoggedPrediction>,
         /// Predictions to keep together with their features.
         #[n(5)]
         #[serde(skip)]
         served: Option<served::ServedBatch>,
     },
-    /// Data: stores the verdict on a window and, if there is one, its alert.
+    /// Data: stores a window's drift report and alert, if any.
     #[n(29)]
     ReportDrift {
         /// The deployment.
@@ -257,7 +257,7 @@ pub enum Command {
         #[n(1)] version: VersionId,
         /// Start of the window.
         #[n(2)] window: Timestamp,
-        /// The verdict.
+        /// The drift report.
         #[n(3)] report: DriftReport,
         /// The alert to raise; one per window and version is kept.
         #[n(4)] alert: Option<Alert>,
@@ -277,12 +277,12 @@ pub enum Command {
     StartPipeline {
         /// The declaration.
         #[n(0)] pipeline: Pipeline,
-        /// What starts it.
+        /// The trigger.
         #[n(1)] trigger: String,
         /// The event time it is started at.
         #[n(2)] as_of: Timestamp,
     },
-    /// Data: moves a run on if it is still at the stage of rank `from`.
+    /// Data: advances a run if it is still at the stage of rank `from`.
     #[n(32)]
     AdvancePipeline {
         /// The pipeline's name.
@@ -294,16 +294,16 @@ pub enum Command {
         /// The stage it enters.
         #[n(3)] stage: Stage,
     },
-    /// Control: raises the cluster version to the one that this entry names; every node has to understand it.
+    /// Control: upgrades to the cluster version in this entry, which every node must support.
     #[n(33)]
     RaiseVersion,
-    /// Control: changes who may do what.
+    /// Control: changes access control.
     #[n(34)]
     Access(#[n(0)] crate::access::AccessCommand),
-    /// Adds requests to the audit trail that have changed nothing.
+    /// Adds non-mutating requests to the audit log.
     #[n(35)]
     Observe(#[n(0)] Vec<crate::audit::Observation>),
-    /// Data: erases something that the group holds of an entity.
+    /// Data: erases some of an entity's data from the group.
     #[n(36)]
     Erase(#[n(0)] crate::erasure::Erasure),
     /// Changes experiments or runs.
@@ -312,28 +312,28 @@ pub enum Command {
     /// Data: sets and removes notes on a model or a version.
     #[n(38)]
     Note(#[n(0)] crate::notes::NotesChange),
-    /// Control: moves the rollout of a deployment on.
+    /// Control: advances a deployment's rollout.
     #[n(39)]
     Rollout(#[n(0)] String, #[n(1)] crate::rollout::RolloutChange),
-    /// Control: sets how many replicas a deployment has whose number follows its load.
+    /// Control: sets the replica count of an autoscaled deployment.
     #[n(40)]
     Scale(#[n(0)] String, #[n(1)] crate::scaling::ScalingChange),
-    /// Control: changes alert rules, or what became of their alerts.
+    /// Control: changes alert rules or alert state.
     #[n(41)]
     Alert(#[n(0)] crate::alerting::AlertCommand),
-    /// Data: changes a source, or how far it has been read.
+    /// Data: changes a source or its read offsets.
     #[n(42)]
     Source(#[n(0)] crate::source::SourceCommand),
     /// Control: changes how many voters a group has; the placements follow.
     #[n(43)]
     SetReplicationFactor(#[n(0)] u32),
-    /// Takes a step of a bulk load.
+    /// Performs a step of a bulk load.
     #[n(44)]
     Load(#[n(0)] crate::load::LoadCommand),
-    /// Has the group refuse what would change its content, or take it again.
+    /// Fences the group so that it rejects writes, or lifts the fence.
     #[n(45)]
     Fence(#[n(0)] bool),
-    /// Data: protects an alias, or approves a move of it.
+    /// Data: protects an alias, or approves moving it.
     #[n(46)]
     Protect(#[n(0)] crate::registry::ProtectionCommand),
 }

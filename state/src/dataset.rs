@@ -1,4 +1,4 @@
-//! Point-in-time training sets: their specification, and the manifest from which a set can be built again.
+//! Point-in-time training sets: their specification, and the manifest from which a set can be rebuilt.
 
 use std::collections::BTreeMap;
 
@@ -21,10 +21,10 @@ pub enum Spine {
         /// The timestamp column whose value features are read as of; `None` for the row's own event time.
         #[n(1)]
         timestamp: Option<String>,
-        /// Rows with that time before this are left out.
+        /// Rows with that time before this are excluded.
         #[n(2)]
         from: Timestamp,
-        /// Rows with that time at or after this are left out.
+        /// Rows with that time at or after this are excluded.
         #[n(3)]
         until: Timestamp,
     },
@@ -38,22 +38,22 @@ pub enum Spine {
         #[n(1)]
         timestamp: String,
     },
-    /// The record of what a deployment has served, with the labels that came since. Features are as they were served.
+    /// A deployment's prediction log, with the labels received since. Features have their served values.
     #[n(2)]
     Served {
         /// The deployment's name.
         #[n(0)]
         deployment: String,
-        /// Predictions with an event time before this are left out.
+        /// Predictions with an event time before this are excluded.
         #[n(1)]
         from: Timestamp,
-        /// Predictions with an event time at or after this are left out.
+        /// Predictions with an event time at or after this are excluded.
         #[n(2)]
         until: Timestamp,
     },
 }
 
-/// What to build.
+/// A training set specification.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct DatasetSpec {
     /// The dataset's name; each build is a new version of it.
@@ -73,7 +73,7 @@ pub struct DatasetSpec {
 /// A built training set. `partitions` are fixed here, for every later job on any number of nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct DatasetManifest {
-    /// What was built.
+    /// Its specification.
     #[n(0)]
     pub spec: DatasetSpec,
     /// The version, from 1.
@@ -103,12 +103,12 @@ pub struct DatasetManifest {
     /// When it was registered.
     #[n(9)]
     pub created_at: Timestamp,
-    /// Whether an example includes rows from its own moment, and rows that became known later.
+    /// Whether an example includes rows at its exact timestamp, and rows that became known later.
     #[n(10)]
     #[cbor(skip_if = "Cutoff::is_default")]
     #[serde(skip)]
     pub cutoff: Cutoff,
-    /// The columns that are empty because whoever has built the set may not see their personal data.
+    /// PII columns left empty because the user who built the set may not read them.
     #[n(11)]
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]

@@ -14,7 +14,7 @@ pub enum Target {
     /// The version that the alias points to.
     #[n(0)]
     Alias(#[n(0)] String),
-    /// This version for ever.
+    /// A pinned version.
     #[n(1)]
     Version(#[n(0)] u64),
 }
@@ -34,32 +34,32 @@ pub struct Deployment {
     /// How many replicas to run, spread over nodes.
     #[n(3)]
     pub replicas: u32,
-    /// Requests that may wait at one replica; more are refused.
+    /// Maximum queued requests per replica; excess requests are rejected.
     #[n(4)]
     pub queue_limit: u32,
     /// Whether predictions are logged so that late labels can be joined to them.
     #[n(5)]
     pub log_predictions: bool,
-    /// How long they are kept, in microseconds; `None`: [`crate::served::RECORD_KEPT_MICROS`].
+    /// Prediction log retention, in microseconds; `None`: [`crate::served::RECORD_KEPT_MICROS`].
     #[n(6)]
     #[serde(skip)]
     pub log_retention_micros: Option<i64>,
-    /// The other models that take part in its answers; `None` if its own model answers alone.
+    /// Other models that contribute to its predictions; `None` for a single model.
     #[n(7)]
     #[serde(skip)]
     pub ensemble: Option<Ensemble>,
-    /// How a new version takes over; `None`: each replica changes to it as soon as it has loaded it.
+    /// The rollout strategy. With `None`, each replica switches to a new version as soon as it is loaded.
     #[n(8)]
     #[serde(skip)]
     pub rollout: Option<Rollout>,
-    /// How many replicas follow from its load, in place of `replicas`.
+    /// The autoscaling policy, which overrides `replicas`.
     #[n(9)]
     #[serde(skip)]
     pub scaling: Option<Scaling>,
 }
 
 impl Deployment {
-    /// Its own model.
+    /// Its primary model.
     pub fn own(&self) -> Member {
         Member {
             model: self.model.clone(),
@@ -67,7 +67,7 @@ impl Deployment {
         }
     }
 
-    /// Whether it serves what this alias points to, with its own model or with another one.
+    /// Whether its primary model or any ensemble member tracks this alias.
     pub fn follows(&self, model: &str, alias: &str) -> bool {
         let is_it = |name: &str, target: &Target| {
             name == model && matches!(target, Target::Alias(followed) if followed == alias)
@@ -81,13 +81,13 @@ impl Deployment {
     }
 }
 
-/// A deployment as the cluster holds it.
+/// A stored deployment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct DeploymentRecord {
     /// The declaration.
     #[n(0)]
     pub spec: Deployment,
-    /// Counts up with every change of the declaration or the placement, from 1.
+    /// Starts at 1 and increments whenever the declaration or placement changes.
     #[n(1)]
     pub revision: u64,
     /// Where the replicas run: one entry per replica.
@@ -96,18 +96,18 @@ pub struct DeploymentRecord {
     /// When it last changed.
     #[n(3)]
     pub changed_at: Timestamp,
-    /// Which versions it has, if a rollout is declared.
+    /// Rollout state, if a rollout is declared.
     #[n(4)]
     #[serde(skip)]
     pub progress: Option<Progress>,
-    /// How many replicas it has, if that follows from its load and has changed already.
+    /// The replica count, if autoscaling has changed it.
     #[n(5)]
     #[serde(skip)]
     pub scaled: Option<Scaled>,
 }
 
 impl DeploymentRecord {
-    /// How many replicas it is to have.
+    /// The desired replica count.
     pub fn replicas(&self) -> u32 {
         let Some(scaling) = &self.spec.scaling else {
             return self.spec.replicas;
@@ -118,7 +118,7 @@ impl DeploymentRecord {
         })
     }
 
-    /// What its own replicas serve: the declaration with the version that the rollouts have come to, if there is one.
+    /// The spec that its replicas serve: the declaration, pinned to the rollout's stable version if there is one.
     pub fn served(&self) -> Deployment {
         let stable = self.progress.as_ref().map(|progress| progress.stable);
         let target = stable.filter(|stable| *stable > 0).map(Target::Version);
@@ -128,7 +128,7 @@ impl DeploymentRecord {
         }
     }
 
-    /// The version that a rollout tries beside it.
+    /// The current rollout's candidate version.
     pub fn candidate(&self) -> Option<Member> {
         let current = self.progress.as_ref()?.current.as_ref()?;
         Some(Member {

@@ -1,4 +1,4 @@
-//! Scheduled deletions: an index by due time, so that deleting expired records costs the same on every day of a group's life.
+//! Scheduled deletions: an index by due time, so that the cost of expiry does not grow with a group's age.
 //!
 //! A command that stores something for a limited time adds an entry to this index. Each log entry then deletes a few records that
 //! are due, and searches for them only from the first due time on (see [`crate::clock::GroupClock::next_due`]).
@@ -9,65 +9,65 @@ use serde::{Deserialize, Serialize};
 use crate::id::{Timestamp, ViewId};
 use crate::window::{DAY, HOUR};
 
-/// Length of a span of time, in microseconds. All answers given within one span are deleted together.
+/// Width of a response cache bucket, in microseconds. All responses in a bucket expire together.
 pub const ANSWERS_SPAN_MICROS: i64 = 12 * HOUR;
-/// How long a refused row is kept, in microseconds.
+/// Dead letter retention, in microseconds.
 pub const DEAD_LETTERS_KEPT_MICROS: i64 = 30 * DAY;
-/// How long a finished job or a finished run of a pipeline is kept, in microseconds.
+/// Retention of finished jobs and pipeline runs, in microseconds.
 pub const FINISHED_WORK_KEPT_MICROS: i64 = 400 * DAY;
-/// How long the last sequence number of a silent producer is kept, in microseconds.
+/// Retention of an idle producer's last sequence number, in microseconds.
 pub const PRODUCERS_KEPT_MICROS: i64 = 400 * DAY;
-/// How long a token is listed after its end, in microseconds.
+/// How long a token is listed after it becomes invalid, in microseconds.
 pub const ENDED_TOKENS_KEPT_MICROS: i64 = 30 * DAY;
 
-/// What a scheduled deletion deletes.
+/// The target of a scheduled deletion.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 pub enum Due {
-    /// The answers given in the span that starts at this moment.
+    /// The cached responses in the bucket that starts at this time.
     #[n(0)]
     Answers(#[n(0)] Timestamp),
-    /// Answers from cluster version 1, a limited number at a time.
+    /// Responses from cluster version 1, a limited number at a time.
     #[n(1)]
     EarlyAnswers,
-    /// The record of a producer, if the producer has been silent since.
+    /// A producer's record, if the producer has been idle since.
     #[n(2)]
     Producer(#[n(0)] String),
-    /// The rows of a view that were refused in the entry with this index.
+    /// The rows of a view that were rejected in the entry with this index.
     #[n(3)]
     DeadLetters(#[n(0)] ViewId, #[n(1)] u64),
     /// A finished job.
     #[n(4)]
     Job(#[n(0)] String),
-    /// A finished run of a pipeline, unless it is the last one.
+    /// A finished pipeline run, unless it is the last one.
     #[n(5)]
     PipelineRun(#[n(0)] String, #[n(1)] u64),
-    /// The predictions of a deployment for one day of event time that the flush at this log index brought.
+    /// A deployment's predictions for one day of event time, from the flush at this log index.
     #[n(6)]
     Served(#[n(0)] String, #[n(1)] Timestamp, #[n(2)] u64),
-    /// The labels of a deployment that arrived in the span that starts at this moment and found no prediction.
+    /// A deployment's unmatched labels that arrived in the bucket starting at this time.
     #[n(7)]
     EarlyLabels(#[n(0)] String, #[n(1)] Timestamp),
-    /// Requests that were counted in the span that starts at this moment: they get their records in the audit trail.
+    /// Requests aggregated in the bucket starting at this time, which now become audit records.
     #[n(8)]
     AuditCounts(#[n(0)] Timestamp),
-    /// The records of the audit trail before this number.
+    /// The audit records before this number.
     #[n(9)]
     Audit(#[n(0)] u64),
-    /// A token that is worth nothing any more.
+    /// A token that is no longer valid.
     #[n(10)]
     Token(#[n(0)] String),
-    /// An experiment that was deleted at this moment, if it was not restored.
+    /// An experiment that was deleted at this time, if it was not restored.
     #[n(11)]
     Experiment(#[n(0)] u64, #[n(1)] Timestamp),
-    /// A run that was deleted at this moment, if it was not restored.
+    /// A run that was deleted at this time, if it was not restored.
     #[n(12)]
     Run(#[n(0)] String, #[n(1)] Timestamp),
-    /// The count of a sender's rows that were kept until now.
+    /// The count of a caller's rows that expire now.
     #[n(13)]
     StoredRows(#[n(0)] String),
 }
 
-/// The start of the span that answers given at `now` belong to.
+/// The start of the response cache bucket that contains `now`.
 pub(crate) const fn answers_span(now: Timestamp) -> Timestamp {
     now.floor_to(ANSWERS_SPAN_MICROS)
 }

@@ -1,10 +1,10 @@
-//! Ensembles: several models that answer as one deployment.
+//! Ensembles: several models served as one deployment.
 //!
-//! The model of the deployment itself is always one of them: it answers what no other model is named for. All of them read their
-//! inputs from the same features.
+//! The deployment's primary model is always a member, and handles rows that are not routed to another model. All members read
+//! their inputs from the same features.
 //!
-//! Invariants (see `plan/deployment/ensemble.rs`): an ensemble has at most [`MEMBERS_MAX`] other models; each has a weight, a value
-//! or an input of its own, so every row has exactly one way to its answer.
+//! Invariants (see `plan/deployment/ensemble.rs`): an ensemble has at most [`MEMBERS_MAX`] other models; each has its own weight,
+//! value or input, so every row has exactly one route.
 
 use std::fmt;
 
@@ -13,10 +13,10 @@ use minicbor::{Decode, Encode};
 use crate::deployment::Target;
 use crate::value::Value;
 
-/// The most models of a deployment besides its own.
+/// Maximum number of models besides the primary.
 pub const MEMBERS_MAX: usize = 64;
 
-/// A model that takes part in a deployment.
+/// A model in a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct Member {
     /// The model's name.
@@ -27,7 +27,7 @@ pub struct Member {
     pub target: Target,
 }
 
-/// The notation of people: `fraud@champion` for an alias, `fraud/3` for a version.
+/// Formats as `fraud@champion` for an alias, `fraud/3` for a version.
 impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.target {
@@ -37,10 +37,10 @@ impl fmt::Display for Member {
     }
 }
 
-/// A model that answers before the others, which read its answer as an input.
+/// A model that runs first, and whose prediction is an input to the others.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Step {
-    /// The name of the input that its answer is.
+    /// The input name for its prediction.
     #[n(0)]
     pub input: String,
     /// The model.
@@ -48,7 +48,7 @@ pub struct Step {
     pub member: Member,
 }
 
-/// A value of a feature, and the model that answers the rows that have it.
+/// A feature value and the model that handles matching rows.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub struct Case {
     /// The value.
@@ -60,7 +60,7 @@ pub struct Case {
 }
 
 impl Case {
-    /// Whether it answers rows with this value. Numbers are equal whatever their types are.
+    /// Whether it handles rows with this value. Numbers are compared across types.
     pub fn answers(&self, value: &Value) -> bool {
         if self.value.data_type() == value.data_type() {
             return self.value == *value;
@@ -75,32 +75,32 @@ pub struct Weighted {
     /// The model.
     #[n(0)]
     pub member: Member,
-    /// How much its answer counts.
+    /// The weight of its prediction.
     #[n(1)]
     pub weight: f64,
 }
 
-/// Which models answer a row after the steps.
+/// Which models score a row after the steps.
 #[derive(Debug, Clone, PartialEq, Default, Encode, Decode)]
 pub enum Choice {
-    /// The deployment's own model answers every row.
+    /// The primary model scores every row.
     #[n(0)]
     #[default]
     Own,
-    /// The value of a feature decides; rows with another value, or with none, are answered by the deployment's own model.
+    /// Routes by feature value. Rows with an unlisted or null value go to the primary model.
     #[n(1)]
     Switch {
-        /// The feature, or the input that the answer of a step is.
+        /// The feature, or the name of a step's output.
         #[n(0)]
         feature: String,
-        /// The values that have models of their own.
+        /// The values with dedicated models.
         #[n(1)]
         cases: Vec<Case>,
     },
-    /// The weighted mean of the answers of all.
+    /// The weighted mean of all predictions.
     #[n(2)]
     Average {
-        /// How much the answer of the deployment's own model counts.
+        /// The primary model's weight.
         #[n(0)]
         weight: f64,
         /// The other models.
@@ -109,7 +109,7 @@ pub enum Choice {
     },
 }
 
-/// What answers when the other models cannot in time.
+/// Used when the other models cannot respond in time.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]
 pub enum Fallback {
     /// Another model.
@@ -120,25 +120,25 @@ pub enum Fallback {
     Value(#[n(0)] f64),
 }
 
-/// How several models answer as one deployment.
+/// How a deployment combines several models.
 #[derive(Debug, Clone, PartialEq, Default, Encode, Decode)]
 pub struct Ensemble {
-    /// The feature service that gives the inputs of all; `None` for that of the deployment's own model.
+    /// The feature service for all members; `None` to use the primary model's.
     #[n(0)]
     pub service: Option<String>,
-    /// The models that answer first, in this order.
+    /// The models that run first, in this order.
     #[n(1)]
     pub steps: Vec<Step>,
-    /// The models that answer after them.
+    /// The models that run after them.
     #[n(2)]
     pub choice: Choice,
-    /// What answers when these cannot in time.
+    /// Used when they cannot respond in time.
     #[n(3)]
     pub fallback: Option<Fallback>,
 }
 
 impl Ensemble {
-    /// The other models that take part in an answer, each with the path of its field. The fallback is not one of them.
+    /// The other contributing models with their field paths, excluding the fallback.
     pub fn members(&self) -> Vec<(String, &Member)> {
         let steps = self.steps.iter().enumerate();
         let mut members: Vec<(String, &Member)> = steps
@@ -158,7 +158,7 @@ impl Ensemble {
         members
     }
 
-    /// The model that is the fallback, if it is one.
+    /// The fallback model, if any.
     pub const fn fallback_member(&self) -> Option<&Member> {
         match &self.fallback {
             Some(Fallback::Model(member)) => Some(member),

@@ -1,6 +1,6 @@
-//! Entity keys: the typed join keys that name the thing a feature is about.
+//! Entity keys: the typed join keys that identify an entity.
 //!
-//! Invariant: the order of two keys equals the order of their stored bytes, part by part, integers before texts.
+//! Invariant: the order of two keys equals the order of their stored bytes, part by part, integers before strings.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use crate::value::{DataType, Value};
 pub enum KeyPart {
     /// An integer join key.
     Int64(i64),
-    /// A text join key.
+    /// A string join key.
     String(String),
 }
 
@@ -50,12 +50,12 @@ impl fmt::Display for KeyPart {
 pub struct EntityKey(pub Vec<KeyPart>);
 
 impl EntityKey {
-    /// A key of one text part.
+    /// A key with a single string part.
     pub fn text(part: impl Into<String>) -> Self {
         Self(vec![KeyPart::String(part.into())])
     }
 
-    /// A key of one integer part.
+    /// A key with a single integer part.
     pub fn integer(part: i64) -> Self {
         Self(vec![KeyPart::Int64(part)])
     }

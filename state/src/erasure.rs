@@ -1,7 +1,7 @@
-//! Erasing an entity: what a group is told to let go of.
+//! Commands for erasing an entity's data.
 //!
-//! The node that is asked to erase an entity looks for its traces in every group and names them in commands, so that deciding an
-//! entry never searches. A trace that is gone by then is no error, so the whole request can be repeated.
+//! The node that handles an erasure finds the entity's records in every group and lists them in commands, so that applying an
+//! entry never scans. Records that are already gone are ignored, so the request is safe to retry.
 
 pub mod files;
 
@@ -14,13 +14,13 @@ use crate::entity::EntityKey;
 use crate::id::{Timestamp, ViewId};
 use crate::key::Key;
 
-/// The most traces that one command names.
+/// Maximum number of records listed in one command.
 pub const TRACES_MAX: usize = 10_000;
 
-/// What a command erases.
+/// The data to erase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum Erasure {
-    /// Everything that a view holds of an entity: the current row, history, replaced versions of events, and tiles.
+    /// All of an entity's data in a view: the current row, history, replaced event versions and tiles.
     #[n(0)]
     Rows {
         /// The view.
@@ -30,23 +30,23 @@ pub enum Erasure {
         #[cbor(n(1), with = "crate::packed")]
         entity: EntityKey,
     },
-    /// Rows of a view that were refused.
+    /// A view's rejected rows.
     #[n(1)]
     DeadLetters {
         /// The view.
         #[n(0)]
         view: ViewId,
-        /// For each the log index of its command, and its position there.
+        /// Each row's log index and position in its command.
         #[n(1)]
         letters: BTreeSet<(u64, u32)>,
     },
-    /// Predictions in the record of what was served, with their labels.
+    /// Prediction log entries, with their labels.
     #[n(2)]
     Predictions {
-        /// Where they are.
+        /// Their location.
         #[n(0)]
         place: ServedPlace,
-        /// The ids of those that go; the others there stay.
+        /// The ids to erase; other predictions are preserved.
         #[n(1)]
         ids: BTreeSet<String>,
     },
@@ -56,11 +56,11 @@ pub enum Erasure {
         /// The deployment.
         #[n(0)]
         deployment: String,
-        /// For each the start of its window, and the id of the prediction.
+        /// Each outcome's window start and prediction id.
         #[n(1)]
         outcomes: BTreeSet<(Timestamp, String)>,
     },
-    /// The file of a version of a training set. Its manifest stays, and says when this was.
+    /// The file of a training set version. Its manifest remains and records the erasure time.
     #[n(4)]
     Dataset {
         /// The name.
@@ -70,7 +70,7 @@ pub enum Erasure {
         #[n(1)]
         version: u64,
     },
-    /// The files of a batch prediction that has ended. Its record stays, and says when this was.
+    /// The files of a finished batch prediction. Its record remains and stores the erasure time.
     #[n(5)]
     Job {
         /// The job's id.
@@ -79,7 +79,7 @@ pub enum Erasure {
     },
 }
 
-/// Where predictions are that one flush has brought for one day; see [`Key::Served`].
+/// The location of one day's predictions from one flush; see [`Key::Served`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 pub struct ServedPlace {
     /// The deployment.
@@ -91,13 +91,13 @@ pub struct ServedPlace {
     /// The log index of the flush.
     #[n(2)]
     pub index: u64,
-    /// The position in it.
+    /// The position in the flush.
     #[n(3)]
     pub ordinal: u32,
 }
 
 impl ServedPlace {
-    /// A place before that of every prediction.
+    /// A location that sorts before every prediction.
     pub const fn first() -> Self {
         Self {
             deployment: String::new(),

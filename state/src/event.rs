@@ -1,8 +1,8 @@
-//! Events that are reported more than once. A view may name the columns that identify an event; then all rows with the same
-//! values in them are versions of one event. The version that was made last is in force: columns and windows use only that one.
+//! Event updates and deletions. If a view declares an event key, rows with the same key are versions of one event. The most
+//! recently created version is current: columns and windows use only that one.
 //!
-//! Invariant: in such a view, history holds exactly the versions in force. All other versions except deletions are kept under
-//! [`crate::Key::Replaced`], so that reads of the past find the version that was in force then.
+//! Invariant: in such a view, history holds exactly the current versions. All other versions except deletions are stored under
+//! [`crate::Key::Replaced`], so that point-in-time reads find the version that was current then.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::id::Timestamp;
 use crate::read::Known;
 use crate::row::RowVersion;
 
-/// Versions of one event that are kept; older ones are forgotten.
+/// Maximum retained versions per event; older ones are dropped.
 pub const VERSIONS_MAX: usize = 100;
 
 /// The column of a push that marks rows as deletions, in a view with an event key.
@@ -29,10 +29,10 @@ pub struct EventVersion {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Event(Vec<EventVersion>);
 
-/// The latest time at which an event of an entity in a view was replaced. Reads as of a later moment need only history.
+/// When an entity's event in a view was last replaced. Reads as of a later time need only history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
-    /// When the replacing version was made.
+    /// When the replacing version was created.
     pub created_time: Timestamp,
     /// The log index of the replacing version.
     pub log_index: u64,
@@ -51,12 +51,12 @@ impl Event {
         &self.0
     }
 
-    /// The version that is in force now.
+    /// The current version.
     pub fn in_force(&self) -> Option<&EventVersion> {
         self.0.last()
     }
 
-    /// The version that was in force as of a read.
+    /// The version that was current as of a read.
     pub(crate) fn in_force_as_of(&self, known: &Known) -> Option<&EventVersion> {
         let mut newest_first = self.0.iter().rev();
         newest_first.find(|version| known.has(version.row.created_time, version.row.log_index))

@@ -1,4 +1,4 @@
-//! Exact sums of floating-point numbers, so that a window is the same number whatever order its rows came in.
+//! Exact floating-point sums, so that a window aggregate does not depend on row order.
 //!
 //! The method is Shewchuk's (Adaptive Precision Floating-Point Arithmetic, 1997): the sum is kept as a short list of
 //! non-overlapping parts whose mathematical sum is exact, and is rounded once, half to even, when it is read.
@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 /// An exact running sum of finite numbers.
 #[derive(Debug, PartialEq, Default)]
 pub struct ExactSum {
-    /// Non-overlapping parts in increasing magnitude. Most sums have one or two, and take no allocation.
+    /// Non-overlapping parts in increasing magnitude. Most sums have one or two, and need no allocation.
     parts: SmallVec<[f64; 3]>,
 }
 
@@ -56,7 +56,7 @@ impl ExactSum {
         }
     }
 
-    /// Adds everything that `other` has added.
+    /// Adds the terms of `other`.
     pub fn merge(&mut self, other: &Self) {
         for part in &other.parts {
             self.add(*part);
@@ -70,7 +70,7 @@ impl ExactSum {
         self.add(rounded);
     }
 
-    /// This sum `factor` times; see [`Self::add_product`].
+    /// This sum multiplied by `factor`; see [`Self::add_product`].
     pub(crate) fn times(&self, factor: f64) -> Self {
         let mut product = Self::default();
         self.parts
@@ -79,7 +79,7 @@ impl ExactSum {
         product
     }
 
-    /// This sum without the square of `other`; see [`Self::add_product`].
+    /// This sum minus the square of `other`; see [`Self::add_product`].
     pub(crate) fn minus_square_of(mut self, other: &Self) -> Self {
         for one in &other.parts {
             other.parts.iter().for_each(|part| self.add_product(-*one, *part));

@@ -6,13 +6,13 @@ use std::str::FromStr;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// A text that is not the printed form of the identifier it was read as.
+/// A string is not a valid identifier of the expected kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a {expected}")]
 pub struct ParseIdError {
-    /// What was read.
+    /// The input.
     pub text: String,
-    /// What it should have looked like, for instance `node id such as n3`.
+    /// The expected format, for instance `node id such as n3`.
     pub expected: &'static str,
 }
 
@@ -61,20 +61,20 @@ number_id!(
     GroupId, u64, "g", "group id such as g3"
 );
 number_id!(
-    /// A node, allocated by the control group and never used again after removal.
+    /// A node, allocated by the control group and never reused after removal.
     NodeId, u64, "n", "node id such as n3"
 );
 number_id!(
-    /// A feature view's short number inside keys; names stay in the catalog.
+    /// A feature view's compact id, used in keys; names stay in the catalog.
     ViewId, u32, "v", "view id such as v3"
 );
 
 impl GroupId {
-    /// The group that holds the cluster's own description.
+    /// The group that holds cluster metadata.
     pub const CONTROL: Self = Self::new(0);
 }
 
-/// A moment in microseconds since 1970-01-01T00:00:00Z.
+/// A timestamp in microseconds since 1970-01-01T00:00:00Z.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, Encode, Decode,
 )]
@@ -82,17 +82,17 @@ impl GroupId {
 pub struct Timestamp(#[n(0)] i64);
 
 impl Timestamp {
-    /// The smallest moment that can be written.
+    /// The minimum timestamp.
     pub const MIN: Self = Self(i64::MIN);
-    /// The largest moment that can be written.
+    /// The maximum timestamp.
     pub const MAX: Self = Self(i64::MAX);
 
-    /// Whether it is the epoch, the placeholder in records that have no moment yet.
+    /// Whether it is the epoch, the placeholder in records that have no timestamp yet.
     pub(crate) const fn is_default(&self) -> bool {
         self.0 == 0
     }
 
-    /// A moment from microseconds since the epoch.
+    /// A timestamp from microseconds since the epoch.
     pub const fn from_micros(micros: i64) -> Self {
         Self(micros)
     }
@@ -102,13 +102,13 @@ impl Timestamp {
         self.0
     }
 
-    /// This moment moved by `micros`, stopping at the ends of the range.
+    /// Adds `micros`, saturating on overflow.
     #[must_use]
     pub const fn plus_micros(self, micros: i64) -> Self {
         Self(self.0.saturating_add(micros))
     }
 
-    /// The largest multiple of `step_micros` that is not after this moment.
+    /// Rounds down to a multiple of `step_micros`.
     #[must_use]
     pub const fn floor_to(self, step_micros: i64) -> Self {
         Self(self.0.div_euclid(step_micros).saturating_mul(step_micros))

@@ -20,7 +20,7 @@ use crate::state_reader::MemoryState;
 /// A predicate over a map, with its name.
 #[derive(Debug, Clone, Copy)]
 pub struct Invariant {
-    /// The name that tests and reports give it.
+    /// The name used in tests and reports.
     pub name: &'static str,
     /// Describes the first violation it finds.
     pub check: fn(&MemoryState) -> Result<(), String>,
@@ -31,7 +31,7 @@ pub struct Invariant {
 pub struct Violation {
     /// The predicate's name.
     pub invariant: &'static str,
-    /// What is wrong where.
+    /// Describes the violation.
     pub description: String,
 }
 
@@ -44,7 +44,7 @@ impl fmt::Display for Violation {
 /// Every predicate.
 pub const ALL: &[Invariant] = &[
     Invariant {
-        name: "ONE_ANSWER_PER_REQUEST",
+        name: "ONE_RESPONSE_PER_REQUEST",
         check: requests::one_answer_per_request,
     },
     Invariant {
@@ -60,7 +60,7 @@ pub const ALL: &[Invariant] = &[
         check: cluster::peer_addresses_are_unique,
     },
     Invariant {
-        name: "PLACEMENTS_HOLD_PRESENT_NODES",
+        name: "PLACEMENTS_REFERENCE_EXISTING_NODES",
         check: cluster::placements_hold_present_nodes,
     },
     Invariant {
@@ -68,19 +68,19 @@ pub const ALL: &[Invariant] = &[
         check: cluster::every_group_is_placed,
     },
     Invariant {
-        name: "UNMADE_GROUPS_HAVE_ONE_VOTER",
+        name: "UNCREATED_GROUPS_HAVE_ONE_VOTER",
         check: cluster::unmade_groups_have_one_voter,
     },
     Invariant {
-        name: "NAMESPACES_SHARE_OUT_THE_GROUPS",
+        name: "NAMESPACES_PARTITION_THE_GROUPS",
         check: cluster::namespaces_share_out_the_groups,
     },
     Invariant {
-        name: "DEPLOYMENTS_FIT_THEIR_REPLICAS",
+        name: "DEPLOYMENTS_RESPECT_REPLICA_COUNT",
         check: cluster::deployments_fit_their_replicas,
     },
     Invariant {
-        name: "A_ROLLOUT_HAS_TWO_VERSIONS",
+        name: "ROLLOUT_VERSIONS_ARE_DISTINCT",
         check: cluster::a_rollout_has_two_versions,
     },
     Invariant {
@@ -88,7 +88,7 @@ pub const ALL: &[Invariant] = &[
         check: catalog::view_ids_below_next,
     },
     Invariant {
-        name: "VIEWS_FOLLOW_THEIR_ENTITY",
+        name: "VIEWS_MATCH_THEIR_ENTITY",
         check: catalog::views_follow_their_entity,
     },
     Invariant {
@@ -96,7 +96,7 @@ pub const ALL: &[Invariant] = &[
         check: catalog::services_list_features_that_exist,
     },
     Invariant {
-        name: "MONITORS_WATCH_WHAT_EXISTS",
+        name: "MONITOR_TARGETS_EXIST",
         check: catalog::monitors_watch_what_exists,
     },
     Invariant {
@@ -144,15 +144,15 @@ pub const ALL: &[Invariant] = &[
         check: drift::open_windows_are_indexed,
     },
     Invariant {
-        name: "THE_BOOK_COUNTS_WHAT_IS_KEPT",
+        name: "DRIFT_COUNTS_MATCH_STORED_RECORDS",
         check: drift::the_book_counts_what_is_kept,
     },
     Invariant {
-        name: "PREDICTIONS_HAVE_AN_AGE",
+        name: "PREDICTIONS_ARE_INDEXED_BY_AGE",
         check: drift::predictions_have_an_age,
     },
     Invariant {
-        name: "THE_RECORD_IS_WHOLE_AND_GOES",
+        name: "PREDICTION_LOG_IS_COMPLETE_AND_EXPIRES",
         check: drift::the_record_is_whole_and_goes,
     },
     Invariant {
@@ -160,7 +160,7 @@ pub const ALL: &[Invariant] = &[
         check: work::open_work_is_indexed,
     },
     Invariant {
-        name: "GIVEN_ROLES_EXIST",
+        name: "ASSIGNED_ROLES_EXIST",
         check: access::given_roles_exist,
     },
     Invariant {
@@ -168,19 +168,19 @@ pub const ALL: &[Invariant] = &[
         check: access::secrets_are_unique,
     },
     Invariant {
-        name: "THE_TRAIL_IS_WHOLE",
+        name: "AUDIT_LOG_IS_INTACT",
         check: access::the_trail_is_whole,
     },
     Invariant {
-        name: "EXPERIMENTS_HAVE_THEIR_NAMES",
+        name: "EXPERIMENTS_ARE_INDEXED_BY_NAME",
         check: tracking::experiments_have_their_names,
     },
     Invariant {
-        name: "RUNS_COUNT_THEIR_PARTS",
+        name: "RUN_COUNTS_MATCH_PARTS",
         check: tracking::runs_count_their_parts,
     },
     Invariant {
-        name: "RUNS_ARE_FOUND_BY_THEIR_PARTS",
+        name: "RUN_INDEX_MATCHES_PARTS",
         check: tracking::runs_are_found_by_their_parts,
     },
     Invariant {

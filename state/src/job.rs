@@ -1,7 +1,7 @@
-//! Jobs: trainings, batch predictions and programs. A job's progress is in the log: one entry per step, fenced by the epoch of its
-//! coordinator.
+//! Training, batch prediction and custom jobs. Progress is stored in the log: one entry per step, fenced by the coordinator's
+//! epoch.
 //!
-//! Invariants: the epoch only grows; only the coordinator of the current epoch moves a job; a finished job never moves.
+//! Invariants: the epoch only grows; only the current epoch's coordinator advances a job; a finished job never advances.
 
 use std::collections::BTreeMap;
 
@@ -12,45 +12,45 @@ use crate::id::{NodeId, Timestamp};
 use crate::program::Program;
 use crate::registry::Artifact;
 
-/// As of when the features of a row are read.
+/// The as-of time for a row's features.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum RowTime {
     /// The time in this column of the row.
     #[n(0)]
     Column(#[n(0)] String),
-    /// This moment, for every row.
+    /// A fixed timestamp for all rows.
     #[n(1)]
     Moment(#[n(0)] Timestamp),
 }
 
-/// The rows of a file for which a model predicts. One version answers for all of them, whatever happens to the deployment.
+/// A batch prediction over a file. One model version scores all rows, even if the deployment changes.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct BatchPrediction {
-    /// The deployment whose model predicts.
+    /// The deployment whose model is used.
     #[n(0)]
     pub deployment: String,
     /// The version of the model.
     #[n(1)]
     pub version: u64,
-    /// One Parquet file in parts: their bytes follow each other.
+    /// One Parquet file, split into consecutive parts.
     #[n(2)]
     pub file: Vec<Artifact>,
     /// Rows in the file.
     #[n(3)]
     pub rows: u64,
-    /// Rows of each piece that one node does at a time; the last piece may have fewer.
+    /// Rows per chunk, a node's unit of work; the last chunk may have fewer.
     #[n(4)]
     pub piece_rows: u64,
     /// Whether the rows hold the inputs of the model.
     #[n(5)]
     pub raw: bool,
-    /// As of when features are read; `None` for the row's `event_time`, or else for the time at which the job was submitted.
+    /// The as-of time for features; `None` uses the row's `event_time`, falling back to the submission time.
     #[n(6)]
     pub as_of: Option<RowTime>,
 }
 
 impl BatchPrediction {
-    /// The number of pieces.
+    /// The number of chunks.
     pub const fn pieces(&self) -> u64 {
         match self.piece_rows {
             0 => 0,
@@ -59,41 +59,41 @@ impl BatchPrediction {
     }
 }
 
-/// How settings are tried.
+/// The search strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum SearchMethod {
-    /// Each with all rows.
+    /// Every trial uses all rows.
     #[n(0)]
     Random,
-    /// All with few rows, and the best of them with more.
+    /// Successive halving: trials start with few rows, and the best get more.
     #[n(1)]
     Halving,
 }
 
-/// A search for good hyper-parameters.
+/// A hyperparameter search.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct SearchSpec {
-    /// How settings are tried.
+    /// The search strategy.
     #[n(0)]
     pub method: SearchMethod,
-    /// The number of settings.
+    /// The number of trials.
     #[n(1)]
     pub trials: u32,
-    /// Parts of the rows that judge in turn.
+    /// The number of cross-validation folds.
     #[n(2)]
     pub folds: u32,
-    /// The metric that decides; `None` for the loss of the algorithm.
+    /// The metric to optimize; `None` for the algorithm's loss.
     #[n(3)]
     pub metric: Option<String>,
-    /// The values of each hyper-parameter, as `0.01..0.3` or `15,31,63`; empty for the usual ones.
+    /// The range of each hyperparameter, as `0.01..0.3` or `15,31,63`; empty for the defaults.
     #[n(4)]
     pub ranges: BTreeMap<String, String>,
-    /// The column whose values stay together; `None` if later rows judge earlier ones.
+    /// The column to group folds by; `None` for a time-series split.
     #[n(5)]
     pub group_column: Option<String>,
 }
 
-/// What to train, on what, and what to do with the result; or what to predict.
+/// A job's inputs, parameters and outputs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct JobSpec {
     /// The dataset's name.
@@ -105,61 +105,60 @@ pub struct JobSpec {
     /// The algorithm, for instance `logistic_regression`.
     #[n(2)]
     pub algorithm: String,
-    /// Hyper-parameters by name.
+    /// Hyperparameters by name.
     #[n(3)]
     pub parameters: BTreeMap<String, f64>,
-    /// Seeds everything random.
+    /// The random seed.
     #[n(4)]
     pub seed: u64,
-    /// Features to leave out.
+    /// Features to exclude.
     #[n(5)]
     pub exclude: Vec<String>,
-    /// The model that the result becomes a version of.
+    /// The model to register the result under.
     #[n(6)]
     pub model: String,
     /// The alias to set on the new version, if any.
     #[n(7)]
     pub alias: Option<String>,
-    /// The rows to predict for. Such a job trains nothing: of the fields above only the model counts, and the dataset if the rows
-    /// are from one.
+    /// Makes this a batch prediction job. Of the fields above, it uses only the model, and the dataset if that is its input.
     #[n(8)]
     #[serde(skip)]
     pub batch: Option<BatchPrediction>,
-    /// Hyper-parameters that are words, such as `objective`, by name.
+    /// String-valued hyperparameters, such as `objective`, by name.
     #[n(9)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
     pub text_parameters: BTreeMap<String, String>,
-    /// How good hyper-parameters are looked for before the training, if at all.
+    /// An optional hyperparameter search before training.
     #[n(10)]
     #[serde(skip)]
     pub search: Option<SearchSpec>,
-    /// The program to run. Such a job has none of the fields above.
+    /// Makes this a custom job, which uses none of the fields above.
     #[n(11)]
     #[serde(skip)]
     pub run: Option<Box<Program>>,
 }
 
 impl JobSpec {
-    /// Whether Covey itself trains a model for it.
+    /// Whether this is a built-in training job.
     pub const fn is_training(&self) -> bool {
         self.batch.is_none() && self.run.is_none()
     }
 }
 
-/// How far a job has come.
+/// A job's lifecycle state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum JobState {
     /// Waiting for a coordinator.
     #[n(0)]
     Pending,
-    /// A coordinator is at work.
+    /// A coordinator is running it.
     #[n(1)]
     Running,
-    /// Done: the model version that it made, or that has predicted.
+    /// Finished, with the model version that it produced or used.
     #[n(2)]
     Succeeded {
-        /// The version's number; 0 for a program.
+        /// The version's number; 0 for a custom job.
         #[n(0)]
         version: u64,
     },
@@ -170,7 +169,7 @@ pub enum JobState {
         #[n(0)]
         reason: String,
     },
-    /// Stopped by a person.
+    /// Cancelled by a user.
     #[n(4)]
     Cancelled,
 }
@@ -185,19 +184,19 @@ impl JobState {
     }
 }
 
-/// A job as the cluster holds it.
+/// A stored job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Job {
     /// Unique id.
     #[n(0)]
     pub id: String,
-    /// What to do.
+    /// Its specification.
     #[n(1)]
     pub spec: JobSpec,
-    /// How far it has come.
+    /// Its lifecycle state.
     #[n(2)]
     pub state: JobState,
-    /// Counts the coordinators it has had; messages of an older one are refused.
+    /// Increments with each new coordinator; messages from older epochs are rejected.
     #[n(3)]
     pub epoch: u64,
     /// The node of the current coordinator.
@@ -209,7 +208,7 @@ pub struct Job {
     /// The state after `step` steps, opaque here.
     #[cbor(n(6), with = "minicbor::bytes")]
     pub checkpoint: Vec<u8>,
-    /// The loss of each step of a training, in order.
+    /// The loss of each training step, in order.
     #[n(7)]
     pub losses: Vec<f64>,
     /// Metrics of the result, by name.
@@ -224,7 +223,7 @@ pub struct Job {
     /// Who submitted it.
     #[n(11)]
     pub submitted_by: String,
-    /// The result of a batch prediction: one Parquet file in parts, whose bytes follow each other.
+    /// The result of a batch prediction: one Parquet file split into consecutive parts.
     #[n(12)]
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]

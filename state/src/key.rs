@@ -16,10 +16,10 @@ use crate::row::RowVersion;
 use crate::tracking::{Indexed, MetricValue, PointPlace, RunKind, RunPart};
 use crate::window::Hop;
 
-/// The column family of a key: rows, history and tiles are kept apart from everything small.
+/// The column family of a key: rows, history and tiles are stored separately from small records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
-    /// Everything small.
+    /// Small records.
     Records,
     /// The current row per entity and view.
     Latest,
@@ -32,13 +32,13 @@ pub enum Table {
 /// A key of a group's replicated map.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Key {
-    /// The group's own clock: the largest time any entry has carried.
+    /// The group's own clock: the maximum timestamp of any entry.
     Clock,
-    /// The answer that a request got, in a group at cluster version 1.
+    /// A request's cached response, at cluster version 1.
     Request(RequestId),
-    /// Those requests by age, the order in which their answers are deleted.
+    /// Those requests by age, the order in which their responses are deleted.
     RequestAge(Timestamp, RequestId),
-    /// Per producer, the sequence number up to which its answers have been deleted.
+    /// Per producer, the sequence number up to which its responses have been deleted.
     ProducerFloor(String),
     /// Control: the cluster.
     Cluster,
@@ -60,21 +60,21 @@ pub enum Key {
     Pipeline(String),
     /// Control: a namespace.
     Namespace(String),
-    /// Data: a view's schema, as this group knows it, at one schema version.
+    /// Data: one installed version of a view's schema.
     Schema(ViewId, u32),
-    /// Data: the newest schema version of a view that this group knows.
+    /// Data: a view's newest installed schema version.
     SchemaHead(ViewId),
-    /// Data: a row that was refused: view, log index, position in the entry.
+    /// Data: a rejected row: view, log index, position in the entry.
     DeadLetter(ViewId, u64, u32),
     /// Data: a model.
     Model(String),
-    /// Data: a version of a model.
+    /// Data: a model version.
     ModelVersion(String, u64),
     /// Data: where an alias points now.
     Alias(String, String),
     /// Data: each move of an alias, by log index.
     AliasMove(String, String, u64),
-    /// Data: a version of a dataset.
+    /// Data: a dataset version.
     Dataset(String, u64),
     /// Data: a job.
     Job(String),
@@ -82,7 +82,7 @@ pub enum Key {
     DriftWindow(String, Timestamp, VersionId),
     /// Data: the last flush of a node: deployment, node.
     DriftFlush(String, NodeId),
-    /// Data: the verdict on a window.
+    /// Data: a window's drift report.
     DriftReport(String, Timestamp, VersionId),
     /// Data: an alert on a window.
     Alert(String, Timestamp, VersionId),
@@ -90,7 +90,7 @@ pub enum Key {
     Prediction(String, String),
     /// Data: a prediction with its label: deployment, start of the window, id.
     Outcome(String, Timestamp, String),
-    /// Data: a run of a pipeline.
+    /// Data: a pipeline run.
     PipelineRun(String, u64),
     /// Data: the current row of an entity in a view.
     Latest(EntityKey, ViewId),
@@ -98,21 +98,22 @@ pub enum Key {
     History(EntityKey, ViewId, Reverse<RowVersion>),
     /// Data: one tile of an entity in a view, oldest first.
     Tile(EntityKey, ViewId, Hop, Timestamp),
-    /// Data: counts of the drift records that are kept for a deployment.
+    /// Data: counts of a deployment's stored drift records.
     DriftBook(String),
-    /// Data: a drift window that has rows which no verdict covers.
+    /// Data: a drift window with unscored rows.
     DriftOpen(String, Timestamp, VersionId),
     /// Data: predictions by age, the order in which they are deleted: deployment, event time, id.
     PredictionAge(String, Timestamp, String),
-    /// Data: a job that has not ended. It holds nothing for a training, its rows for a batch prediction, when it came for a program.
+    /// Data: an unfinished job. The value is empty (training), the row count (batch prediction) or the submission time (custom
+    /// job).
     OpenJob(String),
-    /// Data: a run of a pipeline that has not ended.
+    /// Data: an unfinished pipeline run.
     OpenRun(String, u64),
     /// Raw bytes as key and value, for a plain key-value store on the same Raft host. Covey itself stores none.
     Plain(Vec<u8>),
-    /// The answer to a request: start of the span of time in which it was given, request.
+    /// A cached response: start of its time bucket, request.
     Answer(Timestamp, RequestId),
-    /// A scheduled deletion: the time from which on it is due, what to delete.
+    /// A scheduled deletion: due time, target.
     Due(Timestamp, Due),
     /// Data: a row of an entity in a view that a later version of its event has replaced, newest first.
     Replaced(EntityKey, ViewId, Reverse<RowVersion>),
@@ -120,29 +121,29 @@ pub enum Key {
     Event(EntityKey, ViewId, EntityKey),
     /// Data: the last time that an event of an entity in a view was replaced.
     Replacement(EntityKey, ViewId),
-    /// Data: what was served: deployment, day of the event times, log index of the flush, position in it.
+    /// Data: the prediction log: deployment, day of the event times, log index of the flush, position in it.
     Served(String, Timestamp, u64, u32),
-    /// Data: a label that waits for its prediction: deployment, start of the span of time in which it arrived, id.
+    /// Data: a label awaiting its prediction: deployment, start of its arrival bucket, id.
     EarlyLabel(String, Timestamp, String),
-    /// Control: a role that was declared.
+    /// Control: a user-defined role.
     Role(String),
-    /// Control: a binding of a role.
+    /// Control: a role binding.
     RoleBinding(String),
     /// Control: an API token.
     Token(String),
-    /// Control: the settings of authentication and audit.
+    /// Control: authentication and audit settings.
     AccessSettings,
-    /// A record of the audit trail, by its number.
+    /// An audit record, by number.
     Audit(u64),
-    /// Where the audit trail begins and ends.
+    /// The bounds of the audit log.
     AuditBook,
-    /// Requests that are counted until they get their record: start of the span of time, what they have in common.
+    /// Requests being aggregated into an audit record: start of the time bucket, aggregation key.
     AuditCount(Timestamp, Digest),
     /// Control: an experiment, by its number.
     Experiment(u64),
     /// Control: the number of the experiment with this name.
     ExperimentName(String),
-    /// Control: the number that the next experiment gets.
+    /// Control: the next experiment number.
     NextExperiment,
     /// Data: a part of a run.
     Run(String, RunPart),
@@ -150,21 +151,21 @@ pub enum Key {
     RunFile(String, String),
     /// Data: a point of a metric: run, metric, time, step, value.
     RunPoint(String, String, PointPlace),
-    /// Data: what searches find a run by: kind, experiment, value, run.
+    /// Data: the run search index: kind, experiment, value, run.
     RunIndex(RunKind, u64, Indexed, String),
-    /// Data: the notes on a version of a model; those on the model itself have the number 0.
+    /// Data: a model version's notes; the model's own notes use version 0.
     Notes(String, u64),
     /// Control: an alert rule, with its alerts.
     AlertRule(String),
-    /// Data: how many rows a sender has pushed that are kept until the same day: [`crate::access::Method::account`], end of that day.
+    /// Data: the count of a caller's rows that expire on one day: [`crate::access::Method::account`], end of that day.
     StoredRows(String, Timestamp),
-    /// Control: a transformation of this name was computed from a feature of that one.
+    /// Control: records that a transformation (first name) was derived from a feature (second name).
     Derived(String, String),
     /// Data: a source.
     Source(String),
-    /// Data: how far a source has read a file or a partition.
+    /// Data: a source's read offset in a file or partition.
     SourceMark(String, String),
-    /// Data: what has become of the rows under an id that a load has retired.
+    /// Data: the state of the rows under a view id retired by a load.
     Retired(ViewId),
 }
 
@@ -296,7 +297,7 @@ impl Key {
         }
     }
 
-    /// Where the points of a run's metrics begin.
+    /// The first key of a run's metric points.
     pub const fn first_point(run: String) -> Self {
         Self::RunPoint(run, String::new(), (Timestamp::MIN, i64::MIN, MetricValue::MIN))
     }

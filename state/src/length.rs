@@ -1,4 +1,4 @@
-//! Lengths of time as people write them: `90s`, `15m`, `3h`, `7d`, `500ms`.
+//! Human-readable durations: `90s`, `15m`, `3h`, `7d`, `500ms`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,18 +10,18 @@ use serde::Deserialize;
 /// One millisecond in microseconds.
 const MILLISECOND: i64 = SECOND / 1_000;
 
-/// A length of time, in microseconds, never negative.
+/// A non-negative duration, in microseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Length(i64);
 
 impl Length {
-    /// The length in microseconds.
+    /// The duration in microseconds.
     pub const fn micros(self) -> i64 {
         self.0
     }
 
-    /// The length for timers.
+    /// Converts to a `Duration`.
     pub fn duration(self) -> Duration {
         Duration::from_micros(self.0.unsigned_abs())
     }
@@ -31,7 +31,7 @@ impl FromStr for Length {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is not a length of time such as 90s, 15m, 3h or 7d");
+        let wrong = || format!("`{text}` is not a duration such as 90s, 15m, 3h or 7d");
         let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
         let number: i64 = digits
             .parse()

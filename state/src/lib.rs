@@ -1,10 +1,10 @@
-//! What the groups of a Covey cluster agree on, as pure data and pure functions.
+//! Covey's replicated state machine, as pure data and pure functions.
 //!
 //! A group's replicated state is an ordered map from [`Key`] to [`Record`]. For a committed [`Request`], [`plan()`] reads that map
 //! through a [`StateReader`] and returns [`Change`]s, the only way to modify it. There is no clock, file, socket or randomness here.
 //!
-//! Invariants: `plan` is deterministic; a repeated request changes nothing and gets its first answer; a refusal
-//! changes nothing but the record of the answer; every named predicate in [`invariants`] holds after every request.
+//! Invariants: `plan` is deterministic; a retried request changes nothing and returns its original response; a rejection changes
+//! only the response cache; every predicate in [`invariants`] holds after every request.
 
 pub mod access;
 pub mod alerting;

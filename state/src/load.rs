@@ -1,10 +1,10 @@
-//! Bulk loads: all rows of a view are replaced at once.
+//! Bulk loads, which atomically replace all rows of a view.
 //!
-//! The rows of a load are stored under a view id of their own, which nobody reads. One entry of the control group makes that id the view's;
-//! the rows under the former one are then closed to pushes, and cleared away.
+//! A load stages its rows under a new view id that is not yet read. One control group entry switches the view to that id; the old
+//! id is then closed to pushes and its rows are deleted.
 //!
-//! Invariants: a read finds the rows from before a load or those after it, and never a part of either; every id that may still have rows is
-//! named by its view, so an erasure finds them.
+//! Invariants: a read sees all rows from before a load or all from after it; a view lists every id that may still have rows, so
+//! that erasure finds them.
 
 use std::collections::BTreeMap;
 
@@ -19,24 +19,24 @@ use crate::record::Record;
 use crate::rejection::Rejection;
 use crate::state_reader::{Fault, StateReader};
 
-/// The most entities that one command clears away.
+/// Maximum number of entities cleared per command.
 pub const CLEARED_MAX: usize = 256;
-/// The most ids of a view whose rows wait to be cleared away.
+/// Maximum number of retired ids per view awaiting cleanup.
 pub const RETIRED_MAX: usize = 16;
 
-/// What loads have done to a view.
+/// A view's bulk load state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Loads {
-    /// The id of the load that goes on, and when it began.
+    /// The id and start time of the load in progress.
     #[n(0)]
     pub open: Option<(ViewId, Timestamp)>,
-    /// The ids whose rows are not cleared away yet, and since when nobody is meant to read them.
+    /// The ids awaiting cleanup, and when each was retired.
     #[n(1)]
     pub retired: BTreeMap<ViewId, Timestamp>,
-    /// The schema version that came with the last load; 0 if there was none. The rows of earlier versions are gone.
+    /// The schema version created by the last load; 0 if there was none. The rows of earlier versions are gone.
     #[n(2)]
     pub since_version: u32,
-    /// For each group the log index from which on it has all rows of the last load.
+    /// The log index at which each group has all rows of the last load.
     #[n(3)]
     pub whole_from: BTreeMap<GroupId, u64>,
 }
@@ -44,22 +44,22 @@ pub struct Loads {
 /// A step of a load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum LoadCommand {
-    /// Control: opens a load of the view with this name, in place of one that is open. The answer has its id and schema version.
+    /// Control: opens a load for the named view, replacing any open one. Returns its id and schema version.
     #[n(0)]
     Begin(#[n(0)] String),
-    /// Control: makes the rows of the open load those of the view; see [`Loads::whole_from`].
+    /// Control: switches the view to the open load's rows; see [`Loads::whole_from`].
     #[n(1)]
     Switch(#[n(0)] String, #[n(1)] ViewId, #[n(2)] BTreeMap<GroupId, u64>),
-    /// Control: gives up a load, if it is the open one.
+    /// Control: abandons a load, if it is the open one.
     #[n(2)]
     Abandon(#[n(0)] String, #[n(1)] ViewId),
-    /// Control: notes that no group has rows under a retired id any more.
+    /// Control: records that no group has rows under a retired id any more.
     #[n(3)]
     Forget(#[n(0)] String, #[n(1)] ViewId),
-    /// Data: takes no more rows under an id.
+    /// Data: stops accepting rows under an id.
     #[n(4)]
     Close(#[n(0)] ViewId),
-    /// Data: deletes the rows of some entities under a closed id, and the refused rows. From the first time on, nothing is read under it.
+    /// Data: deletes the given entities' rows and the dead letters under a closed id. The first call makes the id unreadable.
     #[n(5)]
     Clear(
         #[n(0)] ViewId,
@@ -67,17 +67,17 @@ pub enum LoadCommand {
     ),
 }
 
-/// What a data group has done with the rows under a retired id. The numbers are stored.
+/// The state of a retired id's rows in a data group. The discriminants are persisted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retired {
-    /// They are all there, and no more are taken.
+    /// All rows remain, but no more are accepted.
     Closed = 0,
     /// Some or all are gone.
     Cleared = 1,
 }
 
 impl Retired {
-    /// What a group has done with an id; `None` if it is in use.
+    /// The state of an id in a group; `None` if it is in use.
     pub fn of(group: &dyn StateReader, id: ViewId) -> Result<Option<Self>, Fault> {
         let number = group.get(&Key::Retired(id))?.map(u64::try_from).transpose()?;
         Ok(number.map(|number| {
@@ -109,7 +109,7 @@ impl LoadCommand {
 }
 
 impl Loads {
-    /// Whether there has never been one.
+    /// Whether there has never been a load.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -124,7 +124,7 @@ impl InstalledView {
     /// The schema that the rows of a load follow.
     ///
     /// # Errors
-    /// If it is not the open one.
+    /// If `load` is not the open load.
     pub fn loading(&self, load: ViewId) -> Result<Self, Rejection> {
         if self.loads.open.is_none_or(|(id, _)| id != load) {
             return Err(Rejection::WrongState {

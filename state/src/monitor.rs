@@ -1,4 +1,4 @@
-//! Drift monitoring: windows of counters that nodes flush through the log, their scores, alerts, and labels joined late.
+//! Drift monitoring: windows of counters that nodes flush through the log, their scores, alerts, and delayed labels.
 //!
 //! Invariant: a window's counters are the sum over sources of the deltas with distinct sequence numbers, so a flush that
 //! is sent twice counts once.
@@ -12,7 +12,7 @@ use crate::id::{NodeId, Timestamp};
 use crate::registry::VersionId;
 use crate::served::{EarlyLabels, ServedPrediction};
 
-/// What to watch on a deployment, as declared.
+/// A drift monitor's declaration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Monitor {
     /// Unique name.
@@ -24,7 +24,7 @@ pub struct Monitor {
     /// Length of a window of event time, in microseconds.
     #[n(2)]
     pub window_micros: i64,
-    /// Fewer rows than this in a window give no verdict.
+    /// Minimum rows for a window to be scored.
     #[n(3)]
     pub rows_min: u64,
     /// A feature has drifted when its population stability index reaches this.
@@ -33,16 +33,16 @@ pub struct Monitor {
     /// A feature has drifted when its Jensen-Shannon distance reaches this.
     #[n(5)]
     pub js_threshold: f64,
-    /// A number has drifted when its Kolmogorov-Smirnov statistic reaches this; `None`: no threshold.
+    /// A numeric feature has drifted when its Kolmogorov-Smirnov statistic reaches this; `None`: no threshold.
     #[n(6)]
     pub ks_threshold: Option<f64>,
-    /// A category has drifted when this share of the rows has names that training has not seen; `None`: no threshold.
+    /// A categorical feature has drifted when this fraction of rows has values unseen in training; `None`: no threshold.
     #[n(7)]
     pub new_category_share: Option<f64>,
-    /// The window has drifted when this share of the features has.
+    /// The window has drifted when this fraction of the features has.
     #[n(8)]
     pub drift_share: f64,
-    /// Features of which any single one is enough.
+    /// Features whose drift alone marks the window as drifted.
     #[n(9)]
     pub watch: Vec<String>,
     /// The pipeline that an alert starts, if any.
@@ -50,16 +50,16 @@ pub struct Monitor {
     pub pipeline: Option<String>,
 }
 
-/// Counters of one feature, or of the predictions, on the version's frozen edges.
+/// Counters of one feature, or of the predictions, on the version's fixed bin edges.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FeatureCounts {
     /// Rows per bin.
     pub bins: Vec<u64>,
-    /// Rows per name, for categories.
+    /// Rows per category.
     pub named: BTreeMap<String, u64>,
     /// Rows without a value.
     pub missing: u64,
-    /// Rows whose name did not fit into `named` any more.
+    /// Rows whose category exceeded the capacity of `named`.
     pub other: u64,
 }
 
@@ -72,7 +72,7 @@ pub struct WindowCounts {
     pub features: Vec<FeatureCounts>,
 }
 
-/// At most this many distinct names are counted per feature and window.
+/// Maximum distinct categories counted per feature and window.
 pub const NAMED_MAX: usize = 1_000;
 
 impl WindowCounts {
@@ -111,7 +111,7 @@ impl FeatureCounts {
     }
 }
 
-/// The sender of a delta. Sequence numbers count up within one run of a node's process.
+/// The sender of a delta. Sequence numbers increase within one incarnation of a node.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
 )]
@@ -119,39 +119,39 @@ pub struct FlushSource {
     /// The node.
     #[n(0)]
     pub node: NodeId,
-    /// Counts the starts of the node.
+    /// Increments each time the node starts.
     #[n(1)]
     pub incarnation: u64,
 }
 
-/// The last flush of a node that has been counted. A flush that is not larger is ignored: it has been counted already, or it
-/// comes from an earlier run of the node, whose uncounted flushes are lost.
+/// A node's last applied flush. Flushes up to this mark are ignored: they are duplicates, or come from an earlier incarnation,
+/// whose unapplied flushes are lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 pub struct FlushMark {
-    /// The run of the node's process, numbered from its starts.
+    /// The node's incarnation.
     #[n(0)]
     pub incarnation: u64,
-    /// The number of the flush within it.
+    /// The flush's sequence number within the incarnation.
     #[n(1)]
     pub sequence: u64,
 }
 
-/// Counts of the drift records that are kept for a deployment. Each kind has a limit, beyond which the oldest are deleted first.
+/// Counts of a deployment's stored drift records. Each kind has a limit, beyond which the oldest are deleted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct DriftBook {
-    /// Flushes that have been counted.
+    /// Applied flushes.
     #[n(0)]
     pub flushes: u64,
     /// Start of the newest window that has been seen.
     #[n(1)]
     pub newest: Timestamp,
-    /// Windows that are kept.
+    /// Stored windows.
     #[n(2)]
     pub windows: u64,
-    /// Predictions that are kept without their features, with or without a label.
+    /// Predictions stored without their features, with or without a label.
     #[n(3)]
     pub predictions: u64,
-    /// Outcomes that are kept.
+    /// Stored outcomes.
     #[n(4)]
     pub outcomes: u64,
     /// Labels that arrived before their predictions, if there were any.
@@ -166,7 +166,7 @@ pub struct DriftWindow {
     /// The merged counters.
     #[cbor(n(0), with = "crate::packed")]
     pub counts: WindowCounts,
-    /// Rows that the last verdict covers. A window with more rows is open: it is scored again.
+    /// Rows that the last report covers. A window with more rows is open: it is scored again.
     #[n(1)]
     pub scored_rows: u64,
 }
@@ -186,7 +186,7 @@ pub struct FeatureScore {
     /// Kolmogorov-Smirnov statistic over the bins; `None` for categories.
     #[n(3)]
     pub ks: Option<f64>,
-    /// Share of rows with a category that the reference has not seen.
+    /// Fraction of rows whose category is not in the reference.
     #[n(4)]
     pub new_categories: f64,
     /// Whether a threshold was reached.
@@ -194,20 +194,20 @@ pub struct FeatureScore {
     pub drifted: bool,
 }
 
-/// A statistic by which a feature can count as drifted.
+/// A drift statistic.
 #[derive(Debug, Clone, Copy)]
 pub struct Statistic {
     /// Its name in listings.
     pub name: &'static str,
-    /// The field of a monitor with its threshold.
+    /// The monitor field that holds its threshold.
     pub field: &'static str,
-    /// Its threshold; `None`: it alone makes no feature drifted.
+    /// Its threshold; `None` if it is not used to flag drift.
     pub threshold: fn(&Monitor) -> Option<f64>,
     /// Its value; `None` for features that have none.
     pub value: fn(&FeatureScore) -> Option<f64>,
 }
 
-/// Every drift statistic, in the order of listings. What it means stands at its field of [`FeatureScore`].
+/// All drift statistics, in display order. See [`FeatureScore`] for their meanings.
 pub const STATISTICS: [Statistic; 4] = [
     Statistic {
         name: "psi",
@@ -235,7 +235,7 @@ pub const STATISTICS: [Statistic; 4] = [
     },
 ];
 
-/// The verdict on one window.
+/// The drift report for one window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct DriftReport {
     /// Rows scored.
@@ -283,7 +283,7 @@ pub struct Alert {
     pub at: Timestamp,
 }
 
-/// A prediction kept until its label comes.
+/// A prediction kept until its label arrives.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct LoggedPrediction {
     /// The caller's id of the prediction, unique within the deployment.
@@ -300,21 +300,21 @@ pub struct LoggedPrediction {
     pub at: Timestamp,
 }
 
-/// What is kept under the id of a prediction.
+/// The record stored under a prediction id.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum KeptPrediction {
-    /// It waits for its label.
+    /// Awaiting its label.
     #[n(0)]
     Waiting(#[n(0)] LoggedPrediction),
-    /// Its label has arrived. The id stays taken, so that no other prediction or label is accepted under it.
+    /// Its label has arrived. The id stays reserved, so that no other prediction or label is accepted under it.
     #[n(1)]
     Labelled,
-    /// It is in the record of what was served, with its label if that has come.
+    /// In the prediction log, with its label if it has arrived.
     #[n(2)]
     Served(#[n(0)] ServedPrediction),
 }
 
-/// A prediction together with the label that came later.
+/// A prediction joined with its delayed label.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Outcome {
     /// The version that made the prediction.
@@ -323,7 +323,7 @@ pub struct Outcome {
     /// The predicted probability or value.
     #[n(1)]
     pub score: f64,
-    /// What happened: 0 or 1 for classes, else the value.
+    /// The ground truth: 0 or 1 for classification, otherwise the value.
     #[n(2)]
     pub label: f64,
 }

@@ -1,7 +1,7 @@
 //! Namespaces: separate groups for some entities, and the failures that those groups have to survive.
 //!
 //! A namespace's groups are assigned once and never change. The namespace `default` has the groups that the cluster was created
-//! with. It also holds everything that has a name and no rows: models, jobs, datasets, drift windows, runs.
+//! with. It also holds all named objects without rows: models, jobs, datasets, drift windows, runs.
 
 use std::fmt;
 
@@ -13,28 +13,28 @@ use crate::slot::Span;
 
 /// The namespace that every cluster has from the start.
 pub const DEFAULT_NAMESPACE: &str = "default";
-/// The number of voters, in as many zones of the home region, with which a group survives the loss of a zone.
+/// The voters needed to survive a zone outage, each in a different zone of the home region.
 pub const ZONE_VOTERS: usize = 3;
-/// The number of voters, at most two of them in any region, with which a group survives the loss of a region.
+/// The voters needed to survive a region outage, at most two per region.
 pub const REGION_VOTERS: usize = 5;
-/// The largest number of voters in one region if the group has to survive the loss of a region.
+/// Maximum voters per region for a group that must survive a region outage.
 pub const REGION_SHARE_MAX: usize = 2;
 
-/// What the groups of a namespace are to survive, and where they are at home.
+/// A namespace's survival goal and home region.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub enum Policy {
-    /// As many voters as the replication factor says, spread over regions and then zones; no home, no learners.
+    /// Uses the replication factor, spread over regions and then zones, with no home region or learners.
     #[default]
     #[n(0)]
     Anywhere,
-    /// Every voter at home, in distinct zones; a learner in every other region.
+    /// Every voter in the home region, in distinct zones; a learner in every other region.
     #[n(1)]
     SurviveZone {
         /// The region of the voters.
         #[n(0)]
         home: String,
     },
-    /// Five voters, two of them at home and at most two in any region; a learner where no voter is.
+    /// Five voters, two in the home region and at most two in any; a learner in each region without a voter.
     #[n(2)]
     SurviveRegion {
         /// The region of the leader.
@@ -78,13 +78,13 @@ pub struct Namespace {
     /// Unique name.
     #[n(0)]
     pub name: String,
-    /// Its groups, fixed for ever.
+    /// Its groups, which never change.
     #[n(1)]
     pub span: Span,
-    /// What they are to survive.
+    /// Their placement policy.
     #[n(2)]
     pub policy: Policy,
-    /// When it was made.
+    /// When it was created.
     #[n(3)]
     pub created_at: Timestamp,
 }

@@ -1,4 +1,4 @@
-//! Notes on registered models and their versions: texts that clients keep there and Covey does not read.
+//! Notes on registered models and their versions: opaque strings stored for clients.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
 
-/// The most texts of a model or a version.
+/// Maximum number of notes per model or version.
 pub const NOTES_MAX: usize = 1_000;
-/// The longest text, in characters.
+/// Maximum note length, in characters.
 pub const NOTE_CHARS_MAX: usize = 100_000;
 
-/// A change of notes.
+/// An update to notes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct NotesChange {
     /// The model's name.
@@ -21,10 +21,10 @@ pub struct NotesChange {
     /// The version; 0 for the model itself.
     #[n(1)]
     pub version: u64,
-    /// Texts to set, by name.
+    /// Notes to set, by name.
     #[n(2)]
     pub set: BTreeMap<String, String>,
-    /// Names of texts to remove; one that is not there is no error.
+    /// Names of notes to remove; missing ones are ignored.
     #[n(3)]
     pub remove: Vec<String>,
 }
@@ -32,10 +32,10 @@ pub struct NotesChange {
 /// The notes on a model or on one of its versions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Notes {
-    /// Texts by name.
+    /// Notes by name.
     #[n(0)]
     pub texts: BTreeMap<String, String>,
-    /// When one of them was changed last.
+    /// When a note last changed.
     #[n(1)]
     pub changed_at: Timestamp,
 }

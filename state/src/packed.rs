@@ -6,10 +6,10 @@ use minicbor::encode::{self, Encoder, Write};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Postcard of the value's fields in order.
+/// The value's fields in order, encoded with postcard.
 const POSITIONAL: u8 = 1;
 
-/// Writes a value as one string of bytes.
+/// Writes a value as one byte string.
 pub(crate) fn encode<C, T: Serialize, W: Write>(
     value: &T,
     to: &mut Encoder<W>,
@@ -19,7 +19,7 @@ pub(crate) fn encode<C, T: Serialize, W: Write>(
     to.bytes(&bytes)?.ok()
 }
 
-/// Reads what [`encode`] has written.
+/// Decodes the output of [`encode`].
 pub(crate) fn decode<'b, C, T: DeserializeOwned>(
     from: &mut Decoder<'b>,
     _: &mut C,
@@ -40,7 +40,7 @@ pub(crate) mod row {
 
     use crate::row::Row;
 
-    /// Postcard of the row, followed by its producer.
+    /// The postcard-encoded row, followed by its producer.
     const WITH_PRODUCER: u8 = 2;
 
     /// Writes a row as one byte string.

@@ -1,7 +1,7 @@
 //! Retraining pipelines: dataset, training, gate against the champion, promotion; every step an entry in the log.
 //!
-//! Invariants: at most one run of a pipeline is open; stages only move forward; a move by an outdated driver is refused, because
-//! each move names the stage that it leaves.
+//! Invariants: a pipeline has at most one open run; stages only move forward; a stale driver's transition is rejected, because
+//! each transition names its source stage.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use crate::id::Timestamp;
 use crate::program::Program;
 use crate::schedule::Schedule;
 
-/// The metrics that can decide between two versions, each with whether less of it is better.
+/// The metrics a gate can compare, each with whether lower is better.
 pub const GATE_METRICS: [(&str, bool); 11] = [
     ("auc", false),
     ("log_loss", true),
@@ -36,10 +36,10 @@ pub struct Pipeline {
     /// The model that is retrained.
     #[n(1)]
     pub model: String,
-    /// The alias that a better version gets.
+    /// The alias to assign to a better version.
     #[n(2)]
     pub alias: String,
-    /// The dataset that is built again, by name; its newest spec is used with a new time range.
+    /// The name of the dataset to rebuild; its newest spec is used with a new time range.
     #[n(3)]
     pub dataset: String,
     /// How much event time before the trigger the new set covers, in microseconds; `None` for everything.
@@ -48,37 +48,37 @@ pub struct Pipeline {
     /// The algorithm.
     #[n(5)]
     pub algorithm: String,
-    /// Hyper-parameters by name.
+    /// Hyperparameters by name.
     #[n(6)]
     pub parameters: BTreeMap<String, f64>,
-    /// Seeds everything random.
+    /// The random seed.
     #[n(7)]
     pub seed: u64,
-    /// Features to leave out.
+    /// Features to exclude.
     #[n(8)]
     pub exclude: Vec<String>,
-    /// The newest part of the set, in microseconds of event time, that gates candidate against champion.
+    /// The most recent part of the set, held out for the gate, in microseconds of event time.
     #[n(9)]
     pub holdout_micros: i64,
     /// The metric of the gate, one of [`GATE_METRICS`].
     #[n(10)]
     pub gate_metric: String,
-    /// How much better the candidate must be on it; negative tolerates a loss.
+    /// The improvement required of the candidate; a negative value tolerates a regression.
     #[n(11)]
     pub gate_margin: f64,
     /// Event time that must pass between two runs, in microseconds.
     #[n(12)]
     pub cooldown_micros: i64,
-    /// Hyper-parameters that are words, such as `objective`, by name.
+    /// String-valued hyperparameters, such as `objective`, by name.
     #[n(13)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
     pub text_parameters: BTreeMap<String, String>,
-    /// When it runs by itself.
+    /// The schedule for automatic runs.
     #[n(14)]
     #[serde(skip)]
     pub schedule: Option<Schedule>,
-    /// The program that trains and registers the candidate, in place of an algorithm with its settings.
+    /// A custom job that trains and registers the candidate, instead of a built-in algorithm.
     #[n(15)]
     #[serde(skip)]
     pub run: Option<Box<Program>>,
@@ -123,10 +123,10 @@ pub enum Stage {
         #[n(2)]
         evidence: (f64, f64),
     },
-    /// The champion stays.
+    /// The champion was retained.
     #[n(4)]
     Kept {
-        /// The version that was not good enough.
+        /// The version that failed the gate.
         #[n(0)]
         candidate: u64,
         /// The gate metric of candidate and champion.
@@ -143,7 +143,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// Position in the order of stages; a run only moves up.
+    /// Position in the order of stages; a run only moves forward.
     pub const fn rank(&self) -> u8 {
         match self {
             Self::Dataset => 0,
@@ -168,7 +168,7 @@ pub struct PipelineRun {
     /// The run's number, from 1.
     #[n(1)]
     pub number: u64,
-    /// What started it, for people.
+    /// Human-readable description of the trigger.
     #[n(2)]
     pub trigger: String,
     /// The event time it was started at: the new dataset ends here.

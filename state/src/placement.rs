@@ -1,28 +1,27 @@
 //! The placement of group replicas on nodes: a pure, stable, idempotent planner.
 //!
-//! The wanted properties, the most important first; `tests/suite/placement` checks each over generated clusters:
+//! Its goals, in priority order; `tests/suite/placement` checks each on generated clusters:
 //!
-//! 1. *Replication.* A group has the largest odd number of voters that its policy and its available nodes allow. Available are
-//!    open nodes (active and heard of), and nodes that hold a replica of the group already.
-//! 2. *Leaving.* A decommissioning or dead node votes only where too few others are available, so a dead node's replicas are
-//!    rebuilt elsewhere, but never at the price of fewer voters. A draining or silent node keeps its replicas.
-//! 3. *Policy.* No single exchange between open nodes would satisfy the policy better. If a group has to survive the loss of a
-//!    zone, its voters are in distinct zones of the home region. If it has to survive the loss of a region, two voters are in the
-//!    home region, at most two in any region, in as many regions as possible. Without a home region, they are in as many regions,
-//!    then zones, as possible.
-//! 4. *Learners.* A group with a home region has one learner in every region where it has no voter; in the control group every
-//!    other node that takes part is a learner.
-//! 5. *Balance.* Where the policy allows it, no move of one replica between open nodes lowers the cost of the heavier node by
-//!    half of the replica's cost, and no exchange of two replicas lowers it by half of their difference in cost, if that is at
-//!    least the base cost. A replica has a base cost, so that counts are even, and costs more with its bytes and its load.
-//! 6. *Leaders* are open voters, in the home region if there is one there, and no hand-over and no chain of them would balance
-//!    the leaderships better, by count and load.
-//! 7. *Calm.* Planning again changes nothing; a revision rises only when its content changes; a weight that has changed by less
-//!    than a quarter counts as unchanged; a replica or leader that an operator has pinned moves only if it has to, never for
-//!    balance. A pinned leader that is silent or draining is preferred again when it is back.
-//! 8. *Few moves.* A node that joins takes its share and nothing else moves; a node that leaves gives up what it has.
+//! 1. *Replication.* A group has the largest odd number of voters that its policy and available nodes allow. A node is available
+//!    if it is open (active and responsive) or already holds a replica of the group.
+//! 2. *Leaving.* A decommissioning or dead node votes only if too few others are available, so a dead node's replicas are rebuilt
+//!    elsewhere, but never at the cost of fewer voters. A draining or unresponsive node keeps its replicas.
+//! 3. *Policy.* No single swap between open nodes would satisfy the policy better. To survive a zone outage, voters are in
+//!    distinct zones of the home region. To survive a region outage, two voters are in the home region, at most two in any
+//!    region, across as many regions as possible. Without a home region, they span as many regions, then zones, as possible.
+//! 4. *Learners.* A group with a home region has one learner in every region without a voter; in the control group, every other
+//!    participating node is a learner.
+//! 5. *Balance.* Within the policy, no move of one replica between open nodes lowers the heavier node's cost by half the
+//!    replica's cost, and no swap of two replicas lowers it by half their cost difference, if that is at least the base cost. A
+//!    replica has a base cost, which evens out counts, plus terms for its size and load.
+//! 6. *Leaders* are open voters, in the home region if possible, and no transfer or chain of transfers would balance leadership
+//!    better by count and load.
+//! 7. *Stability.* Replanning changes nothing; a revision increases only when its content changes; weight changes under 25% are
+//!    ignored; a pinned replica or leader moves only if it must, never for balance. An unresponsive or draining pinned leader is
+//!    preferred again once it returns.
+//! 8. *Minimal movement.* A joining node takes its share and nothing else moves; a leaving node gives up its replicas.
 //!
-//! The planner has no clock: its input says which nodes are silent and which are dead.
+//! The planner has no clock: its input lists the unresponsive and dead nodes.
 
 mod balance;
 mod fleet;
@@ -45,27 +44,27 @@ pub use self::weigh::is_close;
 
 use self::fleet::Fleet;
 
-/// What is to be placed, and on what.
+/// The planner's input: groups and nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// All nodes; removed ones are ignored.
     pub nodes: Vec<Node>,
-    /// Nodes that were not heard of just now: they keep what they hold and lead nothing.
+    /// Temporarily unresponsive nodes. They keep their replicas but lead no groups.
     pub silent: BTreeSet<NodeId>,
-    /// Nodes that were not heard of for so long that their replicas are rebuilt elsewhere.
+    /// Nodes unresponsive for so long that their replicas are rebuilt elsewhere.
     pub dead: BTreeSet<NodeId>,
-    /// Every group, the control group too.
+    /// All groups, including the control group.
     pub groups: BTreeMap<GroupId, Demand>,
-    /// Voters per group when there are enough nodes and the policy asks for no more.
+    /// Voters per group when there are enough nodes and the policy requires no more.
     pub replication_factor: u32,
 }
 
-/// What the planner needs to know of a group.
+/// The planner's input for one group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Demand {
-    /// What it is to survive.
+    /// Its placement policy.
     pub policy: Policy,
-    /// What it weighs now.
+    /// Its current weight.
     pub weight: Weight,
 }
 
@@ -89,7 +88,7 @@ impl Group<'_> {
     }
 }
 
-/// Plans the members of every group, with as few differences from `previous` as the wanted properties allow.
+/// Plans the members of every group, with as few differences from `previous` as the goals allow.
 pub fn place(problem: &Problem, previous: &BTreeMap<GroupId, Placement>) -> BTreeMap<GroupId, Placement> {
     let mut known = previous.clone();
     loop {
@@ -98,7 +97,7 @@ pub fn place(problem: &Problem, previous: &BTreeMap<GroupId, Placement>) -> BTre
             let of = |group| placements.get(group).map_or(Pins::default(), |known| known.pins);
             planned.keys().map(of).collect()
         };
-        // A pin that was dropped has held back moves that are possible without it, so plan again until no pin is dropped.
+        // A dropped pin may have blocked moves, so replan until no pin is dropped.
         if pins(&known) == pins(&planned) {
             return numbered(planned, previous);
         }

@@ -1,7 +1,7 @@
-//! The decision: from a view of the map and a request to the changes and the answer.
+//! The state transition function: maps the current state and a request to changes and a response.
 //!
-//! This file and `requests` handle what all requests have in common: the detection of repeats and the group's clock. Each command
-//! is decided in the file of its noun. Nothing is changed while deciding: a decision is a list of changes.
+//! This file and `requests` handle what all requests share: deduplication and the group's clock. Each command is handled in the
+//! module for its resource. Planning mutates nothing; it returns a list of changes.
 
 mod access;
 mod alerting;
@@ -72,9 +72,9 @@ pub struct Position {
 /// The result of deciding a request.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decision {
-    /// The answer to the caller.
+    /// The response to the caller.
     pub outcome: Result<Answer, Rejection>,
-    /// What changes; for a repeat, nothing.
+    /// The changes to apply; empty for a duplicate request.
     pub changes: Vec<Change>,
 }
 
@@ -119,7 +119,7 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
     })
 }
 
-/// One line per command, with the function that decides it. Laid out by hand as a table.
+/// Dispatches each command to its handler. Formatted manually as a table.
 #[rustfmt::skip]
 fn decide(draft: &mut Draft<'_>, request: &Request) -> Decided {
     match &request.command {

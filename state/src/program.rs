@@ -1,7 +1,7 @@
-//! Programs: the commands and container images that jobs run.
+//! Custom jobs, which run a command or container image.
 //!
-//! A job with a program belongs to one node at a time, for as long as that node keeps moving it. Its checkpoint is the end of what the
-//! program has written.
+//! A custom job is leased to one node at a time, for as long as that node keeps advancing it. Its checkpoint is the tail of its
+//! output.
 
 use std::collections::BTreeMap;
 
@@ -11,37 +11,37 @@ use crate::id::Timestamp;
 use crate::job::{Job, JobState};
 use crate::window::{DAY, HOUR, SECOND};
 
-/// How long a job stays with a node after that has last moved it, in microseconds.
+/// Lease duration from the job's last update, in microseconds.
 pub const LEASE_MICROS: i64 = 20 * SECOND;
-/// The bytes of a program's output that are kept: the last ones.
+/// Size of the retained output tail, in bytes.
 pub const LOG_BYTES_MAX: usize = 128 << 10;
-/// The most bytes of command, environment and files together.
+/// Maximum combined size of command, environment and files, in bytes.
 pub const PROGRAM_BYTES_MAX: usize = 256 << 10;
-/// The most words of a command, variables of an environment, and files.
+/// Maximum number of arguments, of environment variables, and of files.
 pub const PARTS_MAX: usize = 100;
-/// The least memory, in bytes.
+/// Minimum memory limit, in bytes.
 pub const MEMORY_BYTES_MIN: u64 = 16 << 20;
-/// The most processors.
+/// Maximum number of CPUs.
 pub const PROCESSORS_MAX: u32 = 1_024;
-/// The longest time, in microseconds.
+/// Maximum time limit, in microseconds.
 pub const TIME_MICROS_MAX: i64 = 7 * DAY;
 
-/// What a program may use.
+/// A custom job's resource limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Resources {
     /// Memory, in bytes.
     #[n(0)]
     pub memory_bytes: u64,
-    /// Processors; a node that has fewer gives all of them.
+    /// CPUs, capped at the number the node has.
     #[n(1)]
     pub processors: u32,
-    /// The time of one attempt, in microseconds.
+    /// Time limit per attempt, in microseconds.
     #[n(2)]
     pub time_micros: i64,
 }
 
 impl Resources {
-    /// What a program gets that asks for nothing.
+    /// The default limits.
     pub const USUAL: Self = Self {
         memory_bytes: 2 << 30,
         processors: 1,
@@ -49,14 +49,14 @@ impl Resources {
     };
 }
 
-/// What a program can reach.
+/// A custom job's network access.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Network {
-    /// Whatever its node can reach.
+    /// The same access as its node.
     #[n(0)]
     Host,
-    /// Nothing, not even the cluster.
+    /// No access, not even to the cluster.
     #[n(1)]
     None,
 }
@@ -64,22 +64,22 @@ pub enum Network {
 /// A command or a container image, with all that it needs to run.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Program {
-    /// The program and its arguments; with an image, what the container is given.
+    /// The executable and its arguments; with an image, the container's arguments.
     #[n(0)]
     pub command: Vec<String>,
     /// The container image; `None` runs the command as the node's user.
     #[n(1)]
     pub image: Option<String>,
-    /// Variables of its environment.
+    /// Environment variables.
     #[n(2)]
     pub environment: BTreeMap<String, String>,
-    /// The texts in its folder, by file name.
+    /// The contents of the files in its directory, by name.
     #[n(3)]
     pub files: BTreeMap<String, String>,
-    /// What it may use.
+    /// Resource limits.
     #[n(4)]
     pub resources: Resources,
-    /// What it can reach.
+    /// Network access.
     #[n(5)]
     pub network: Network,
     /// The role of its token, which is one of the submitter's.
@@ -87,7 +87,7 @@ pub struct Program {
     pub role: String,
 }
 
-/// Whether a node may take a job with a program: nobody has begun it, or its node has fallen silent.
+/// Whether a node may claim a custom job: it is pending, or its lease has expired.
 pub fn is_free(job: &Job, now: Timestamp) -> bool {
     match job.state {
         JobState::Pending => true,

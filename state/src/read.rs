@@ -1,9 +1,9 @@
-//! Reading features: the row that is current as of a moment, and aggregates over windows that end at it.
+//! Point-in-time feature reads: the current row as of a timestamp, and aggregates over windows that end at it.
 //!
 //! Online reads and training use the same functions: an online read is a read as of now, a training read is the same read as of
 //! the example's time and of the log index at which the set is built. All of them read only a [`StateReader`].
 //!
-//! Invariant: an aggregate equals, bit for bit, the one counted from the rows of its span one by one.
+//! Invariant: an aggregate equals, bit for bit, the one computed directly from the rows in its span.
 
 mod cover;
 mod history;
@@ -44,13 +44,13 @@ pub type Of<'a> = (&'a EntityKey, &'a InstalledView);
 /// Whether a row is still current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RowStatus {
-    /// The row is within its time to live.
+    /// The row is within its TTL.
     Present,
-    /// The row is older than its view's time to live.
+    /// The row is older than its view's TTL.
     Expired,
 }
 
-/// Whether `row` is still current at `at` under a time to live of `ttl_micros`; a row lives through its last moment.
+/// Whether `row` is still current at `at` under a TTL of `ttl_micros`, which is inclusive.
 pub fn row_status(row: &Row, ttl_micros: Option<i64>, at: Timestamp) -> RowStatus {
     match ttl_micros {
         Some(ttl) if row.event_time.plus_micros(ttl) < at => RowStatus::Expired,
@@ -58,14 +58,14 @@ pub fn row_status(row: &Row, ttl_micros: Option<i64>, at: Timestamp) -> RowStatu
     }
 }
 
-/// The row of an entity that is current as of a moment: the newest that was known by then.
+/// An entity's current row at a point in time: the newest one known by then.
 pub fn latest_row(
     view: &dyn StateReader,
     entity: &EntityKey,
     installed: &InstalledView,
     as_of: AsOf,
 ) -> Result<Option<Row>, Fault> {
-    // For a read of the past, the newest stored row is rarely the answer.
+    // For a historical read, the newest stored row is rarely the result.
     let is_recent = match as_of.moment {
         Moment::Now(_) => true,
         Moment::Before(_) => as_of.through.is_none(),
@@ -81,7 +81,7 @@ pub fn latest_row(
     earlier_row(view, (entity, installed), as_of)
 }
 
-/// Whether the entity's newest row, or that there is none, is the answer as of a moment; otherwise history has it.
+/// Whether the entity's newest row, or its absence, is the result at `as_of`. If not, history must be read.
 pub fn is_current(
     view: &dyn StateReader,
     of: Of<'_>,
@@ -95,7 +95,7 @@ pub fn is_current(
     History::new(view, of, (as_of.through, Columns::All)).knew_all_replacements(&Known::new(as_of))
 }
 
-/// The row that is current as of a moment, from history.
+/// The row that is current at `as_of`, from history.
 fn earlier_row(view: &dyn StateReader, of: Of<'_>, as_of: AsOf) -> Result<Option<Row>, Fault> {
     let newest = match as_of.moment {
         Moment::Now(_) => Timestamp::MAX,
@@ -122,7 +122,7 @@ pub(crate) fn rebuilt_tile(
     recounted_tile(&history, as_of.moment, place, layout).map(|(_, tile)| tile)
 }
 
-/// Like [`rebuilt_tile`], with the range of moments as of which the tile is the same.
+/// Like [`rebuilt_tile`], but also returns the range of read times for which the tile is valid.
 fn recounted_tile(
     history: &History<'_>,
     moment: Moment,

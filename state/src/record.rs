@@ -32,38 +32,38 @@ use crate::tile::Tile;
 use crate::topology::{Cluster, Node, Placement};
 use crate::tracking::{DatasetInput, Experiment, Point, Run, RunFile};
 
-/// A row that was refused, with the reason.
+/// A rejected row, with the reason.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct DeadLetter {
-    /// The row as it came.
+    /// The row as received.
     #[cbor(n(0), with = "crate::packed")]
     pub row: IncomingRow,
-    /// Why it was refused, naming field and value.
+    /// Why it was rejected, naming field and value.
     #[n(1)]
     pub reason: String,
-    /// When it was refused, by the group's clock.
+    /// When it was rejected, by the group's clock.
     #[n(2)]
     pub at: Timestamp,
 }
 
-/// The answer to a request; see [`crate::Key::Answer`].
+/// A cached response; see [`crate::Key::Answer`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Answered {
-    /// The answer or the refusal.
+    /// The response or rejection.
     #[n(0)]
     pub outcome: Result<Answer, Rejection>,
 }
 
-/// A value of a group's replicated map. What is larger than a tile is boxed, because a push moves thousands of records.
+/// A value of a group's replicated map. Variants larger than a tile are boxed, because a push moves thousands of records.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum Record {
-    /// No value: the key says everything.
+    /// No value; only the key matters.
     #[n(0)]
     Marker,
     /// A number: a schema version, a sequence number.
     #[n(1)]
     Number(#[n(0)] u64),
-    /// A moment.
+    /// A timestamp.
     #[n(2)]
     Time(#[n(0)] Timestamp),
     /// See [`crate::Key::Request`].
@@ -192,7 +192,7 @@ pub enum Record {
     /// See [`crate::Key::AuditCount`].
     #[n(44)]
     AuditCount(#[n(0)] Box<AuditRecord>),
-    /// A text, such as the value of a parameter.
+    /// A string, such as the value of a parameter.
     #[n(45)]
     Text(#[n(0)] String),
     /// The step at which a run has written a model.
@@ -227,11 +227,11 @@ pub enum Record {
     SourceMark(#[n(0)] Mark),
 }
 
-/// A record of another kind than its key calls for: the map is damaged.
+/// A record's kind does not match its key: the map is corrupt.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the map holds another kind of record where it should hold a {expected}")]
+#[error("unexpected record kind in the map: expected {expected}")]
 pub struct WrongKind {
-    /// The kind that was called for.
+    /// The expected kind.
     pub expected: &'static str,
 }
 

@@ -1,4 +1,4 @@
-//! The model registry: models, immutable versions, aliases moved by compare-and-set, and what an alias pointed to when.
+//! The model registry: models, immutable versions, aliases moved by compare-and-set, and alias history.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,42 +14,42 @@ pub struct Model {
     /// Unique name.
     #[n(0)]
     pub name: String,
-    /// What it predicts, for people.
+    /// Human-readable description.
     #[n(1)]
     pub description: String,
-    /// The number that the next version gets; versions count from 1 and numbers are never used again.
+    /// The next version number. Numbers start at 1 and are never reused.
     #[n(2)]
     pub next_version: u64,
     /// When it was registered.
     #[n(3)]
     pub created_at: Timestamp,
-    /// The aliases that move only by the word of two people.
+    /// The aliases that need two people to move.
     #[n(4)]
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
     pub protected: BTreeMap<String, Protection>,
 }
 
-/// What a model keeps of a protected alias.
+/// The state of a protected alias.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Protection {
-    /// The approval that waits for somebody else to make the move.
+    /// The pending approval, which a different user must act on.
     #[n(0)]
     pub approval: Option<Approval>,
 }
 
-/// Somebody's word for one move of an alias.
+/// An approval for one alias move.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Approval {
-    /// The version that it may point to; `None` lets it be taken away.
+    /// The approved version; `None` approves removing the alias.
     #[n(0)]
     pub version: Option<u64>,
-    /// Who has approved it.
+    /// The approver.
     #[n(1)]
     pub by: String,
 }
 
-/// A change of the protection of an alias.
+/// A change to an alias's protection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct ProtectionCommand {
     /// The model's name.
@@ -58,26 +58,26 @@ pub struct ProtectionCommand {
     /// The alias, which need not exist.
     #[n(1)]
     pub alias: String,
-    /// What changes.
+    /// The operation.
     #[n(2)]
     pub step: ProtectionStep,
 }
 
-/// What changes of the protection of an alias.
+/// An operation on an alias's protection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum ProtectionStep {
-    /// From now on it needs an approval.
+    /// Requires approval for future moves.
     #[n(0)]
     Protect,
-    /// It needs none any more.
+    /// Stops requiring approval.
     #[n(1)]
     Unprotect,
-    /// The sender approves that it points to this version, or to none.
+    /// Approves moving it to this version, or removing it.
     #[n(2)]
     Approve(#[n(0)] Option<u64>),
 }
 
-/// A file that belongs to a version, kept as content-addressed chunks.
+/// A file that belongs to a version, stored as content-addressed chunks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Artifact {
     /// File name, for instance `model.json`.
@@ -94,7 +94,7 @@ pub struct Artifact {
     pub chunks: Vec<Digest>,
 }
 
-/// Whether a feature is a number or a category to the model.
+/// Whether the model treats a feature as numeric or categorical.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "snake_case")]
 #[cbor(index_only)]
@@ -110,7 +110,7 @@ pub enum FeatureKind {
 /// One input of a model.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct SignatureField {
-    /// The feature's name as the feature service gives it.
+    /// The feature's name in the feature service.
     #[n(0)]
     pub name: String,
     /// How the model reads it.
@@ -156,8 +156,7 @@ pub struct VersionSpec {
     /// Digest of the sealed reference profile among `artifacts`, if there is one.
     #[n(6)]
     pub profile: Option<Digest>,
-    /// The names of the classes that the model tells apart, in the order of their numbers; empty for other models, and for classes
-    /// without names.
+    /// A classifier's class names, in index order; empty for other models and for unnamed classes.
     #[n(7)]
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
@@ -173,7 +172,7 @@ pub struct ModelVersion {
     /// The version's number, from 1.
     #[n(1)]
     pub number: u64,
-    /// What it is.
+    /// Its specification.
     #[n(2)]
     pub spec: VersionSpec,
     /// When it was registered.
@@ -184,7 +183,7 @@ pub struct ModelVersion {
     pub created_by: String,
 }
 
-/// A version of a model, as other records name it: numbers alone are not enough, for every model has a version 1.
+/// Identifies a model version. The number alone is ambiguous, since every model has a version 1.
 #[derive(
     Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, Encode, Decode,
 )]
@@ -206,7 +205,7 @@ impl fmt::Display for VersionId {
 /// A movable name for a version, and one entry of its history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct AliasMove {
-    /// The version it points to from here on; `None` when it was taken away.
+    /// The new target version; `None` if the alias was removed.
     #[n(0)]
     pub version: Option<u64>,
     /// The version it pointed to before.
@@ -218,7 +217,7 @@ pub struct AliasMove {
     /// Who moved it.
     #[n(3)]
     pub by: String,
-    /// Why, for people.
+    /// Human-readable reason.
     #[n(4)]
     pub reason: String,
 }

@@ -1,6 +1,6 @@
-//! Decides commands one after the other without carrying them out, for a dry run.
+//! Dry runs: plans a sequence of commands without applying them.
 //!
-//! Invariant: each command gets the answer that it would get in the log after those before it, and the group's map is only read.
+//! Invariant: each command gets the response it would get in the log after its predecessors, and the group's map is not modified.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -14,18 +14,18 @@ use crate::rejection::Rejection;
 use crate::request::Request;
 use crate::state_reader::{Fault, StateReader};
 
-/// A group's map as it would be.
+/// An overlay of uncommitted changes on a group's map.
 pub struct Rehearsal<'a> {
     map: &'a dyn StateReader,
     last: Position,
-    /// What would have been put, or deleted.
+    /// Pending puts and deletes.
     changed: BTreeMap<Key, Option<Record>>,
-    /// The ranges that would have been deleted: only what was put since is in them.
+    /// Pending range deletes. Only later puts are visible in these ranges.
     cleared: Vec<(Key, Key)>,
 }
 
 impl<'a> Rehearsal<'a> {
-    /// Begins with a map that has come to this position.
+    /// Starts from a map applied up to `last`.
     pub fn new(map: &'a dyn StateReader, last: Position) -> Self {
         Self {
             map,
@@ -35,7 +35,7 @@ impl<'a> Rehearsal<'a> {
         }
     }
 
-    /// The answer that a request would get.
+    /// Returns the response that a request would get.
     ///
     /// # Errors
     /// When the map cannot be read.
@@ -55,7 +55,7 @@ impl<'a> Rehearsal<'a> {
         Ok(decision.outcome)
     }
 
-    /// Whether what the map has under a key would be gone or replaced.
+    /// Whether the overlay deletes or replaces the record at `key`.
     fn hides(&self, key: &Key) -> bool {
         let is_cleared = |(from, until): &(Key, Key)| from <= key && key < until;
         self.changed.contains_key(key) || self.cleared.iter().any(is_cleared)

@@ -1,11 +1,11 @@
-//! Why a command was not carried out. A rejection is an answer: deterministic, typed, and nothing has changed.
+//! Command rejections. A rejection is a deterministic, typed response, and changes nothing.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::NodeId;
 
-/// Why a command was not carried out.
+/// Why a command was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode, thiserror::Error)]
 pub enum Rejection {
     /// A field has a value that is not allowed.
@@ -19,22 +19,22 @@ pub enum Rejection {
         #[n(1)]
         reason: String,
     },
-    /// The thing does not exist.
+    /// The object does not exist.
     #[error("{kind} `{name}` does not exist")]
     #[n(1)]
     NotFound {
-        /// What kind of thing.
+        /// The object kind.
         #[n(0)]
         kind: String,
         /// Its name.
         #[n(1)]
         name: String,
     },
-    /// The thing exists already and is different.
+    /// A different object with this name already exists.
     #[error("{kind} `{name}` exists already")]
     #[n(2)]
     Exists {
-        /// What kind of thing.
+        /// The object kind.
         #[n(0)]
         kind: String,
         /// Its name.
@@ -45,7 +45,7 @@ pub enum Rejection {
     #[error("{kind} `{name}` has changed: expected {expected}, found {found}")]
     #[n(3)]
     Conflict {
-        /// What kind of thing.
+        /// The object kind.
         #[n(0)]
         kind: String,
         /// Its name.
@@ -58,11 +58,11 @@ pub enum Rejection {
         #[n(3)]
         found: String,
     },
-    /// The thing is in a state that does not allow it.
+    /// The object's state does not allow the operation.
     #[error("{kind} `{name}` is {state}: {hint}")]
     #[n(4)]
     WrongState {
-        /// What kind of thing.
+        /// The object kind.
         #[n(0)]
         kind: String,
         /// Its name.
@@ -75,22 +75,22 @@ pub enum Rejection {
         #[n(3)]
         hint: String,
     },
-    /// A bound would be exceeded.
+    /// A limit would be exceeded.
     #[error("{what} would exceed its limit of {limit}")]
     #[n(5)]
     Limit {
-        /// What is bounded.
+        /// The limited quantity.
         #[n(0)]
         what: String,
-        /// The bound.
+        /// The limit.
         #[n(1)]
         limit: u64,
     },
-    /// The node has been removed for good.
+    /// The node has been removed permanently.
     #[error("node {0} has been removed from the cluster; its id is never used again")]
     #[n(6)]
     NodeRemoved(#[n(0)] NodeId),
-    /// The request is older than the remembered answers, so a repeat could not be recognised.
+    /// The request predates the cached responses, so it cannot be deduplicated.
     #[error("request {0} is older than the de-duplication window and may have been carried out already")]
     #[n(7)]
     TooOld(#[n(0)] String),

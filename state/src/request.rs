@@ -1,7 +1,7 @@
-//! Requests: a command with the identity that makes repeating it harmless.
+//! Requests: commands with an id that makes them idempotent.
 //!
-//! Invariant: a request id is answered once; every repeat within the retention gets that answer and changes nothing;
-//! a repeat that comes later still is refused, never carried out a second time.
+//! Invariant: a request id is applied once. Retries within the retention period get the same response and change nothing; later
+//! retries are rejected.
 
 use std::fmt;
 
@@ -16,18 +16,18 @@ use crate::rejection::Rejection;
 use crate::version::ClusterVersion;
 use crate::window::DAY;
 
-/// How long answers are remembered, in microseconds of the group's clock.
+/// How long responses are cached, in microseconds of the group's clock.
 pub const RETENTION_MICROS: i64 = DAY;
-/// At most this many remembered answers are forgotten per request, at cluster version 1.
+/// Maximum number of cached responses deleted per request, at cluster version 1.
 pub const FORGET_PER_REQUEST: usize = 2;
 
-/// The identity of a request: the sender, and which of its requests it is.
+/// A request's idempotency key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 pub enum RequestId {
-    /// A random id made for one request, with a part number for what was split over groups or entries.
+    /// A random id, with a part number for requests split across groups or entries.
     #[n(0)]
     Unique(#[n(0)] u128, #[n(1)] u32),
-    /// A producer's own numbering, with a part number likewise.
+    /// A producer name and sequence number, also with a part number.
     #[n(1)]
     Producer(#[n(0)] String, #[n(1)] u64, #[n(2)] u32),
 }
@@ -41,38 +41,38 @@ impl fmt::Display for RequestId {
     }
 }
 
-/// What a log entry carries.
+/// The payload of a log entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Request {
-    /// The identity that repeats share.
+    /// The id, which retries share.
     #[n(0)]
     pub id: RequestId,
-    /// The proposer's clock when the request was first made; the group's clock never goes back for it.
+    /// The proposer's clock when the request was first made; it never moves the group's clock backwards.
     #[n(1)]
     pub at: Timestamp,
     /// The user who sent it, for the audit trail.
     #[n(2)]
     pub by: String,
-    /// What to do.
+    /// The command to apply.
     #[n(3)]
     pub command: Command,
     /// The cluster version that the proposer knows of.
     #[n(4)]
     #[serde(skip, default = "ClusterVersion::first")]
     pub version: ClusterVersion,
-    /// Where it comes from, if it belongs into the audit trail once it is carried out.
+    /// Audit metadata, if the request is to be audited once applied.
     #[n(5)]
     #[serde(skip)]
     pub origin: Option<Origin>,
 }
 
-/// What a group at cluster version 1 remembers of a request.
+/// A cached response at cluster version 1.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Remembered {
     /// The group's clock when it was decided.
     #[n(0)]
     pub at: Timestamp,
-    /// Its answer.
+    /// The response.
     #[n(1)]
     pub outcome: Result<Answer, Rejection>,
 }
@@ -80,13 +80,13 @@ pub struct Remembered {
 /// The record of a producer that numbers its requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Producer {
-    /// Answers up to this sequence number have been deleted; `None` while none has.
+    /// Responses up to this sequence number have been deleted; `None` while none has.
     #[n(0)]
     pub floor: Option<u64>,
-    /// The largest answered sequence number of each span of time whose answers are still kept, oldest first.
+    /// The highest sequence number in each unexpired response bucket, oldest first.
     #[n(1)]
     pub recent: Vec<(Timestamp, u64)>,
-    /// When it was last answered.
+    /// The time of its last response.
     #[n(2)]
     pub answered_at: Timestamp,
 }
@@ -96,7 +96,7 @@ const POSITIONAL: u8 = 1;
 /// The first byte of an entry with numbered fields.
 const NUMBERED: u8 = 2;
 
-/// Bytes that are not an entry this binary understands.
+/// A log entry that this binary cannot decode.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// The entry was written by a newer binary.
@@ -110,7 +110,7 @@ pub enum DecodeError {
     /// The entry is empty.
     #[error("log entry is empty")]
     Empty,
-    /// The entry is damaged.
+    /// The entry is corrupt.
     #[error("log entry cannot be decoded")]
     Damaged(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -138,7 +138,7 @@ impl DecodeError {
 }
 
 impl Request {
-    /// Refuses a command that the cluster's version does not have yet.
+    /// Rejects a command that the cluster version does not support yet.
     pub fn check_version(&self) -> Result<(), Rejection> {
         let needed = self.command.since();
         if needed <= self.version {
@@ -152,19 +152,19 @@ impl Request {
         })
     }
 
-    /// The bytes of a log entry: a format byte, then the request. Every node that understands the cluster version
+    /// The bytes of a log entry: a format byte, then the request. Every node that supports the cluster version
     /// [`Self::version`] can decode them.
     pub fn encode(&self) -> Vec<u8> {
         if self.version < ClusterVersion::V2 {
             return postcard::to_extend(self, vec![POSITIONAL])
-                .expect("a request holds only types that postcard can write");
+                .expect("a request contains only types that postcard can serialize");
         }
         let mut entry = vec![NUMBERED];
-        minicbor::encode(self, &mut entry).expect("a vector takes all bytes");
+        minicbor::encode(self, &mut entry).expect("writing to a Vec cannot fail");
         entry
     }
 
-    /// Reads the bytes of a log entry.
+    /// Decodes a log entry.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         match body(bytes)? {
             (POSITIONAL, body) => postcard::from_bytes(body).map_err(DecodeError::positional),
@@ -191,17 +191,17 @@ impl Request {
     }
 }
 
-/// Whether a number can be left out of an entry.
+/// Whether a number can be omitted from an entry.
 pub(crate) const fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// Whether a switch can be left out of an entry or a record.
+/// Whether a flag can be omitted from an entry or record.
 pub(crate) const fn is_false(switch: &bool) -> bool {
     !*switch
 }
 
-/// The known format of an entry, and what follows it.
+/// Splits an entry into its supported format byte and its body.
 fn body(bytes: &[u8]) -> Result<(u8, &[u8]), DecodeError> {
     match bytes.split_first() {
         None => Err(DecodeError::Empty),

@@ -1,12 +1,12 @@
-//! Rollouts: how a new version of a deployment takes over from the one before, step by step.
+//! Rollouts: shifting a deployment's traffic to a new version, step by step.
 //!
-//! Invariants, which `plan/deployment/rollout.rs` keeps:
-//! - at every position of the log, each entity has exactly one version that answers it;
-//! - a rollout goes forward through its steps, one entry for each, and ends once: with the new version or with the one before;
-//! - where the evidence leads follows from [`judge`] alone, which the state machine itself asks, whoever has proposed the entry;
-//! - evidence counts for the rollout and the step in which it was gathered, and for no other;
-//! - a version that was rolled back is not tried again before another one was wanted, or somebody has asked for it;
-//! - every move is in the history, with its evidence.
+//! Invariants, maintained by `plan/deployment/rollout.rs`:
+//! - at every log position, exactly one version serves each entity;
+//! - a rollout advances through its steps, one entry each, and ends once, by promotion or rollback;
+//! - only [`judge`] interprets evidence, and the state machine calls it regardless of who proposed the entry;
+//! - evidence applies only to the rollout and step in which it was gathered;
+//! - a rolled-back version is not retried until the target changes or a user requests it;
+//! - every transition is recorded in the history, with its evidence.
 
 mod judge;
 
@@ -18,71 +18,71 @@ use crate::value::Value;
 
 pub use judge::{LOADING_LIMIT_MICROS, Verdict, judge};
 
-/// Shares, differences and losses are counted in millionths, so that every node decides alike.
+/// Shares, differences and losses are integer millionths, so that all nodes reach the same decision.
 pub const WHOLE: u32 = 1_000_000;
-/// The most steps of a rollout.
+/// Maximum number of steps per rollout.
 pub const STEPS_MAX: usize = 20;
-/// The most columns that decide which version answers a row.
+/// Maximum number of columns used to route a row to a version.
 pub const BY_MAX: usize = 16;
-/// The moves that are kept of a deployment; the oldest go first.
+/// Transitions retained per deployment; the oldest are dropped first.
 pub const MOVES_KEPT_MAX: usize = 50;
 
 /// A step, as declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Step {
-    /// The share of the entities that the new version answers, in millionths. 0: it is asked and compared, and never answers.
+    /// The share of entities served by the candidate, in millionths. 0 is shadow mode: its predictions are only compared.
     #[n(0)]
     pub share: u32,
-    /// How long the step lasts at least, in microseconds; `None`: until somebody promotes the new version.
+    /// The step's minimum duration, in microseconds; `None` waits for manual promotion.
     #[n(1)]
     pub hold_micros: Option<i64>,
 }
 
 impl Step {
-    /// Whether both versions answer in this step.
+    /// Whether both versions serve traffic in this step.
     pub const fn is_split(&self) -> bool {
         0 < self.share && self.share < WHOLE
     }
 }
 
-/// What a new version may do worse than the one before.
+/// The regressions tolerated in a candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Limits {
-    /// Requests that both versions must have been asked in a step before it may end.
+    /// Minimum number of requests sent to both versions before a step can end.
     #[n(0)]
     pub requests_min: u64,
-    /// The share of these that the new version may fail, in millionths.
+    /// The candidate's maximum error rate on those requests, in millionths.
     #[n(1)]
     pub errors: u32,
-    /// The mean time in which it must answer, in microseconds.
+    /// Its maximum mean latency, in microseconds.
     #[n(2)]
     pub latency_micros: Option<u64>,
-    /// The mean difference between the answers of both versions, in millionths. Different classes differ by one.
+    /// The maximum mean difference between the versions' predictions, in millionths. Different classes differ by one.
     #[n(3)]
     pub difference: Option<u64>,
-    /// By how much its area under the ROC curve may be smaller, in millionths, once labels have come.
+    /// Its maximum drop in AUC, in millionths, once labels have arrived.
     #[n(4)]
     pub auc_loss: Option<u32>,
-    /// The labels that each version needs for that.
+    /// Minimum number of labels per version for the AUC check.
     #[n(5)]
     pub labels_min: u64,
 }
 
-/// How new versions of a deployment take over, as declared.
+/// A deployment's rollout strategy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Rollout {
-    /// After the last one the new version answers everything.
+    /// The steps. After the last, the candidate serves all traffic.
     #[n(0)]
     pub steps: Vec<Step>,
-    /// What sends it back.
+    /// The thresholds that trigger a rollback.
     #[n(1)]
     pub limits: Limits,
-    /// The columns of a request whose values decide which version answers a row; none: the join keys.
+    /// The request columns used to route a row to a version; the join keys if empty.
     #[n(2)]
     pub by: Vec<String>,
 }
 
-/// What is known of a new version in one step. All of it comes from requests that both versions were asked.
+/// The candidate's metrics for one step, from requests sent to both versions.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Evidence {
     /// Whether all nodes with replicas have loaded it.
@@ -91,47 +91,47 @@ pub struct Evidence {
     /// Why a node cannot serve it; empty if all can.
     #[n(1)]
     pub fault: String,
-    /// Requests that the version before has answered and that the new one was asked, too.
+    /// Requests that the stable version served and that were also sent to the candidate.
     #[n(2)]
     pub asked: u64,
-    /// Those that the new version did not answer.
+    /// Those that the candidate failed.
     #[n(3)]
     pub failed: u64,
-    /// Rows that both have answered.
+    /// Rows scored by both.
     #[n(4)]
     pub rows: u64,
-    /// The sum of the differences of their answers, in millionths.
+    /// The sum of the differences of their predictions, in millionths.
     #[n(5)]
     pub difference: u64,
-    /// The time that the new version took for all requests, in microseconds.
+    /// The candidate's total latency, in microseconds.
     #[n(6)]
     pub micros: u64,
-    /// What labels say; `None` before there are enough.
+    /// Label-based quality; `None` until there are enough labels.
     #[n(7)]
     pub quality: Option<Quality>,
 }
 
-/// How good the answers of both versions were.
+/// The prediction quality of both versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Quality {
-    /// Labels of the version that has fewer.
+    /// The smaller of the two label counts.
     #[n(0)]
     pub labels: u64,
-    /// The area under the ROC curve of the new version, in millionths.
+    /// The candidate's AUC, in millionths.
     #[n(1)]
     pub auc: u32,
-    /// That of the version before.
+    /// The stable version's AUC.
     #[n(2)]
     pub auc_before: u32,
 }
 
-/// A rollout that is going on.
+/// A rollout in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Current {
     /// The new version.
     #[n(0)]
     pub version: u64,
-    /// The declaration at its beginning, by which it goes to its end.
+    /// The strategy as declared at the start, which applies until the end.
     #[n(1)]
     pub plan: Rollout,
     /// The position of its step; `None` while nodes load the version.
@@ -140,7 +140,7 @@ pub struct Current {
     /// When this step began.
     #[n(3)]
     pub since: Timestamp,
-    /// Whether only people move it.
+    /// Whether automatic transitions are paused.
     #[n(4)]
     pub is_paused: bool,
 }
@@ -152,28 +152,29 @@ impl Current {
     }
 }
 
-/// Which versions a deployment with a rollout has.
+/// A deployment's rollout state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Progress {
-    /// The version that answers what no rollout gives to another one; 0 before it is known.
+    /// The version that serves all traffic not routed to a candidate; 0 until it is known.
     #[n(0)]
     pub stable: u64,
     /// The number of the last rollout, from 1.
     #[n(1)]
     pub number: u64,
-    /// The rollout that is going on.
+    /// The rollout in progress.
     #[n(2)]
     pub current: Option<Current>,
-    /// The wanted version, if it was rolled back.
+    /// The target version, if it was rolled back.
     #[n(3)]
     pub refused: Option<u64>,
-    /// The last moves, oldest first.
+    /// Recent transitions, oldest first.
     #[n(4)]
     pub history: Vec<Move>,
 }
 
 impl Progress {
-    /// Whether nothing begins if this version is wanted: it answers, is tried, or was rolled back since another one was wanted.
+    /// Whether targeting this version starts no rollout: it is stable, the candidate, or rolled back since the target last
+    /// changed.
     pub fn is_settled_on(&self, version: u64) -> bool {
         match (&self.current, self.refused) {
             (Some(current), _) => current.version == version,
@@ -183,7 +184,7 @@ impl Progress {
     }
 }
 
-/// What has become of a rollout.
+/// The stage of a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum Stage {
     /// Nodes load the new version.
@@ -192,18 +193,18 @@ pub enum Stage {
     /// It is at the step with this position.
     #[n(1)]
     Step(#[n(0)] u32),
-    /// Only people move it.
+    /// Only manual actions advance it.
     #[n(2)]
     Paused,
-    /// The new version answers everything.
+    /// The candidate serves all traffic.
     #[n(3)]
     Promoted,
-    /// The version before answers everything.
+    /// The previous version serves all traffic.
     #[n(4)]
     RolledBack,
 }
 
-/// A move of a rollout.
+/// A rollout transition.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Move {
     /// When, by the clock of the control group.
@@ -215,24 +216,24 @@ pub struct Move {
     /// The new version.
     #[n(2)]
     pub version: u64,
-    /// Where it went.
+    /// The stage entered.
     #[n(3)]
     pub to: Stage,
-    /// Why.
+    /// The reason.
     #[n(4)]
     pub reason: String,
-    /// Who has moved it.
+    /// Who triggered it.
     #[n(5)]
     pub by: String,
-    /// What was known in the step that it left.
+    /// The evidence from the step that ended.
     #[n(6)]
     pub evidence: Evidence,
 }
 
-/// A change of a deployment's rollout.
+/// A change to a deployment's rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum RolloutChange {
-    /// The target of the deployment means this version now.
+    /// The deployment's target now resolves to this version.
     #[n(0)]
     Aim {
         /// The model of which it is a version.
@@ -242,7 +243,7 @@ pub enum RolloutChange {
         #[n(1)]
         version: u64,
     },
-    /// What is known of the new version, which may move the rollout.
+    /// Reports evidence on the candidate, which may trigger a transition.
     #[n(1)]
     Judge {
         /// The number of the rollout.
@@ -251,54 +252,54 @@ pub enum RolloutChange {
         /// The step in which it was gathered.
         #[n(1)]
         step: Option<u32>,
-        /// What is known.
+        /// The evidence.
         #[n(2)]
         evidence: Evidence,
     },
-    /// Somebody decides.
+    /// A manual action.
     #[n(2)]
     Steer {
-        /// What becomes of the rollout.
+        /// The action.
         #[n(0)]
         order: Order,
-        /// Why, for people.
+        /// Human-readable reason.
         #[n(1)]
         reason: String,
-        /// What is known at that moment.
+        /// The evidence at that time.
         #[n(2)]
         evidence: Evidence,
     },
 }
 
-/// What somebody wants of a rollout.
+/// A manual rollout action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum Order {
-    /// Stay at the step, whatever the evidence says.
+    /// Stay at the current step, regardless of evidence.
     #[n(0)]
     Pause,
-    /// Go by the evidence again.
+    /// Resume automatic transitions.
     #[n(1)]
     Resume,
     /// End the step in favour of the new version.
     #[n(2)]
     Promote,
-    /// Give everything to the new version.
+    /// Send all traffic to the candidate.
     #[n(3)]
     PromoteFully,
-    /// Give everything to the version before.
+    /// Send all traffic to the previous version.
     #[n(4)]
     Abort,
-    /// Try the version again that was rolled back.
+    /// Retry the rolled-back version.
     #[n(5)]
     Retry,
 }
 
-/// Whether the new version answers the row with these values, if it has this share. Every node computes the same, and a row that it
-/// answers stays with it when the share grows. `salt` tells rollouts apart, so that the same entities do not go first each time.
+/// Whether a row is routed to the candidate at this share. All nodes agree, and a routed row stays routed as the share grows.
+/// `salt` differs per rollout, so that the same entities do not go first each time.
 pub fn is_chosen<'a>(salt: &str, values: impl IntoIterator<Item = &'a Value>, share: u32) -> bool {
     let mut hash = crc32c::crc32c(salt.as_bytes());
     for value in values {
-        // A key is the same one whether a client sends it as a number or as a text.
+        // A key hashes the same whether it is sent as a number or a string.
         hash = match value {
             Value::String(text) => crc32c::crc32c_append(hash, text.as_bytes()),
             other => crc32c::crc32c_append(hash, other.to_string().as_bytes()),
@@ -309,7 +310,7 @@ pub fn is_chosen<'a>(salt: &str, values: impl IntoIterator<Item = &'a Value>, sh
     place < u64::from(share)
 }
 
-/// The finalizer of MurmurHash3: without it, similar keys would have similar places.
+/// The finalizer of MurmurHash3: without it, similar keys would land in nearby buckets.
 const fn mixed(mut hash: u32) -> u32 {
     hash ^= hash >> 16;
     hash = hash.wrapping_mul(0x85eb_ca6b);

@@ -11,11 +11,11 @@ use crate::value::Value;
 pub struct Row {
     /// The view's schema version, which gives the values their names and types.
     pub schema_version: u32,
-    /// When the fact was true in the world.
+    /// When the event occurred.
     pub event_time: Timestamp,
-    /// When the producer says that it made the row; breaks ties of `event_time`.
+    /// When the row was created, according to the producer; breaks ties on `event_time`.
     pub created_time: Timestamp,
-    /// The log index that brought the row; breaks ties of `created_time`.
+    /// The log index that stored the row; breaks ties on `created_time`.
     pub log_index: u64,
     /// The row's position in its log entry; breaks the last ties.
     pub ordinal: u32,
@@ -40,9 +40,9 @@ pub enum Columns<'a> {
 pub struct IncomingRow {
     /// The join keys in the entity's order.
     pub key: Vec<Value>,
-    /// When the fact was true in the world.
+    /// When the event occurred.
     pub event_time: Timestamp,
-    /// When the producer says that it made the row.
+    /// When the row was created, according to the producer.
     pub created_time: Timestamp,
     /// One value per column of the schema version that the command names.
     pub values: Vec<Value>,
@@ -62,7 +62,7 @@ pub struct RowVersion {
 }
 
 impl RowVersion {
-    /// No version is before this one.
+    /// The minimum version.
     pub const OLDEST: Self = Self {
         event_time: Timestamp::MIN,
         created_time: Timestamp::MIN,
@@ -72,7 +72,7 @@ impl RowVersion {
 }
 
 impl Row {
-    /// Where this row stands in the last-write-wins order.
+    /// This row's position in the last-write-wins order.
     pub const fn version(&self) -> RowVersion {
         RowVersion {
             event_time: self.event_time,

@@ -1,7 +1,7 @@
-//! Autoscaling: how many replicas a deployment needs for its load. Pure, and without floating-point numbers.
+//! Autoscaling: computes a deployment's replica count from its load. Pure, with integer arithmetic only.
 //!
-//! Wanted properties, in this order: never fewer than `min` nor more than `max`; more as soon as the target is missed; fewer only when
-//! fewer were enough for a while, and then at most half of them at a time; the same number for the same load.
+//! Goals, in priority order: stay within `min` and `max`; scale up as soon as the target is missed; scale down only after a
+//! stabilization window, and by at most half at a time; the same load gives the same count.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -9,108 +9,108 @@ use serde::{Deserialize, Serialize};
 use crate::id::Timestamp;
 use crate::window::MINUTE;
 
-/// How long fewer replicas must be enough, if the declaration does not say, in microseconds.
+/// Default scale-down stabilization window, in microseconds.
 pub const CALM_MICROS_DEFAULT: i64 = MINUTE;
-/// The changes of the number that are kept of a deployment; the oldest go first.
+/// Scaling events retained per deployment; the oldest are dropped first.
 pub const CHANGES_KEPT_MAX: usize = 50;
 
-/// What each replica should come to.
+/// The per-replica metric target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum Aim {
-    /// The mean time that requests wait for it, in microseconds.
+    /// Mean queue time, in microseconds.
     #[n(0)]
     Queue(#[n(0)] u64),
-    /// Requests that wait for it or are being answered by it, in thousandths.
+    /// Queued and in-progress requests, in thousandths.
     #[n(1)]
     InFlight(#[n(0)] u64),
-    /// The mean time in which it answers, in microseconds.
+    /// Mean latency, in microseconds.
     #[n(2)]
     Latency(#[n(0)] u64),
-    /// The share of a processor that it keeps busy, in thousandths.
+    /// CPU usage, in millicores.
     #[n(3)]
     Processor(#[n(0)] u64),
 }
 
-/// A number of replicas that follows the load, as declared.
+/// An autoscaling policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Scaling {
-    /// The fewest replicas; with 0, a deployment that nobody asks has none.
+    /// Minimum replicas; 0 lets an idle deployment scale to zero.
     #[n(0)]
     pub min: u32,
-    /// The most replicas.
+    /// Maximum replicas.
     #[n(1)]
     pub max: u32,
-    /// What each replica should come to.
+    /// The per-replica metric target.
     #[n(2)]
     pub aim: Aim,
-    /// How long fewer must be enough before there are fewer, in microseconds.
+    /// Scale-down stabilization window, in microseconds.
     #[n(3)]
     pub calm_micros: i64,
 }
 
-/// The load of a deployment since the last look, over all of its replicas.
+/// A deployment's load across all replicas since the last sample.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Load {
-    /// Requests that were answered.
+    /// Completed requests.
     pub answered: u64,
-    /// The time that they waited for a replica, in microseconds.
+    /// Their total queue time, in microseconds.
     pub queue_micros: u64,
-    /// The time in which they were answered, in microseconds.
+    /// Their total latency, in microseconds.
     pub latency_micros: u64,
-    /// Requests that waited for a replica or were being answered, on average.
+    /// Average number of queued and in-progress requests.
     pub in_flight: u64,
-    /// The processors that were kept busy, in thousandths.
+    /// CPU usage, in millicores.
     pub processors: u64,
-    /// Whether somebody asks in vain, because there is no replica.
+    /// Whether requests went unserved because there is no replica.
     pub is_missed: bool,
 }
 
-/// A change of the number that the load calls for.
+/// A load-driven change to the replica count.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct ScalingChange {
-    /// The number that this replaces.
+    /// The expected current count.
     #[n(0)]
     pub from: u32,
-    /// The new number.
+    /// The new count.
     #[n(1)]
     pub to: u32,
-    /// Why.
+    /// The reason.
     #[n(2)]
     pub reason: String,
 }
 
-/// The number of replicas of a deployment that has [`Scaling`].
+/// The autoscaling state of a deployment with [`Scaling`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Scaled {
-    /// The number.
+    /// The current replica count.
     #[n(0)]
     pub replicas: u32,
-    /// Its last changes, oldest first.
+    /// Recent scaling events, oldest first.
     #[n(1)]
     pub history: Vec<ScaledAt>,
 }
 
-/// A change of the number.
+/// A past change to the replica count.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct ScaledAt {
     /// When, by the clock of the control group.
     #[n(0)]
     pub at: Timestamp,
-    /// The number from then on.
+    /// The new count.
     #[n(1)]
     pub replicas: u32,
-    /// Why.
+    /// The reason.
     #[n(2)]
     pub reason: String,
 }
 
 impl Scaling {
-    /// The number that a deployment begins with.
+    /// The initial replica count.
     pub fn first(&self) -> u32 {
         self.min.max(1)
     }
 
-    /// How many replicas this load needs, if so many carry it now, and why.
+    /// The replica count that this load needs, given the current count, with the reason.
     pub fn needed(&self, replicas: u32, load: &Load) -> (u32, String) {
         if load.answered == 0 && load.in_flight == 0 {
             return match load.is_missed {
@@ -134,14 +134,14 @@ impl Scaling {
         let reason = format!("{found} {what}, wanted are {wanted}");
         let now = u64::from(replicas.max(1));
         let fitting = now.saturating_mul(found).div_ceil(wanted.max(1));
-        // A queue grows faster than its load, so one look says too little for more than twice or less than half as many.
+        // Queues grow faster than load, so one sample can at most double or halve the count.
         let fitting = fitting.clamp(now.div_ceil(2), now * 2);
         let is_near = found.saturating_mul(10) <= wanted.saturating_mul(11) && fitting >= now;
         let fitting = if is_near { now } else { fitting };
         (self.within(u32::try_from(fitting).unwrap_or(u32::MAX)), reason)
     }
 
-    /// The number from now on. `needed` are the numbers of the last looks with their times, oldest first; the last one is of now.
+    /// Returns the new replica count. `needed` holds timestamped recommendations, oldest first; the last is current.
     pub fn decide(&self, replicas: u32, needed: &[(Timestamp, u32)]) -> u32 {
         let Some((now, last)) = needed.last().copied() else {
             return self.within(replicas);
@@ -175,7 +175,7 @@ mod tests {
         calm_micros: 60 * SECOND,
     };
 
-    /// A hundred requests that have waited so long.
+    /// 100 requests, each queued for `micros`.
     fn waited(micros: u64) -> Load {
         Load {
             answered: 100,
@@ -249,7 +249,7 @@ mod tests {
         assert_eq!(
             SCALING.decide(4, &looks(&[(0, 2), (30, 2)])),
             4,
-            "it is not known for long enough"
+            "the stabilization window is not full yet"
         );
         assert_eq!(SCALING.decide(4, &looks(&[(0, 2), (30, 3), (60, 2)])), 3);
         assert_eq!(SCALING.decide(4, &looks(&[(0, 4), (30, 2), (61, 2)])), 2);

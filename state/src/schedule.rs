@@ -1,8 +1,7 @@
-//! Cron expressions: at which times of the calendar something happens. What time that is on the earth depends on a time zone, which the
-//! callers know.
+//! Cron expressions. They describe local calendar times; callers apply the time zone.
 //!
-//! The fields are those of cron(5): minute, hour, day of the month, month, day of the week, with `*`, lists, ranges, steps and the English
-//! names of months and days. If both kinds of days are restricted, one of them is enough, as always with cron.
+//! The fields follow cron(5): minute, hour, day of month, month and day of week, with `*`, lists, ranges, steps, and English
+//! month and day names. As in cron, if both day fields are restricted, a day matches if either does.
 
 use std::ops::RangeInclusive;
 
@@ -15,24 +14,24 @@ const MONTHS: [&str; 12] = [
     "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec",
 ];
 const WEEKDAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
-/// The most days of each month.
+/// The maximum number of days in each month.
 const LENGTHS: [u32; 12] = [31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
 
-/// When something is to happen again and again, as declared.
+/// A recurring schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Schedule {
     /// The cron expression.
     #[n(0)]
     pub cron: String,
-    /// The time zone of its times, by its name in the IANA database.
+    /// The IANA time zone name.
     #[n(1)]
     pub time_zone: String,
-    /// When it was declared: times before that are not made up for.
+    /// When it was declared. Earlier occurrences are not caught up.
     #[n(2)]
     pub since: Timestamp,
 }
 
-/// A cron expression that was read. Each field is a set of numbers, with a bit for each.
+/// A parsed cron expression. Each field is a bit set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cron {
     minutes: u64,
@@ -40,15 +39,15 @@ pub struct Cron {
     days: u64,
     months: u64,
     weekdays: u64,
-    /// Whether a day must only be in one of the two sets, because both are restricted.
+    /// Whether both day fields are restricted, so that matching either is enough.
     either: bool,
 }
 
 impl Cron {
-    /// Reads an expression.
+    /// Parses an expression.
     ///
     /// # Errors
-    /// When it is none, or names no day that exists; the error says which field is wrong.
+    /// When it is malformed or matches no existing day. The error names the invalid field.
     pub fn parse(text: &str) -> Result<Self, String> {
         let fields: Vec<&str> = text.split_whitespace().collect();
         let [minutes, hours, days, months, weekdays] = fields[..] else {
@@ -75,7 +74,7 @@ impl Cron {
         }
     }
 
-    /// Whether it names a day. `weekday` counts from Sunday, 0.
+    /// Whether it matches a day. `weekday` 0 is Sunday.
     pub const fn is_day(&self, month: u32, day: u32, weekday: u32) -> bool {
         let (is_day, is_weekday) = (has(self.days, day), has(self.weekdays, weekday));
         let is_one = if self.either {
@@ -86,7 +85,7 @@ impl Cron {
         has(self.months, month) && is_one
     }
 
-    /// Its times of a day, hour and minute, the latest first.
+    /// The matching times of day as (hour, minute), latest first.
     pub fn times(&self) -> impl Iterator<Item = (u32, u32)> + use<> {
         let Self { hours, minutes, .. } = *self;
         let hours = (0..24).rev().filter(move |hour| has(hours, *hour));
@@ -101,12 +100,12 @@ const fn has(set: u64, number: u32) -> bool {
     set >> number & 1 == 1
 }
 
-/// Whether the set has a number from 1 to this one.
+/// Whether the set contains any number from 1 to `last`.
 const fn has_any(set: u64, last: u32) -> bool {
     set & ((2 << last) - 2) != 0
 }
 
-/// The numbers of one field. `names` stand for numbers from `first` on.
+/// Parses one field into a bit set. `names` map to numbers starting at `first`.
 fn set(
     field: &str,
     text: &str,

@@ -1,7 +1,7 @@
-//! A cluster that begins again from a backup, with one new node: what changes in the control group.
+//! The control group changes for restoring a cluster from a backup onto one new node.
 //!
-//! Invariants: none of the former nodes takes part any more, and their ids are never used again; every group that there was has the new
-//! node as its only member; the rest of the catalog stays as it was.
+//! Invariants: all former nodes are removed, and their ids are never reused; the new node is the only member of every group; the
+//! rest of the catalog is unchanged.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -14,21 +14,20 @@ use crate::record::Record;
 use crate::state_reader::{Fault, StateReader};
 use crate::topology::{Cluster, Node, NodeSpec, NodeState, Placement};
 
-/// How a cluster begins again.
+/// A restored cluster and the changes that create it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SecondLife {
     /// The cluster under its new id.
     pub cluster: Cluster,
     /// The id of its only node.
     pub node: NodeId,
-    /// The groups that had been made, the control group among them.
+    /// The groups that had been created, including the control group.
     pub groups: Vec<GroupId>,
-    /// What changes in the control group.
+    /// The changes to the control group.
     pub changes: Vec<Change>,
 }
 
-/// Describes how the cluster of this control group begins again under the id `cluster` with the node `first`. `None` if the group holds
-/// no cluster.
+/// Plans a restore under the new id `cluster`, with `first` as the only node. Returns `None` if `control` holds no cluster.
 ///
 /// # Errors
 /// When the group cannot be read.
@@ -71,7 +70,7 @@ pub fn begin_again(
     }))
 }
 
-/// What changes in any group that begins again: the fence stays with the former cluster.
+/// The change that lifts a restored group's fence, which applied only to the former cluster.
 ///
 /// # Errors
 /// When the group cannot be read.
@@ -121,7 +120,7 @@ fn joined(id: NodeId, spec: &NodeSpec, joined_at: Timestamp) -> Node {
     }
 }
 
-/// The placement of a group whose only member is `node`. A group that had not been made yet is made by this node.
+/// The placement of a group whose only member is `node`. The node creates the group if it did not exist yet.
 fn alone(node: NodeId, former: &Placement) -> Placement {
     Placement {
         revision: former.revision + 1,

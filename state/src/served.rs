@@ -1,5 +1,4 @@
-//! The record of served predictions: under each id the join keys of the request, the features as the model scored them, and the
-//! label that came for it.
+//! The prediction log. For each prediction id, it stores the request's join keys, the features as scored, and the label.
 //!
 //! The predictions of one flush for one day of event time are stored together, column by column. In addition, each id has a small
 //! record of its own, which its label is joined to.
@@ -14,14 +13,12 @@ use crate::registry::VersionId;
 use crate::value::{DataType, Value};
 use crate::window::DAY;
 
-/// How long the record of a deployment is kept if it declares no other time, in microseconds: outcomes such as chargebacks take
-/// months.
+/// Default prediction log retention, in microseconds. Outcomes such as chargebacks take months.
 pub const RECORD_KEPT_MICROS: i64 = 400 * DAY;
-/// Length of a span of time, in microseconds. Early labels that arrive within one span expire together, at least one more span
-/// later.
+/// Width of an early label bucket, in microseconds. A bucket's labels expire together, at least one bucket later.
 pub const EARLY_LABELS_SPAN_MICROS: i64 = DAY;
 
-/// One column of what was served.
+/// One column of the prediction log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ServedColumn {
     /// Its name.
@@ -49,10 +46,10 @@ pub struct ServedRows {
     pub features: Vec<ServedColumn>,
 }
 
-/// The predictions of a flush that go into the record.
+/// The predictions that a flush adds to the prediction log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct ServedBatch {
-    /// How long it is kept, in microseconds.
+    /// Retention, in microseconds.
     #[n(0)]
     pub kept_micros: i64,
     /// The predictions.
@@ -60,7 +57,7 @@ pub struct ServedBatch {
     pub rows: Vec<ServedRows>,
 }
 
-/// What is stored under the id of a prediction that is in the record.
+/// The record stored under a logged prediction's id.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct ServedPrediction {
     /// The version that made it.
@@ -75,15 +72,15 @@ pub struct ServedPrediction {
     /// When it expires; from then on it counts as deleted.
     #[n(3)]
     pub until: Timestamp,
-    /// Its label, once that has come.
+    /// Its label, once it has arrived.
     #[n(4)]
     pub label: Option<JoinedLabel>,
 }
 
-/// A label that has found its prediction.
+/// A label joined to its prediction.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct JoinedLabel {
-    /// What happened: 0 or 1 for classes, else the value.
+    /// The ground truth: 0 or 1 for classification, otherwise the value.
     #[n(0)]
     pub label: f64,
     /// The index of the entry that joined the two, so that a read as of an earlier index can leave the label out.
@@ -94,7 +91,7 @@ pub struct JoinedLabel {
 /// A label that waits for its prediction.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct EarlyLabel {
-    /// What happened.
+    /// The ground truth.
     #[n(0)]
     pub label: f64,
     /// Length of the time windows that outcomes are grouped by, in microseconds.
@@ -102,13 +99,13 @@ pub struct EarlyLabel {
     pub window_micros: i64,
 }
 
-/// The number of early labels in the newest span of time that has any.
+/// The number of early labels in the newest non-empty bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct EarlyLabels {
-    /// The start of that stretch.
+    /// The start of the bucket.
     #[n(0)]
     pub span: Timestamp,
-    /// How many came in it, whether they still wait or not.
+    /// The number received in it, including those since joined.
     #[n(1)]
     pub count: u64,
 }
@@ -131,12 +128,12 @@ impl ServedRows {
         }
     }
 
-    /// How many there are.
+    /// The number of predictions.
     pub const fn len(&self) -> usize {
         self.ids.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no predictions.
     pub const fn is_empty(&self) -> bool {
         self.ids.is_empty()
     }
@@ -158,7 +155,7 @@ impl ServedRows {
             && self.at.iter().all(|at| Some(at.floor_to(DAY)) == day)
     }
 
-    /// Takes out the first predictions, at most `rows`.
+    /// Removes and returns up to `rows` predictions from the front.
     #[must_use]
     pub fn take_first(&mut self, rows: usize) -> Self {
         let rows = rows.min(self.len());
@@ -174,7 +171,7 @@ impl ServedRows {
         first
     }
 
-    /// Leaves only the predictions that are marked.
+    /// Keeps only the predictions selected by `marked`.
     pub fn keep(&mut self, marked: &[bool]) {
         retain(&mut self.ids, marked);
         retain(&mut self.at, marked);

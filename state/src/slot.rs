@@ -1,4 +1,4 @@
-//! From a key to its group: a stable hash into fixed slots, and slots dealt out over a power of two of groups.
+//! Sharding: keys hash to a fixed set of slots, which are distributed over a power-of-two number of groups.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -9,24 +9,24 @@ use crate::id::GroupId;
 /// Slots that keys are hashed into; also the largest number of data groups.
 pub const SLOTS: u16 = 1 << 14;
 
-/// Neighbouring data groups that slots are dealt out over: those of one namespace.
+/// The contiguous range of data groups that serves one namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Span {
     /// The number of the first group, at least 1.
     #[n(0)]
     pub first: u64,
-    /// How many they are, a power of two.
+    /// The number of groups, a power of two.
     #[n(1)]
     pub groups: u64,
 }
 
 impl Span {
-    /// The groups that a cluster of `groups` data groups is made with.
+    /// The groups that a cluster of `groups` data groups is created with.
     pub const fn initial(groups: u64) -> Self {
         Self { first: 1, groups }
     }
 
-    /// The number after that of the last group.
+    /// One past the last group number.
     pub const fn end(self) -> u64 {
         self.first + self.groups
     }
@@ -58,7 +58,7 @@ pub fn slot_of(bytes: &[u8]) -> u16 {
     (crc32c::crc32c(bytes) % u32::from(SLOTS)) as u16
 }
 
-/// The data group of a slot; `groups` is the number of data groups that the cluster was made with, at least one.
+/// The data group of a slot; `groups` is the number of data groups that the cluster was created with, at least one.
 pub fn group_of_slot(slot: u16, groups: u64) -> GroupId {
     Span::initial(groups).group_of_slot(slot)
 }

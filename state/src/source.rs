@@ -1,4 +1,4 @@
-//! Sources: places outside the cluster from which it takes the rows of a view by itself, and how far it has read them.
+//! Sources: external locations from which the cluster ingests a view's rows automatically, and their read offsets.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Timestamp;
 
-/// The most marks that one report changes.
+/// Maximum number of marks updated per report.
 pub const MARKS_MAX: usize = 10_000;
 
 /// A source as declared.
@@ -16,82 +16,82 @@ pub struct Source {
     /// Unique name.
     #[n(0)]
     pub name: String,
-    /// The view that gets the rows; fixed.
+    /// The destination view; immutable.
     #[n(1)]
     pub view: String,
-    /// The address of a folder, a table or a topic; fixed, but for the brokers of a topic.
+    /// The address of a directory, table or topic; immutable, except for a topic's brokers.
     #[n(2)]
     pub from: String,
-    /// The names that columns have in the view, by those that they have there; fixed.
+    /// Maps source column names to view column names; immutable.
     #[n(3)]
     pub rename: BTreeMap<String, String>,
-    /// The time from one look for new files to the next, and from a failure to the next attempt, in microseconds.
+    /// The interval for polling for new files and retrying failures, in microseconds.
     #[n(4)]
     pub every_micros: i64,
-    /// Whether messages that were deleted before they were read are passed over; otherwise the source stops there.
+    /// Whether messages that were deleted before they were read are skipped; otherwise the source stops there.
     #[n(5)]
     pub skip_lost: bool,
 }
 
-/// A source with what has become of it.
+/// A source and its ingestion status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct SourceBook {
     /// The declaration.
     #[n(0)]
     pub source: Source,
-    /// The log index at which it was declared, which tells it from earlier sources of its name.
+    /// The log index at which it was declared, which distinguishes it from earlier sources with the same name.
     #[n(1)]
     pub id: u64,
     /// The log index of its last change.
     #[n(2)]
     pub revision: u64,
-    /// The rows that have been read and are in the view.
+    /// Rows ingested into the view.
     #[n(3)]
     pub rows: u64,
-    /// The rows that have been read and were refused.
+    /// Rows read but rejected.
     #[n(4)]
     pub refused: u64,
-    /// When rows were read last.
+    /// When rows were last read.
     #[n(5)]
     pub read_at: Option<Timestamp>,
-    /// Why it does not get on; empty if it does.
+    /// The error blocking ingestion; empty if none.
     #[n(6)]
     pub trouble: String,
-    /// Where the last row stood that could not even become a dead letter; empty if there was none.
+    /// The location of the last row too malformed to store as a dead letter; empty if none.
     #[n(7)]
     pub unreadable: String,
 }
 
-/// How far a file or a partition has been read.
+/// The read position in a file or partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Mark {
-    /// The id of the cluster that has read it. The groups of one that was restored are of different moments, so the marks of the former one
-    /// say nothing of its rows.
+    /// The id of the cluster that read it. A restored cluster's groups are from different points in time, so the former cluster's
+    /// marks do not describe its rows.
     #[n(0)]
     pub cluster: u128,
-    /// How far.
+    /// The position.
     #[n(1)]
     pub reached: Reached,
 }
 
-/// What is in of a file or a partition.
+/// The ingested part of a file or partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum Reached {
     /// All rows of the file with this version.
     #[n(0)]
     File(#[n(0)] String),
-    /// Some messages.
+    /// Messages up to an offset.
     #[n(1)]
     Offsets(#[n(0)] Offsets),
 }
 
-/// The messages before `next` are in. Those from there to before `until` may be on their way, and are one batch for ever.
+/// Messages before `next` are stored. Those in `next..until` may be in flight, and always form one batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Offsets {
-    /// The first offset that is not known to be in.
+    /// The first offset that is not known to be stored.
     #[n(0)]
     pub next: i64,
-    /// The first offset that nobody has begun to write.
+    /// The first offset for which no write has started.
     #[n(1)]
     pub until: i64,
     /// The number of messages between them.
@@ -102,36 +102,36 @@ pub struct Offsets {
     pub inherited: i64,
 }
 
-/// What the reader of a source has done since its last report.
+/// A source reader's progress since its last report.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct SourceReport {
-    /// New marks, by the path of the file or the number of the partition; `None` for a file that has gone.
+    /// New marks, by file path or partition number; `None` for a deleted file.
     #[n(0)]
     pub marks: BTreeMap<String, Option<Mark>>,
-    /// More rows that are in the view.
+    /// Additional rows ingested.
     #[n(1)]
     pub rows: u64,
-    /// More rows that were refused.
+    /// Additional rows rejected.
     #[n(2)]
     pub refused: u64,
     /// See [`SourceBook::trouble`].
     #[n(3)]
     pub trouble: String,
-    /// See [`SourceBook::unreadable`]; empty leaves it as it is.
+    /// See [`SourceBook::unreadable`]; empty leaves it unchanged.
     #[n(4)]
     pub unreadable: String,
 }
 
-/// A change of a source, in the group of its name.
+/// A change to a source, handled by the group that its name hashes to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum SourceCommand {
-    /// Declares it, or changes what is not fixed.
+    /// Declares it, or changes its mutable fields.
     #[n(0)]
     Put(#[n(0)] Source),
-    /// Removes it with its marks. The rows stay.
+    /// Removes it with its marks. Ingested rows remain.
     #[n(1)]
     Remove(#[n(0)] String),
-    /// Takes a report on it, if it is still at this revision. The answer is the next one.
+    /// Applies a progress report if the source is still at this revision. Returns the new revision.
     #[n(2)]
     Report(#[n(0)] String, #[n(1)] u64, #[n(2)] SourceReport),
 }

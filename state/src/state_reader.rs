@@ -13,7 +13,7 @@ use crate::row::{Columns, Row};
 use crate::tile::{StoredTile, Tile};
 use crate::window::Hop;
 
-/// The map could not be read. This is never an answer to the caller: it stops the group on this node.
+/// The map could not be read. This is never returned to the caller: it stops the group on this node.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read the state of the group")]
 pub struct Fault(#[source] pub Box<dyn std::error::Error + Send + Sync>);
@@ -24,25 +24,26 @@ impl From<WrongKind> for Fault {
     }
 }
 
-/// Gets the place of an entity in a request, and its newest row if it has one.
+/// Receives an entity's index in a request, and its newest row if it has one.
 pub type VisitNewest<'a> = &'a mut dyn FnMut(usize, Option<&Row>) -> Result<(), Fault>;
 
 /// A consistent view of one group's map.
 ///
-/// The reads from [`Self::newest_rows`] on serve feature vectors. A store that has rows and tiles as bytes carries them out without making records.
+/// [`Self::newest_rows`] and the methods after it serve feature vectors. A store with encoded rows and tiles can implement them
+/// without building records.
 pub trait StateReader {
     /// The record at `key`, if there is one.
     fn get(&self, key: &Key) -> Result<Option<Record>, Fault>;
 
-    /// The records at `keys`, in the same order, in one round where the store can.
+    /// The records at `keys`, in the same order, batched if the store supports it.
     fn get_many(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, Fault> {
         keys.iter().map(|key| self.get(key)).collect()
     }
 
-    /// Visits the records of `from`'s table from `from` on, in key order, until the visitor breaks or the table ends.
+    /// Visits the records of `from`'s table starting at `from`, in key order, until the visitor breaks or the table ends.
     fn scan(&self, from: &Key, visit: &mut dyn FnMut(Key, Record) -> ControlFlow<()>) -> Result<(), Fault>;
 
-    /// Like [`Self::scan`], for a visitor that keeps nothing: a view that has the records in memory need not copy them.
+    /// Like [`Self::scan`], but borrows the records, so an in-memory view need not clone them.
     fn glance(
         &self,
         from: &Key,
@@ -51,8 +52,7 @@ pub trait StateReader {
         self.scan(from, &mut |key, record| visit(&key, &record))
     }
 
-    /// Visits the newest row of each of these entities in a view. Columns that are not wanted may be null. The first error of the visitor
-    /// ends the read.
+    /// Visits each entity's newest row in a view. Unrequested columns may be null. Stops at the visitor's first error.
     fn newest_rows(
         &self,
         (entities, view): (&[&EntityKey], ViewId),
@@ -66,7 +66,7 @@ pub trait StateReader {
         Ok(())
     }
 
-    /// Visits the rows of an entity in a view, newest first from an event time on. Columns that are not wanted may be null.
+    /// Visits an entity's rows in a view, newest first, starting at an event time. Unrequested columns may be null.
     fn history(
         &self,
         (entity, view): (&EntityKey, ViewId),
@@ -89,8 +89,7 @@ pub trait StateReader {
         wrong.map_or(Ok(()), |wrong| Err(wrong.into()))
     }
 
-    /// Visits the tiles of an entity in a view that begin in a span of time, oldest first. The first error of the visitor ends the
-    /// read.
+    /// Visits an entity's tiles in a view that start within a time range, oldest first. Stops at the visitor's first error.
     fn tiles(
         &self,
         (entity, view, hop): (&EntityKey, ViewId, Hop),
@@ -120,21 +119,21 @@ pub trait StateReader {
         outcome
     }
 
-    /// The sums of an entity in a view that were kept, if nothing that they count differs in this view of the map.
+    /// An entity's cached window sums, if they are valid for this view of the map.
     fn window_sums(&self, _of: (&EntityKey, ViewId)) -> Result<Option<WindowSums>, Fault> {
         Ok(None)
     }
 
-    /// Offers sums that were counted from this view of the map for later reads.
+    /// Offers sums computed from this view of the map for caching.
     fn keep_window_sums(&self, _of: (&EntityKey, ViewId), _sums: WindowSums) {}
 }
 
-/// A map in memory: the model against which the laws are tested.
+/// An in-memory map: the reference model for property tests.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct MemoryState(BTreeMap<Key, Record>);
 
 impl MemoryState {
-    /// Carries out one change.
+    /// Applies one change.
     pub fn apply(&mut self, change: Change) {
         match change {
             Change::Put(key, record) => {

@@ -1,6 +1,6 @@
-//! The files of the artifact store that a record or a command names.
+//! The artifacts that a record or command references.
 //!
-//! Invariant: every kind of record is in the match below, so that a backup leaves out no file that a record needs.
+//! Invariant: every kind of record is in the match below, so that a backup omits no file that a record needs.
 
 use crate::command::Command;
 use crate::dataset::{DatasetManifest, Spine};
@@ -10,7 +10,7 @@ use crate::registry::Artifact;
 use crate::tracking::{RunChange, TrackingCommand};
 
 impl Record {
-    /// The files that the record names.
+    /// The files that the record references.
     pub fn files(&self) -> Vec<&Artifact> {
         match self {
             Self::ModelVersion(version) => version.spec.artifacts.iter().collect(),
@@ -74,7 +74,7 @@ impl Record {
 }
 
 impl Command {
-    /// The files that records may name after the command and did not before.
+    /// The files that the command may add references to.
     pub fn files(&self) -> Vec<&Artifact> {
         match self {
             Self::CreateVersion { spec, .. } => spec.artifacts.iter().collect(),
@@ -82,7 +82,7 @@ impl Command {
             Self::SubmitJob { spec, .. } => spec.batch.iter().flat_map(|batch| &batch.file).collect(),
             Self::FinishJob { output, .. } => output.iter().collect(),
             Self::Track(TrackingCommand::ChangeRun(_, RunChange::PutFile(_, file))) => vec![file],
-            // A law of the tests finds a command that is missing above.
+            // A property test catches commands missing from this match.
             _ => Vec::new(),
         }
     }

@@ -1,6 +1,6 @@
 //! Window tiles: un-windowed partial aggregates of one entity's rows over one hop of event time.
 //!
-//! Invariant: a tile is a function of the set of rows in its hop, not of the order in which they came; a tile rebuilt
+//! Invariant: a tile is a function of the set of rows in its hop, not of their arrival order; a tile rebuilt
 //! from history equals the stored one in every value it yields.
 
 mod distinct;
@@ -38,7 +38,7 @@ pub struct ColumnTile {
     pub min: Option<f64>,
     /// The largest value.
     pub max: Option<f64>,
-    /// The value of the newest row that had one, with that row's place in the order.
+    /// The value of the newest row that had one, with that row's version.
     pub last: Option<(RowVersion, f64)>,
 }
 
@@ -47,20 +47,20 @@ pub struct ColumnTile {
 pub struct Tile {
     /// The log index of the newest row counted here: a read as of an older index rebuilds the tile from history.
     pub through: u64,
-    /// When the last of its rows was made: a read as of an earlier moment rebuilds the tile from history. `None` in tiles from
-    /// before cluster version 2.
+    /// The latest created time of its rows; an earlier read rebuilds the tile from history. `None` in tiles from before cluster
+    /// version 2.
     #[serde(skip)]
     pub known: Option<Timestamp>,
-    /// How many rows fell into the hop, whatever they held.
+    /// The number of rows in the hop, including those with nulls.
     pub rows: u64,
     /// One entry per aggregated column, in the order of the [`Layout`].
     pub columns: Vec<ColumnTile>,
-    /// What only some functions need. Tiles that have it are stored in a format of their own.
+    /// State that only some functions need. Tiles with it use a separate storage format.
     #[serde(skip)]
     pub details: Details,
 }
 
-/// What a tile holds for functions that came after release 0.1, in the order of the [`Layout`].
+/// Tile state for functions added after release 0.1, in the order of the [`Layout`].
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Details {
     /// For variance and standard deviation.
@@ -69,12 +69,12 @@ pub struct Details {
     pub distinct: Vec<Distinct>,
     /// For quantiles.
     pub ranked: Vec<Ranked>,
-    /// What only some functions need that yield lists. Tiles that have it are stored in a format of their own.
+    /// State for list-valued functions. Tiles with it use a separate storage format.
     #[serde(skip)]
     pub lists: Lists,
 }
 
-/// What a tile holds for functions that yield lists, in the order of the [`Layout`].
+/// Tile state for list-valued functions, in the order of the [`Layout`].
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Lists {
     /// For the most frequent values.
@@ -112,7 +112,7 @@ impl ColumnTile {
         self.see_last(Some((version, number)));
     }
 
-    /// Takes over the newest value of other rows if it is newer.
+    /// Replaces the last value if `last` is newer.
     fn see_last(&mut self, last: Option<(RowVersion, f64)>) {
         if last.is_some_and(|(version, _)| self.last.is_none_or(|(newest, _)| newest < version)) {
             self.last = last;
@@ -129,7 +129,7 @@ impl ColumnTile {
 }
 
 impl Tile {
-    /// A tile of no rows.
+    /// An empty tile.
     pub fn empty(layout: &Layout<'_>) -> Self {
         Self {
             through: 0,
@@ -148,7 +148,7 @@ impl Tile {
         }
     }
 
-    /// About how much memory it takes, in bytes.
+    /// Approximate memory use, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let Details {
             squares,
@@ -169,7 +169,7 @@ impl Tile {
         size_of::<Self>() + sums + sketches.chain(lists).sum::<usize>()
     }
 
-    /// Counts `row`.
+    /// Adds `row`.
     pub fn observe(&mut self, row: &Row, layout: &Layout<'_>) {
         self.count_rows((row.log_index, Some(row.created_time)), 1);
         count(&mut self.columns, (&layout.columns, row), |column, value| {
@@ -207,7 +207,7 @@ impl Tile {
         }
     }
 
-    /// Counts rows, the last of which came with this log index and was known at this time.
+    /// Adds to the row count, and advances the tile's log index and known time.
     fn count_rows(&mut self, (through, known): (u64, Option<Timestamp>), rows: u64) {
         self.through = self.through.max(through);
         self.known = self.known.zip(known).map(|(one, other)| one.max(other));
@@ -220,7 +220,7 @@ impl Tile {
         self.known = self.known.map(|known| known.max(replacement.created_time));
     }
 
-    /// Becomes equal to `other`, in the memory that it has.
+    /// Copies `other` into this tile, reusing its allocations.
     pub(crate) fn set_to(&mut self, other: &Self) {
         (self.through, self.known, self.rows) = (other.through, other.known, other.rows);
         self.columns.clone_from(&other.columns);
@@ -229,7 +229,7 @@ impl Tile {
         }
     }
 
-    /// Counts everything that `other` has counted.
+    /// Merges `other` into this tile.
     pub fn merge(&mut self, other: &Self) {
         self.count_rows((other.through, other.known), other.rows);
         merge(&mut self.columns, &other.columns, ColumnTile::merge);
@@ -249,7 +249,7 @@ impl Tile {
     }
 }
 
-/// Counts a row in each part of one kind where it has a value that counts.
+/// Adds a row to each part of one kind for which it has a matching value.
 fn count<T: Default>(
     parts: &mut Vec<T>,
     (sources, row): (&[Source<'_>], &Row),
@@ -270,7 +270,7 @@ fn merge<T: Default>(mine: &mut Vec<T>, theirs: &[T], add: impl Fn(&mut T, &T)) 
     }
 }
 
-/// Adds empty parts until there are so many.
+/// Pads `parts` with empty parts up to `length`.
 fn lengthen<T: Default>(parts: &mut Vec<T>, length: usize) {
     if parts.len() < length {
         parts.resize_with(length, T::default);

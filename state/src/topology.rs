@@ -1,4 +1,4 @@
-//! The cluster's own description: its identity, its nodes and the desired placement of its groups.
+//! Cluster metadata: its identity, its nodes and the desired placement of its groups.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,33 +15,33 @@ pub struct Cluster {
     /// Random identity, 128 bits.
     #[n(0)]
     pub id: u128,
-    /// A name for people.
+    /// Human-readable name.
     #[n(1)]
     pub name: String,
-    /// Data groups of the namespace `default`, a power of two, fixed for ever.
+    /// Data groups of the namespace `default`, a power of two, immutable.
     #[n(2)]
     pub groups: u64,
     /// Voters per group when there are enough nodes.
     #[n(3)]
     pub replication_factor: u32,
-    /// The cluster version that every node understands; commands that need a newer one are refused.
+    /// The cluster version that every node supports; commands that need a newer one are rejected.
     #[n(4)]
     pub version: ClusterVersion,
-    /// The number that the next group gets: those of `default` came first.
+    /// The next group number. The groups of `default` come first.
     #[n(5)]
     pub next_group: u64,
-    /// The id that the next node gets.
+    /// The next node id.
     #[n(6)]
     pub next_node: u64,
-    /// The id that the next view gets.
+    /// The next view id.
     #[n(7)]
     pub next_view: u32,
-    /// When it was made.
+    /// When it was created.
     #[n(8)]
     pub created_at: Timestamp,
 }
 
-/// Whether a node takes part.
+/// A node's membership state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "snake_case")]
 #[cbor(index_only)]
@@ -52,10 +52,10 @@ pub enum NodeState {
     /// Holds replicas but leads nothing and serves no models.
     #[n(1)]
     Draining,
-    /// Gives up its replicas.
+    /// Moves its replicas to other nodes.
     #[n(2)]
     Decommissioning,
-    /// Gone for good; its id is never used again.
+    /// Permanently removed; its id is never reused.
     #[n(3)]
     Removed,
 }
@@ -92,13 +92,13 @@ pub struct Node {
     /// The binary's version.
     #[n(5)]
     pub binary: String,
-    /// Whether it takes part.
+    /// Its membership state.
     #[n(6)]
     pub state: NodeState,
     /// When it joined.
     #[n(7)]
     pub joined_at: Timestamp,
-    /// The name in its certificate, which never changes. `None` until it has shown one.
+    /// The name in its certificate, which never changes. `None` until it has presented one.
     #[n(8)]
     #[serde(skip)]
     pub certificate: Option<String>,
@@ -110,13 +110,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Whether it takes replicas of groups, and work on their data.
+    /// Whether it accepts group replicas and work on their data.
     pub fn takes_data(&self) -> bool {
         self.state == NodeState::Active && !self.serves_only
     }
 }
 
-/// A node that asks to join.
+/// A joining node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct NodeSpec {
     /// Where peers reach it, `host:port`.
@@ -138,17 +138,17 @@ pub struct NodeSpec {
     #[n(5)]
     #[serde(skip)]
     pub certificate: Option<String>,
-    /// Whether it only serves models. It counts when the node joins.
+    /// Whether it only serves models. Applies only when the node joins.
     #[n(6)]
     #[cbor(skip_if = "crate::request::is_false")]
     #[serde(skip)]
     pub serves_only: bool,
 }
 
-/// What a group weighs when it is placed.
+/// A group's size and load, for placement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Weight {
-    /// Bytes of its state.
+    /// State size, in bytes.
     #[n(0)]
     pub bytes: u64,
     /// Entries and reads per second, smoothed.
@@ -156,13 +156,13 @@ pub struct Weight {
     pub load: u64,
 }
 
-/// What an operator has decided about a group. The planner keeps to it where it can.
+/// An operator's pins on a group, which the planner honors where possible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Pins {
-    /// Its replicas are not moved to even out the nodes; only away from nodes that leave, or to keep its policy.
+    /// Its replicas never move for balance, only off leaving nodes or to satisfy its policy.
     #[n(0)]
     pub replicas: bool,
-    /// Its preferred leader stays for as long as it may lead, and is preferred again when it is back.
+    /// Its preferred leader is kept while eligible, and is preferred again when it returns.
     #[n(1)]
     pub leader: bool,
 }
@@ -170,7 +170,7 @@ pub struct Pins {
 /// The desired members of a group.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Placement {
-    /// Counts up with every change.
+    /// Increments with every change.
     #[n(0)]
     pub revision: u64,
     /// The members that vote.
@@ -182,16 +182,16 @@ pub struct Placement {
     /// The node that should lead, if it can.
     #[n(3)]
     pub preferred_leader: Option<NodeId>,
-    /// What it weighed when it was placed.
+    /// Its weight when it was placed.
     #[n(4)]
     pub weight: Weight,
-    /// What an operator has decided about it.
+    /// Operator pins.
     #[n(5)]
     pub pins: Pins,
-    /// The node that has created the group. `None` until then; its only voter is the node that is to create it.
+    /// The node that created the group. Until then `None`, and its only voter is the node that will create it.
     #[n(6)]
     pub maker: Option<NodeId>,
-    /// The leader that an operator has chosen, while it is silent or draining and another one is preferred.
+    /// The pinned leader, while it is unresponsive or draining and another node is preferred.
     #[n(7)]
     #[serde(skip)]
     pub absent_leader: Option<NodeId>,
@@ -203,7 +203,7 @@ impl Placement {
         self.voters.iter().chain(&self.learners).copied()
     }
 
-    /// Whether the group has been made.
+    /// Whether the group has been created.
     pub fn is_made(&self) -> bool {
         self.maker.is_some()
     }

@@ -1,11 +1,10 @@
 //! Experiments and their runs: parameters, tags, metrics with their history, datasets, models and files.
 //!
-//! An experiment is an object of the control group. A run lives as a whole in the data group that the hash of its id names, each part
-//! under a key of its own, so that what is logged writes little. A model that a run has logged before it is registered is kept as a run
-//! is: see [`RunKind`].
+//! Experiments live in the control group. A run lives in the data group that its id hashes to, with each part under its own key
+//! to keep writes small. A logged model that is not yet registered is stored like a run: see [`RunKind`].
 //!
-//! Invariants: a parameter is written once; the same point of a metric is there once, however often it is sent; of each metric, the
-//! newest point is the one with the largest step, then time, then value.
+//! Invariants: parameters are write-once; metric points are deduplicated; a metric's latest point is the one with the largest
+//! step, then time, then value.
 
 mod command;
 mod experiment;
@@ -35,31 +34,31 @@ pub use self::search::{
 
 use crate::window::DAY;
 
-/// The most experiments, deleted ones included.
+/// Maximum number of experiments, including deleted ones.
 pub const EXPERIMENTS_MAX: usize = 10_000;
-/// The most tags of an experiment.
+/// Maximum number of tags per experiment.
 pub const EXPERIMENT_TAGS_MAX: usize = 1_000;
-/// The longest name of an experiment or a run, in characters.
+/// Maximum length of an experiment or run name, in characters.
 pub const TITLE_CHARS_MAX: usize = 500;
-/// The most parameters, tags and points together in one batch.
+/// Maximum total of parameters, tags and points per batch.
 pub const BATCH_MAX: usize = 1_000;
-/// The most parameters of a run, the most tags, and the most metrics.
+/// Maximum number of parameters, of tags, and of metrics per run.
 pub const NAMES_MAX: u64 = 10_000;
-/// The longest name of a parameter, a tag or a metric, in characters.
+/// Maximum length of a parameter, tag or metric name, in characters.
 pub const NAME_CHARS_MAX: usize = 250;
-/// The longest value of a parameter, in characters.
+/// Maximum length of a parameter value, in characters.
 pub const PARAM_CHARS_MAX: usize = 6_000;
-/// The longest value of a tag, in characters.
+/// Maximum length of a tag value, in characters.
 pub const TAG_CHARS_MAX: usize = 20_000;
-/// The most points of all metrics of a run.
+/// Maximum number of metric points per run.
 pub const POINTS_MAX: u64 = 10_000_000;
-/// The most datasets and the most models that a run is linked to.
+/// Maximum number of dataset and model links per run.
 pub const LINKS_MAX: u64 = 1_000;
-/// The longest source, schema or profile of a dataset, in bytes.
+/// Maximum length of a dataset's source, schema or profile, in bytes.
 pub const DATASET_TEXT_BYTES_MAX: usize = 1 << 20;
-/// The most files of a run.
+/// Maximum number of files per run.
 pub const FILES_MAX: u64 = 10_000;
-/// The longest path of a file, in bytes.
+/// Maximum length of a file path, in bytes.
 pub const PATH_BYTES_MAX: usize = 1_000;
 /// How long a deleted experiment or run can be restored, in microseconds.
 pub const DELETED_KEPT_MICROS: i64 = 30 * DAY;

@@ -1,10 +1,10 @@
-//! Transformations: features that a service computes from its other ones, written as expressions of SQL.
+//! Transformations: features that a service computes from its other features with SQL expressions.
 //!
-//! The log holds an expression as a tree, so what it means does not depend on the parser of any release. This is not a query engine: an
-//! expression sees one row.
+//! The log stores an expression as a syntax tree, so its meaning does not depend on any release's parser. This is not a query
+//! engine: an expression sees one row.
 //!
-//! Invariants: an expression whose types fit cannot fail, and what has no value (a division by zero, an overflow) is null; the same
-//! inputs give the same bits on every machine, online and in training sets.
+//! Invariants: a well-typed expression cannot fail, and undefined results (division by zero, overflow) are null; the same inputs
+//! give the same bits on every machine, online and in training sets.
 
 mod calendar;
 mod compute;
@@ -22,11 +22,11 @@ use crate::value::Value;
 pub use formula::Formula;
 pub use function::Function;
 
-/// The most transformations of a service.
+/// Maximum number of transformations per service.
 pub const TRANSFORMATIONS_MAX: usize = 200;
-/// The most operations of an expression that lie in each other.
+/// Maximum nesting depth of an expression.
 pub const DEPTH_MAX: usize = 64;
-/// The longest text that a transformation gives, in bytes; a longer one is null.
+/// Maximum length of a string result, in bytes; a longer one is null.
 pub const TEXT_BYTES_MAX: usize = 1_024;
 
 /// A feature that is computed from others.
@@ -35,15 +35,15 @@ pub struct Transformation {
     /// The feature's name in vectors and in model signatures.
     #[n(0)]
     pub name: String,
-    /// The expression as it was written.
+    /// The source text.
     #[n(1)]
     pub text: String,
-    /// What the text says.
+    /// The parsed expression.
     #[n(2)]
     pub expression: Expression,
 }
 
-/// An expression whose names are not looked up yet.
+/// An expression with unresolved names.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum Expression {
     /// A value.
@@ -52,7 +52,7 @@ pub enum Expression {
     /// A feature, by its name in vectors.
     #[n(1)]
     Feature(#[n(0)] String),
-    /// The moment as of which the row is read.
+    /// The row's as-of time.
     #[n(2)]
     Now,
     /// An operator or a function with its arguments.

@@ -1,7 +1,7 @@
 //! Typed feature values. A view's column has one [`DataType`]; a [`Value`] is what a row holds in it.
 //!
-//! What can be done with a type, how its values are stored and how a model reads them is decided here. Each other form of a value
-//! has one file: messages in `proto/src/convert/value.rs`, texts and JSON in `files/src/cell.rs`, Arrow in `files/src/array.rs`.
+//! This module defines what each type supports, how its values are stored and how models read them. Each other representation has
+//! one file: protobuf in `proto/src/convert/value.rs`, text and JSON in `files/src/cell.rs`, Arrow in `files/src/array.rs`.
 
 mod fitting;
 pub mod list;
@@ -20,15 +20,15 @@ use crate::registry::FeatureKind;
 use self::list::{Element, List};
 use self::vector::Vector;
 
-/// The numbers in stored rows of the types whose values are runs of bytes.
+/// The stored type tags of the variable-length types.
 const STRING: u8 = 4;
 const BYTES: u8 = 8;
 const VECTOR: u8 = 10;
 const LIST: u8 = 11;
 
-/// The type of a column. Its written form is `int64`, `vector(384)` or `list(string)`.
+/// The type of a column. It is written like `int64`, `vector(384)` or `list(string)`.
 ///
-/// Stored rows refer to a type by its place in this list, so new types follow the others, here and in [`DataType::number`].
+/// Stored rows refer to a type by its position in this list, so append new types, here and in [`DataType::number`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataType {
@@ -36,7 +36,7 @@ pub enum DataType {
     Bool,
     /// 64-bit signed integer.
     Int64,
-    /// 64-bit IEEE 754 number; NaN is refused on entry, so that equality means equality of bits.
+    /// 64-bit IEEE 754 number; NaN is rejected on ingestion, so that equality means equality of bits.
     Float64,
     /// UTF-8 text.
     String,
@@ -46,18 +46,18 @@ pub enum DataType {
     Int32,
     /// 32-bit IEEE 754 number, never NaN.
     Float32,
-    /// Any bytes.
+    /// Arbitrary bytes.
     Bytes,
     /// Days since the epoch.
     Date,
-    /// So many 32-bit floats; see [`vector::DIMENSION_MAX`].
+    /// A fixed number of 32-bit floats; see [`vector::DIMENSION_MAX`].
     Vector(u16),
     /// Any number of values of one type.
     List(Element),
 }
 
 impl DataType {
-    /// The types of single values, in the order of their numbers.
+    /// The scalar types, in tag order.
     pub const SINGLE: [Self; 9] = [
         Self::Bool,
         Self::Int64,
@@ -70,7 +70,7 @@ impl DataType {
         Self::Date,
     ];
 
-    /// Its number in stored rows, from 1 to 15. What else belongs to the type stands with each value.
+    /// Its tag in stored rows, from 1 to 15. Type parameters are stored with each value.
     #[inline]
     pub const fn number(self) -> u8 {
         match self {
@@ -88,19 +88,19 @@ impl DataType {
         }
     }
 
-    /// The type of single values with this number, if there is one.
+    /// The scalar type with this tag, if any.
     #[inline]
     pub fn numbered(number: u8) -> Option<Self> {
         let place = usize::from(number).checked_sub(1)?;
         Self::SINGLE.get(place).copied()
     }
 
-    /// Whether release 0.1 has it.
+    /// Whether release 0.1 supports it.
     pub const fn is_early(self) -> bool {
         self.number() <= Self::Timestamp.number()
     }
 
-    /// Whether its values can tell entities and events apart: their order and equality are exact.
+    /// Whether its values can identify entities and events: their order and equality are exact.
     pub const fn can_be_key(self) -> bool {
         matches!(self, Self::Int64 | Self::String)
     }
@@ -177,21 +177,21 @@ pub enum Value {
     List(#[n(0)] List),
 }
 
-/// What a value holds, apart from its type.
+/// A value's payload, without its type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Content<'a> {
-    /// Nothing, because it is null.
+    /// Null.
     Nothing,
     /// 64 bits.
     Bits(u64),
-    /// A text.
+    /// A string.
     Text(&'a str),
-    /// The bytes of a value that has many parts.
+    /// The bytes of a variable-length value.
     Bytes(&'a [u8]),
 }
 
 impl Value {
-    /// The value of this type whose content is these bits; `None` if the type holds texts or bytes.
+    /// Builds a value of this type from its bits; `None` for variable-length types.
     #[inline]
     pub const fn from_bits(data_type: DataType, bits: u64) -> Option<Self> {
         #[allow(
@@ -211,7 +211,7 @@ impl Value {
         }
     }
 
-    /// The value whose type has this number and whose content are these bytes, if there is one.
+    /// Builds a variable-length value from its type tag and bytes, if they are valid.
     pub fn from_bytes(number: u8, bytes: &[u8]) -> Option<Self> {
         match number {
             STRING => std::str::from_utf8(bytes)
@@ -224,7 +224,7 @@ impl Value {
         }
     }
 
-    /// What it holds, apart from its type.
+    /// Its payload, without its type.
     #[inline]
     pub fn content(&self) -> Content<'_> {
         match self {
@@ -242,7 +242,7 @@ impl Value {
         }
     }
 
-    /// The bytes of a text, a list or a vector; 0 for all other values.
+    /// The payload size of a variable-length value, in bytes; 0 for all others.
     #[inline]
     pub fn content_bytes(&self) -> usize {
         match self.content() {
@@ -290,7 +290,7 @@ impl Value {
     pub fn as_number(&self) -> Option<f64> {
         match self {
             Self::Bool(flag) => Some(if *flag { 1.0 } else { 0.0 }),
-            // Integers beyond 2^53 round to the nearest float, as everywhere in this field.
+            // Integers beyond 2^53 round to the nearest float, as is conventional.
             #[allow(clippy::cast_precision_loss)]
             Self::Int64(number) => Some(*number as f64),
             Self::Float64(number) => Some(*number),
@@ -300,7 +300,7 @@ impl Value {
         }
     }
 
-    /// The value as a number that a model reads; `None` for null, for categories, and for what no model reads.
+    /// The value as a numeric model input; `None` for null, categories and unsupported types.
     #[inline]
     pub fn as_input(&self) -> Option<f64> {
         match self {
@@ -310,7 +310,7 @@ impl Value {
         }
     }
 
-    /// Bit-for-bit equality, with which served features are compared with those that a model was trained on.
+    /// Bit-for-bit equality, used to compare served features with training features.
     pub fn same_bits(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Float64(a), Self::Float64(b)) => a.to_bits() == b.to_bits(),
@@ -339,7 +339,7 @@ impl fmt::Display for Value {
     }
 }
 
-/// A value that is shown among others.
+/// Formats a list element with `Display`.
 struct Shown(Value);
 
 impl fmt::Debug for Shown {

@@ -1,11 +1,11 @@
-//! The cluster version: what every node of a cluster is known to understand.
+//! The cluster version: the feature level that every node is known to support.
 //!
-//! A newer binary takes part in an older cluster and writes nothing there that the oldest node cannot read. When every node runs
-//! it, the version is raised, and never lowered again: each entry names the version that its proposer understands, and a group is
-//! at the highest version that an entry carried out in its log has named. So the log alone determines what an entry means and how
-//! records are written, and an old log replays with its original results.
+//! A newer binary can run in an older cluster, and writes nothing that the oldest node cannot read. Once every node is upgraded,
+//! the version is raised permanently. Each entry carries its proposer's version, and a group is at the highest version of any
+//! entry it has applied successfully. So the log alone determines entry semantics and record formats, and old logs replay with
+//! their original results.
 //!
-//! Invariant: the version of a group never goes back.
+//! Invariant: a group's version never decreases.
 
 use std::fmt;
 
@@ -25,21 +25,21 @@ use crate::window::Aggregate;
 pub struct ClusterVersion(#[n(0)] u32);
 
 impl ClusterVersion {
-    /// What the first release, 0.1, understands.
+    /// The version of the first release, 0.1.
     pub const V1: Self = Self(1);
-    /// Since release 0.2: records and entries with numbered fields, answers that are deleted by half-day spans, the expiry of
-    /// finished work and dead letters, the retention of a view, the record of served predictions, and roles, tokens and audit.
+    /// Since release 0.2: numbered fields in records and entries, responses that expire in 12-hour buckets, expiry of finished
+    /// work and dead letters, view retention, the prediction log, and roles, tokens and audit.
     pub const V2: Self = Self(2);
     /// Since release 0.3: a row records its producer, and equal rows from different producers are separate events.
     pub const V3: Self = Self(3);
-    /// The newest that this binary understands.
+    /// The newest version that this binary supports.
     pub const CURRENT: Self = Self::V3;
 
-    /// The release, major and minor number, that each version came with, newest first.
+    /// The release (major, minor) that introduced each version, newest first.
     const SINCE: [(Self, (u64, u64)); 3] = [(Self::V3, (0, 3)), (Self::V2, (0, 2)), (Self::V1, (0, 1))];
 
-    /// The newest version that a binary understands, by its package version such as `0.2.0`. A binary newer than this one is
-    /// known to understand only what this one does.
+    /// The newest version that a binary supports, given its package version such as `0.2.0`. Newer binaries are assumed to
+    /// support only what this one does.
     pub fn of_binary(binary: &str) -> Self {
         let mut numbers = binary.split('.').map(|part| part.parse().unwrap_or(0));
         let release = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
@@ -57,7 +57,7 @@ impl ClusterVersion {
         self.0
     }
 
-    /// The version of an entry or a cluster that names none.
+    /// The version of an entry or a cluster that specifies none.
     pub(crate) const fn first() -> Self {
         Self::V1
     }
@@ -137,9 +137,9 @@ impl fmt::Display for ClusterVersion {
     }
 }
 
-/// Written by a newer binary, for a cluster version that this binary does not understand.
+/// Written by a newer binary, for a cluster version that this binary does not support.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("it is of cluster version {found}, and this binary understands versions up to {CURRENT}: start a newer one", CURRENT = ClusterVersion::CURRENT)]
+#[error("it requires cluster version {found}, and this binary understands versions up to {CURRENT}: start a newer one", CURRENT = ClusterVersion::CURRENT)]
 pub struct TooNew {
     /// The cluster version that it names.
     pub found: ClusterVersion,

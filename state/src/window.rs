@@ -1,8 +1,8 @@
 //! Windows over event time: the aggregates, the hops that their tiles have, and the parts that a window is computed from.
 //!
-//! A window of length `w` as of `t` covers the event times from `floor(t - w)` until `t`, where `floor` goes down to the window's step:
-//! whole tiles for the middle, single rows of history for the head, so that only what came before `t` is seen, and for the tail if the
-//! step is finer than a tile. (The shape is Chronon's sawtooth window; what is kept here is exact, so tiles and rows give the same bits.)
+//! A window of length `w` as of `t` covers event times from `floor(t - w)` to `t`, where `floor` rounds down to the window's
+//! step. It uses whole tiles for the middle, and raw rows for the head (so that nothing after `t` leaks in) and for the tail if
+//! the step is finer than a tile. (This is Chronon's sawtooth window; the state is exact, so tiles and rows give the same bits.)
 
 pub mod condition;
 
@@ -29,7 +29,7 @@ pub const DAY: i64 = 24 * HOUR;
 pub const WINDOW_MICROS_MIN: i64 = MINUTE;
 /// The longest window that can be declared.
 pub const WINDOW_MICROS_MAX: i64 = 90 * DAY;
-/// The most values of a window that yields a list.
+/// Maximum length of a list-valued aggregate.
 pub const LISTED_MAX: u16 = 100;
 /// The finest step of a window.
 pub const STEP_MICROS_MIN: i64 = SECOND;
@@ -56,7 +56,7 @@ impl Hop {
     }
 }
 
-/// What is computed over a window.
+/// An aggregate function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, Encode, Decode)]
 #[serde(rename_all = "snake_case")]
 #[cbor(index_only)]
@@ -85,11 +85,11 @@ pub enum Function {
     /// The square root of the sample variance.
     #[n(7)]
     Stddev,
-    /// How many different values there are; see [`crate::tile::Distinct`] for how exact it is.
+    /// The number of distinct values; see [`crate::tile::Distinct`] for accuracy.
     #[n(8)]
     DistinctCount,
-    /// The least value that a given share of the values does not exceed; null when there is none. See [`crate::tile::Ranked`] for how
-    /// exact it is.
+    /// The smallest value that a given fraction of the values does not exceed; null if there are none. See
+    /// [`crate::tile::Ranked`] for accuracy.
     #[n(9)]
     Quantile,
     /// The values that are most frequent, as a list; see [`crate::tile::Frequent`] for its limit.
@@ -101,7 +101,7 @@ pub enum Function {
 }
 
 impl Function {
-    /// The type of the feature that it makes of a column with this type; see [`crate::tile::Layout::value`].
+    /// The result type for a column of this type; see [`crate::tile::Layout::value`].
     pub fn data_type(self, column: DataType) -> DataType {
         match self {
             Self::Count | Self::DistinctCount => DataType::Int64,
@@ -117,7 +117,7 @@ impl Function {
         }
     }
 
-    /// Whether it takes columns of this type.
+    /// Whether it accepts columns of this type.
     pub const fn takes(self, data_type: DataType) -> bool {
         match self {
             Self::DistinctCount => true,
@@ -126,17 +126,17 @@ impl Function {
         }
     }
 
-    /// Whether it yields as many values as [`Aggregate::count`] says.
+    /// Whether it returns a list of up to [`Aggregate::count`] values.
     pub const fn yields_list(self) -> bool {
         matches!(self, Self::TopK | Self::LastN)
     }
 
-    /// Whether its feature tells of values, and not only of their number.
+    /// Whether its result exposes values, rather than only their count.
     pub const fn tells_values(self) -> bool {
         !matches!(self, Self::Count | Self::DistinctCount)
     }
 
-    /// Whether release 0.1 has it.
+    /// Whether release 0.1 supports it.
     const fn is_early(self) -> bool {
         match self {
             Self::Count | Self::Sum | Self::Mean | Self::Min | Self::Max | Self::Last => true,
@@ -168,10 +168,10 @@ impl fmt::Display for Function {
 /// One aggregate feature of a view.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Aggregate {
-    /// The column it is over.
+    /// The aggregated column.
     #[n(0)]
     pub column: String,
-    /// What is computed.
+    /// The aggregate function.
     #[n(1)]
     pub function: Function,
     /// The window's length in microseconds.
@@ -182,16 +182,16 @@ pub struct Aggregate {
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub conditions: Vec<Condition>,
-    /// The share of a [`Function::Quantile`] in thousandths; 0 for other functions.
+    /// The level of a [`Function::Quantile`] in thousandths; 0 for other functions.
     #[n(4)]
     #[cbor(skip_if = "is_zero")]
     #[serde(skip)]
     pub quantile_permille: u16,
-    /// What the window's beginning is rounded down to, in microseconds; `None` for a whole tile.
+    /// The granularity of the window's start, in microseconds; `None` for a whole tile.
     #[n(5)]
     #[serde(skip)]
     pub step_micros: Option<i64>,
-    /// The feature's name, if it is not made of column, function and window.
+    /// A custom feature name, instead of one derived from column, function and window.
     #[n(6)]
     #[serde(skip)]
     pub title: Option<String>,
@@ -240,13 +240,13 @@ impl Aggregate {
         format!("{}_{function}_{}", self.column, window_text(self.window_micros))
     }
 
-    /// Whether release 0.1 understands it.
+    /// Whether release 0.1 supports it.
     pub fn is_early(&self) -> bool {
         let is_plain = self.conditions.is_empty() && self.step_micros.is_none() && self.title.is_none();
         self.function.is_early() && is_plain
     }
 
-    /// The hop that its tiles are kept in.
+    /// The hop size of its tiles.
     pub const fn hop(&self) -> Hop {
         if self.window_micros >= 12 * DAY {
             Hop::Day
@@ -257,7 +257,7 @@ impl Aggregate {
         }
     }
 
-    /// The parts of event time that the window as of `at` is put together from.
+    /// The event time ranges that make up the window as of `at`.
     pub fn span(&self, at: Timestamp) -> Span {
         let hop = self.hop();
         let step = self.step_micros.unwrap_or(hop.micros());
@@ -270,21 +270,21 @@ impl Aggregate {
     }
 }
 
-/// The event times that a window is put together from: rows from `tail` until the next tile begins, tiles until `head`, and rows from
+/// The event times that make up a window: rows from `tail` until the next tile begins, tiles until `head`, and rows from
 /// there until `at`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Span {
     /// The width of its tiles.
     pub hop: Hop,
-    /// Where the window begins: where a tile does, unless its step is finer.
+    /// The window's start: a tile boundary, unless its step is finer.
     pub tail: Timestamp,
     /// Start of the hop that `at` falls into; its rows are read one by one.
     pub head: Timestamp,
-    /// The moment the window ends.
+    /// The window's end.
     pub at: Timestamp,
 }
 
-/// A length of time in the largest unit that divides it, for instance `90m` or `7d`.
+/// Formats a duration in the largest unit that divides it, for instance `90m` or `7d`.
 pub fn window_text(micros: i64) -> String {
     for (unit, suffix) in [(DAY, "d"), (HOUR, "h"), (MINUTE, "m"), (SECOND, "s")] {
         if micros % unit == 0 {

@@ -1,24 +1,24 @@
-//! The roles that every cluster has. They are part of the release, not of the state, and their names cannot be declared.
+//! Built-in roles. They ship with the release instead of being stored in the state, and their names are reserved.
 
 use std::sync::LazyLock;
 
 use super::{Action, Grant, Limits, Object, ObjectKind, Role};
 
-/// The role that may do everything.
+/// The role with all permissions.
 pub const ADMIN: &str = "admin";
-/// The role of nodes, and of tokens with which a node joins. It is bound to nobody.
+/// The role of nodes and join tokens. It has no bindings.
 pub const NODE: &str = "node";
-/// The role of those who train.
+/// The role for training models.
 const SCIENTIST: &str = "scientist";
 
 static BUILT_IN: LazyLock<Vec<Role>> = LazyLock::new(roles);
 
-/// The roles that every cluster has.
+/// Returns the built-in roles.
 pub fn built_in() -> &'static [Role] {
     &BUILT_IN
 }
 
-/// Whether the token of a job can have a right: those of a scientist, but for jobs. So it cannot make anything that has rights after it.
+/// Whether a job token may hold a permission. It gets the scientist's, except on jobs, so it cannot extend its own access.
 pub(super) fn is_for_jobs(action: Action, object: &Object) -> bool {
     let scientist = built_in().iter().filter(|role| role.name == SCIENTIST);
     let mut grants = scientist.flat_map(|role| &role.grants);

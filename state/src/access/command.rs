@@ -1,4 +1,4 @@
-//! The commands that change who may do what. They go to the control group.
+//! Access control commands, handled by the control group.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -7,18 +7,18 @@ use super::{Role, RoleBinding, TokenSpec};
 use crate::audit::AUDIT_KEPT_MICROS;
 use crate::id::Timestamp;
 
-/// What holds for the whole cluster.
+/// Cluster-wide access settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct AccessSettings {
-    /// Whether every request has to prove who sends it. Otherwise everybody may do everything, under any name.
+    /// Whether requests must be authenticated. If not, any caller has full access under any name.
     #[n(0)]
     pub authentication: bool,
-    /// How long audit records are kept, in microseconds.
+    /// Audit log retention, in microseconds.
     #[n(1)]
     pub audit_kept_micros: i64,
 }
 
-/// What a cluster has that was never told otherwise.
+/// The settings of an unconfigured cluster.
 impl Default for AccessSettings {
     fn default() -> Self {
         Self {
@@ -28,13 +28,13 @@ impl Default for AccessSettings {
     }
 }
 
-/// A change of who may do what.
+/// An access control change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub enum AccessCommand {
     /// Declares or changes a role.
     #[n(0)]
     PutRole(#[n(0)] Role),
-    /// Removes a role that nobody has.
+    /// Removes an unused role.
     #[n(1)]
     RemoveRole(#[n(0)] String),
     /// Declares or changes a binding.
@@ -43,13 +43,13 @@ pub enum AccessCommand {
     /// Removes a binding.
     #[n(3)]
     RemoveBinding(#[n(0)] String),
-    /// Makes a token.
+    /// Creates a token.
     #[n(4)]
     CreateToken(#[n(0)] TokenSpec),
-    /// Makes a token worthless.
+    /// Revokes a token.
     #[n(5)]
     RevokeToken(#[n(0)] String),
-    /// Uses up a token that is good for one use.
+    /// Consumes a single-use token.
     #[n(6)]
     SpendToken(#[n(0)] String),
     /// Records the last uses of tokens, by name.

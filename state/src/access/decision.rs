@@ -1,4 +1,4 @@
-//! The decision whether somebody may do something, with its reason.
+//! Authorization decisions and their reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,13 +13,13 @@ use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::{Fault, StateReader};
 
-/// How a request has proved who sends it.
+/// How a request was authenticated.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
 )]
 #[cbor(index_only)]
 pub enum Method {
-    /// Not at all: the name is what the request says.
+    /// Unauthenticated: the name is taken from the request.
     #[n(0)]
     Claimed,
     /// By a client certificate.
@@ -28,19 +28,19 @@ pub enum Method {
     /// By an API token.
     #[n(2)]
     Token,
-    /// By a signed statement of an identity provider.
+    /// By a JWT from an identity provider.
     #[n(3)]
     Jwt,
-    /// By the certificate of a node, which acts for itself.
+    /// By the certificate of a node acting on its own behalf.
     #[n(4)]
     Node,
-    /// By the token that a node has made for the program of a job.
+    /// By a token that a node issued to a custom job.
     #[n(5)]
     Job,
 }
 
 impl Method {
-    /// The name under which the rows of a sender are counted, `token:NAME` or `user:NAME`; `None` for one who is neither.
+    /// The account that a caller's rows are charged to, `token:NAME` or `user:NAME`; `None` for other callers.
     pub fn account(self, name: &str) -> Option<String> {
         match self {
             Self::Token | Self::Job => Some(format!("token:{name}")),
@@ -63,37 +63,37 @@ impl fmt::Display for Method {
     }
 }
 
-/// Who sends a request.
+/// A caller's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Principal {
     /// The name of the user, the token or the node.
     pub name: String,
-    /// How that was proved.
+    /// The authentication method.
     pub method: Method,
-    /// The groups that the certificate or the identity provider names.
+    /// Groups from the certificate or identity provider.
     pub groups: BTreeSet<String>,
-    /// The role that comes with the proof, as that of a token does.
+    /// The role attached to the credential, such as a token's role.
     pub role: Option<String>,
 }
 
-/// The roles of a cluster, and who has them.
+/// A cluster's roles and bindings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rules {
     roles: BTreeMap<String, Role>,
     /// Role and binding, for each subject.
     bound: BTreeMap<Subject, BTreeSet<(String, String)>>,
-    /// Whether any role has some.
+    /// Whether any role has limits.
     has_limits: bool,
 }
 
-/// Whether somebody may do something, and why. It prints as a sentence.
+/// An authorization decision and its reason. Displays as a sentence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// A role allows it.
     Allowed {
         /// The role.
         role: String,
-        /// The binding that gives the role; `None` if it comes with the token or certificate.
+        /// The binding that assigns the role; `None` if it comes with the token or certificate.
         binding: Option<String>,
     },
     /// No role of the principal allows it.
@@ -103,7 +103,7 @@ pub enum Verdict {
         /// The roles that would allow it.
         needs: BTreeSet<String>,
     },
-    /// The token of a job cannot have this right, whatever its role.
+    /// Job tokens never have this permission, regardless of role.
     NotForJobs,
 }
 
@@ -126,9 +126,9 @@ impl fmt::Display for Verdict {
                 role,
                 binding: Some(binding),
             } => {
-                write!(f, "role `{role}` allows it, which binding `{binding}` gives")
+                write!(f, "role `{role}` allows it, through binding `{binding}`")
             }
-            Self::NotForJobs => f.write_str("the token of a job never allows it"),
+            Self::NotForJobs => f.write_str("a job token never allows it"),
             Self::Denied { has, needs } => {
                 match has.is_empty() {
                     true => f.write_str("no role is bound to it")?,
@@ -140,7 +140,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Those of a cluster that has declared nothing.
+/// Only the built-in roles, with no bindings.
 impl Default for Rules {
     fn default() -> Self {
         Self::new([], [])
@@ -148,7 +148,7 @@ impl Default for Rules {
 }
 
 impl Rules {
-    /// The built-in roles, those that were declared, and the bindings.
+    /// Combines the built-in roles with the declared roles and bindings.
     pub fn new(
         declared: impl IntoIterator<Item = Role>,
         bindings: impl IntoIterator<Item = RoleBinding>,
@@ -169,7 +169,7 @@ impl Rules {
         rules
     }
 
-    /// The rules in the map of the control group.
+    /// Reads the rules from the control group's state.
     pub fn read(view: &dyn StateReader) -> Result<Self, Fault> {
         let (mut roles, mut bindings) = (Vec::new(), Vec::new());
         view.scan(&Key::Role(String::new()), &mut |_, record| {
@@ -183,7 +183,7 @@ impl Rules {
         Ok(Self::new(roles, bindings))
     }
 
-    /// Whether somebody may do something. What no role allows is denied.
+    /// Authorizes an action. It is denied unless a role allows it.
     pub fn decide(&self, who: &Principal, action: Action, object: &Object) -> Verdict {
         if who.method == Method::Job && !is_for_jobs(action, object) {
             return Verdict::NotForJobs;
@@ -206,7 +206,7 @@ impl Rules {
         }
     }
 
-    /// What somebody is held to: the most that one of its roles allows.
+    /// A principal's limits: the most permissive among its roles.
     pub fn limits(&self, who: &Principal) -> Limits {
         if !self.has_limits {
             return Limits::default();
@@ -216,7 +216,7 @@ impl Rules {
         limits.reduce(Limits::or_more).unwrap_or_default()
     }
 
-    /// The roles of a principal, each with the binding that gives it. A token has its own role only: its name is that of no user.
+    /// A principal's roles, each with its binding. A token has only its own role, since its name is not a user name.
     pub fn roles_of<'a>(&'a self, who: &'a Principal) -> Vec<(&'a str, Option<&'a str>)> {
         let own = who.role.as_deref().map(|role| (role, None));
         let subjects: Vec<Subject> = match who.method {

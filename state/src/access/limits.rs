@@ -1,31 +1,31 @@
-//! How much of a node somebody may take at one time, and how much of the cluster's disks.
+//! Per-caller rate limits and storage quotas.
 
 use minicbor::{Decode, Encode};
 
-/// What each sender with a role is held to. `None` is no limit.
+/// Limits for each caller with a role. `None` means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Limits {
-    /// Requests a second, on each node.
+    /// Requests per second, per node.
     #[n(0)]
     pub requests_per_second: Option<u64>,
-    /// Bytes a second, received and sent, on each node.
+    /// Bytes received and sent per second, per node.
     #[n(1)]
     pub bytes_per_second: Option<u64>,
-    /// Requests without an answer yet, on each node.
+    /// In-flight requests, per node.
     #[n(2)]
     pub in_flight: Option<u64>,
-    /// Pushed rows that are still kept, in the whole cluster: see [`crate::Key::StoredRows`].
+    /// Pushed rows still retained, cluster-wide: see [`crate::Key::StoredRows`].
     #[n(3)]
     pub stored_rows: Option<u64>,
 }
 
 impl Limits {
-    /// Whether there is none.
+    /// Whether no limit is set.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What holds for somebody who has the roles of both: a role never takes away what another one gives.
+    /// Combines the limits of two roles, taking the more permissive value of each.
     #[must_use]
     pub fn or_more(self, other: Self) -> Self {
         let more = |one: Option<u64>, other: Option<u64>| Some(one?.max(other?));

@@ -1,4 +1,4 @@
-//! The secret of an API token, as its owner has it.
+//! The plaintext secret of an API token.
 //!
 //! Invariant: it is printed only by [`Secret::reveal`]; a log or an error never shows it.
 
@@ -7,25 +7,25 @@ use std::str::FromStr;
 
 use crate::id::Digest;
 
-/// What the text of every secret begins with, so that tools which look for forgotten secrets recognise it.
+/// The prefix of every secret, so that secret scanners can detect it.
 const START: &str = "covey_";
 
-/// 32 random bytes. Their digest is all that the cluster keeps.
+/// 32 random bytes. The cluster stores only their digest.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret([u8; 32]);
 
 impl Secret {
-    /// The secret of these random bytes.
+    /// Wraps random bytes.
     pub const fn new(random: [u8; 32]) -> Self {
         Self(random)
     }
 
-    /// What the cluster knows it by.
+    /// The digest stored by the cluster.
     pub fn digest(&self) -> Digest {
         Digest::of(&self.0)
     }
 
-    /// The text that its owner keeps: `covey_` and 64 hexadecimal digits.
+    /// The string form: `covey_` followed by 64 hexadecimal digits.
     pub fn reveal(&self) -> String {
         format!("{START}{}", hex::encode(self.0))
     }
@@ -40,7 +40,7 @@ impl fmt::Debug for Secret {
 impl FromStr for Secret {
     type Err = &'static str;
 
-    /// Reads what [`Self::reveal`] has printed. The error does not repeat the text.
+    /// Parses the output of [`Self::reveal`]. The error never includes the input.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut random = [0; 32];
         let digits = text.strip_prefix(START).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! API tokens, as the cluster knows them: by the digest of their secret.
+//! API tokens, identified by the digest of their secret.
 //!
-//! A secret is 32 random bytes, so its SHA-256 tells nothing about it and cannot be searched for; the slow hashes that protect
-//! passwords would only cost time with every request. Whoever makes a token keeps the secret: it is in no request and in no log.
+//! A secret is 32 random bytes, so its SHA-256 reveals nothing and cannot be brute-forced; a slow password hash would only add
+//! latency to every request. The secret stays with the token's creator and appears in no request or log.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -9,45 +9,45 @@ use serde::{Deserialize, Serialize};
 use super::Method;
 use crate::id::{Digest, Timestamp};
 
-/// A token that is to be made.
+/// A token to create.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct TokenSpec {
-    /// Unique name, under which its requests are known.
+    /// Unique name, which its requests are attributed to.
     #[n(0)]
     pub name: String,
-    /// The role of whoever shows it.
+    /// The bearer's role.
     #[n(1)]
     pub role: String,
     /// SHA-256 of the secret.
     #[n(2)]
     pub secret: Digest,
-    /// The moment from which on it is worth nothing.
+    /// When it expires.
     #[n(3)]
     pub expires_at: Timestamp,
-    /// Whether it is worth nothing after its first use.
+    /// Whether it is single-use.
     #[n(4)]
     pub once: bool,
-    /// The certificate of a new node with its key, sealed, for whoever uses the token. The cluster cannot open it.
+    /// A new node's certificate and key, encrypted for the bearer. The cluster cannot decrypt them.
     #[n(5)]
     #[cbor(with = "minicbor::bytes")]
     #[serde(skip)]
     pub parcel: Option<Vec<u8>>,
-    /// The job whose program has it. Such a token has only those rights of its role that a training needs.
+    /// The custom job that holds it. A job token has only the permissions of its role that training needs.
     #[n(6)]
     #[serde(skip)]
     pub job: Option<String>,
 }
 
-/// A token as the cluster holds it.
+/// A stored token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct ApiToken {
-    /// As it was made.
+    /// Its specification.
     #[n(0)]
     pub spec: TokenSpec,
-    /// When it was made.
+    /// When it was created.
     #[n(1)]
     pub created_at: Timestamp,
-    /// Who made it.
+    /// Who created it.
     #[n(2)]
     pub created_by: String,
     /// When it was revoked.
@@ -58,19 +58,19 @@ pub struct ApiToken {
     pub used_at: Option<Timestamp>,
 }
 
-/// Why a token is worth nothing any more.
+/// Why a token is no longer valid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenEnd {
-    /// Somebody has revoked it.
+    /// It was revoked.
     Revoked,
-    /// It was good for one use.
+    /// It was single-use and has been used.
     Spent,
-    /// Its time is over.
+    /// It has expired.
     Expired,
 }
 
 impl TokenEnd {
-    /// The end as a state, such as `expired`.
+    /// The status name, such as `expired`.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Revoked => "revoked",
@@ -81,7 +81,7 @@ impl TokenEnd {
 }
 
 impl ApiToken {
-    /// How whoever shows it has proved who it is.
+    /// The bearer's authentication method.
     pub const fn method(&self) -> Method {
         match self.spec.job {
             Some(_) => Method::Job,
@@ -89,7 +89,7 @@ impl ApiToken {
         }
     }
 
-    /// Since when and why it is worth nothing; `None` while it is good.
+    /// When and why it became invalid; `None` while it is valid.
     pub fn ended(&self, now: Timestamp) -> Option<(Timestamp, TokenEnd)> {
         let revoked = self.revoked_at.map(|at| (at, TokenEnd::Revoked));
         let spent = self.used_at.filter(|_| self.spec.once);

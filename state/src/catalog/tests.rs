@@ -1,4 +1,4 @@
-//! What the features of a view tell of its columns.
+//! Tests of which PII columns a view's features expose.
 
 use super::*;
 use crate::window::condition::from_text;

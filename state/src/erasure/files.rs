@@ -1,14 +1,14 @@
-//! Which files stay. A chunk of a file that some record names is kept on every node that has a replica of the record's group; one that no
-//! record names may be deleted.
+//! File liveness. A chunk referenced by a record is stored on every replica of that record's group; unreferenced chunks may be
+//! deleted.
 //!
-//! Invariant: a scan from each of [`places`] finds every record for which [`named_by`] names a file.
+//! Invariant: scanning from each of [`places`] finds every record for which [`named_by`] returns a file.
 
 use crate::id::Timestamp;
 use crate::key::Key;
 use crate::record::Record;
 use crate::registry::Artifact;
 
-/// The first possible key of each kind of record that names files.
+/// The first possible key of each kind of record that references files.
 pub fn places() -> Vec<Key> {
     vec![
         Key::ModelVersion(String::new(), 0),
@@ -18,10 +18,10 @@ pub fn places() -> Vec<Key> {
     ]
 }
 
-/// The files that have to stay for a record.
+/// The files that a record keeps alive.
 pub fn named_by(record: &Record) -> Vec<&Artifact> {
     match erased_at(record) {
-        // The record stays, and its files are to go.
+        // The record remains, but its files must be deleted.
         Some(_) => Vec::new(),
         None => record.files(),
     }

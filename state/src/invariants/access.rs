@@ -1,4 +1,4 @@
-//! What holds of roles, tokens and the audit trail.
+//! Invariants for roles, tokens and the audit log.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::{MemoryState, StateReader as _};
 
-/// Bindings, and tokens that are good, name roles that exist.
+/// Bindings and valid tokens reference existing roles.
 pub(super) fn given_roles_exist(view: &MemoryState) -> Result<(), String> {
     let declared = view.entries().filter_map(|(key, _)| match key {
         Key::Role(name) => Some(name.as_str()),
@@ -30,13 +30,13 @@ pub(super) fn given_roles_exist(view: &MemoryState) -> Result<(), String> {
             _ => continue,
         };
         hold(roles.contains(role.as_str()), || {
-            format!("{key:?} gives role {role}, which does not exist")
+            format!("{key:?} assigns role {role}, which does not exist")
         })?;
     }
     Ok(())
 }
 
-/// No two tokens have one secret.
+/// No two tokens share a secret.
 pub(super) fn secrets_are_unique(view: &MemoryState) -> Result<(), String> {
     let mut secrets = BTreeSet::new();
     for (key, record) in view.entries() {
@@ -49,7 +49,7 @@ pub(super) fn secrets_are_unique(view: &MemoryState) -> Result<(), String> {
     Ok(())
 }
 
-/// Every record of the audit trail fits its seal, and none is missing.
+/// Every audit record matches its seal, and none is missing.
 pub(super) fn the_trail_is_whole(view: &MemoryState) -> Result<(), String> {
     match verify(view) {
         Ok((_, Checked::Whole)) => Ok(()),

@@ -1,4 +1,4 @@
-//! What holds of the catalog and of the schemas that a data group knows.
+//! Invariants for the catalog and the schemas installed in data groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::MemoryState;
 
-/// View ids are unique and smaller than the id that the next view gets.
+/// View ids are unique and smaller than the next view id.
 pub(super) fn view_ids_below_next(view: &MemoryState) -> Result<(), String> {
     let next = cluster(view).map_or(0, |cluster| cluster.next_view);
     let mut ids = BTreeSet::new();
@@ -40,17 +40,17 @@ pub(super) fn views_follow_their_entity(view: &MemoryState) -> Result<(), String
         let entity = entities.get(&installed.definition.entity);
         let keys = entity.map(|entity| &entity.join_keys);
         hold(keys == Some(&installed.join_keys), || {
-            format!("`{name}` has join keys of its own")
+            format!("`{name}` and its entity have different join keys")
         })?;
         let span = entity.and_then(|entity| spans.get(&entity.namespace));
         hold(span == Some(&installed.span), || {
-            format!("`{name}` has groups of its own")
+            format!("`{name}` and its entity have different groups")
         })?;
     }
     Ok(())
 }
 
-/// Every feature that a service lists is one that its view yields.
+/// Every feature that a service lists exists in its view.
 pub(super) fn services_list_features_that_exist(view: &MemoryState) -> Result<(), String> {
     let views: BTreeMap<&String, &InstalledView> = views(view).collect();
     for (_, record) in view.entries() {

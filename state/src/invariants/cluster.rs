@@ -1,4 +1,4 @@
-//! What holds of the cluster, its nodes and what is placed on them.
+//! Invariants for the cluster, its nodes and placements.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::slot::Span;
 use crate::state_reader::MemoryState;
 use crate::topology::{Cluster, Node, NodeState, Placement};
 
-/// Node ids are smaller than the id that the next node gets.
+/// Node ids are smaller than the next node id.
 pub(super) fn node_ids_below_next(view: &MemoryState) -> Result<(), String> {
     let next = cluster(view).map_or(0, |cluster| cluster.next_node);
     nodes(view)
@@ -26,30 +26,30 @@ pub(super) fn peer_addresses_are_unique(view: &MemoryState) -> Result<(), String
         .filter(|node| node.state != NodeState::Removed)
     {
         hold(addresses.insert(&node.peer_addr), || {
-            format!("{} is there twice", node.peer_addr)
+            format!("duplicate peer address {}", node.peer_addr)
         })?;
     }
     Ok(())
 }
 
-/// Members of a group exist and are not removed; the voters are odd in number and no learners; the preferred leader is a voter.
+/// Group members exist and are not removed; the voter count is odd; no voter is a learner; the preferred leader is a voter.
 pub(super) fn placements_hold_present_nodes(view: &MemoryState) -> Result<(), String> {
     let nodes = nodes(view);
     for (group, placement) in placements(view) {
         for id in placement.voters.iter().chain(&placement.learners) {
             let present = nodes.get(id).is_some_and(|node| node.state != NodeState::Removed);
-            hold(present, || format!("{group} holds {id}, which is not there"))?;
+            hold(present, || format!("{group} includes missing node {id}"))?;
         }
         hold(placement.voters.len() % 2 == 1, || {
             format!("{group} has {} voters", placement.voters.len())
         })?;
         hold(placement.voters.is_disjoint(&placement.learners), || {
-            format!("{group} has a voter that learns")
+            format!("{group} has a voter that is also a learner")
         })?;
         let leader = placement.preferred_leader;
         hold(
             leader.is_none_or(|leader| placement.voters.contains(&leader)),
-            || format!("{group} should be led by {leader:?}, which does not vote"),
+            || format!("{group} prefers leader {leader:?}, which is not a voter"),
         )?;
     }
     Ok(())
@@ -60,7 +60,7 @@ pub(super) fn unmade_groups_have_one_voter(view: &MemoryState) -> Result<(), Str
     let mut unmade = placements(view).filter(|(_, placement)| !placement.is_made());
     unmade.try_for_each(|(group, placement)| {
         hold(placement.voters.len() == 1, || {
-            format!("{group} is not made and has {} voters", placement.voters.len())
+            format!("{group} is not created and has {} voters", placement.voters.len())
         })
     })
 }
@@ -94,11 +94,11 @@ pub(super) fn every_group_is_placed(view: &MemoryState) -> Result<(), String> {
     let groups = cluster(view).map_or(0, |cluster| cluster.next_group);
     let placed = placements(view).map(|(group, _)| group.get());
     hold(placed.eq(0..groups), || {
-        format!("not every one of {groups} groups is placed once")
+        format!("not all {groups} groups are placed exactly once")
     })
 }
 
-/// A deployment has at most as many placed replicas as it wants, on nodes that exist.
+/// A deployment has at most its desired number of replicas, all on existing nodes.
 pub(super) fn deployments_fit_their_replicas(view: &MemoryState) -> Result<(), String> {
     let nodes = nodes(view);
     for (key, record) in view.entries() {
@@ -114,7 +114,7 @@ pub(super) fn deployments_fit_their_replicas(view: &MemoryState) -> Result<(), S
     Ok(())
 }
 
-/// A rollout is at one of its steps, with a version that is not the one before, and what was rolled back does not answer.
+/// A rollout is at a valid step, and neither its candidate nor a rolled-back version is the stable version.
 pub(super) fn a_rollout_has_two_versions(view: &MemoryState) -> Result<(), String> {
     for (key, record) in view.entries() {
         let (Key::Deployment(name), Record::Deployment(deployment)) = (key, record) else {
@@ -124,7 +124,7 @@ pub(super) fn a_rollout_has_two_versions(view: &MemoryState) -> Result<(), Strin
             continue;
         };
         hold(deployment.spec.rollout.is_some(), || {
-            format!("{name} has a rollout that nobody has declared")
+            format!("{name} has an undeclared rollout")
         })?;
         let others = [
             progress.refused,
@@ -132,7 +132,7 @@ pub(super) fn a_rollout_has_two_versions(view: &MemoryState) -> Result<(), Strin
         ];
         hold(!others.contains(&Some(progress.stable)), || {
             format!(
-                "{name} tries or refuses version {}, which answers",
+                "{name} has stable version {} as its candidate or rejected version",
                 progress.stable
             )
         })?;

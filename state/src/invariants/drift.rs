@@ -1,4 +1,4 @@
-//! What holds of drift windows, logged predictions and their labels.
+//! Invariants for drift windows, logged predictions and labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::monitor::{DriftBook, KeptPrediction};
 use crate::record::Record;
 use crate::state_reader::MemoryState;
 
-/// A verdict or an alert is about a window that exists, and no more rows are scored than it has.
+/// Reports and alerts refer to existing windows, and scored rows never exceed a window's rows.
 pub(super) fn reports_have_windows(view: &MemoryState) -> Result<(), String> {
     let mut windows = BTreeMap::new();
     for (key, record) in view.entries() {
@@ -23,12 +23,12 @@ pub(super) fn reports_have_windows(view: &MemoryState) -> Result<(), String> {
             }
             (Key::DriftReport(deployment, start, version), Record::DriftReport(_)) => {
                 let exists = windows.contains_key(&(deployment, *start, version));
-                hold(exists, || format!("{key:?} is about no window"))?;
+                hold(exists, || format!("{key:?} has no window"))?;
             }
             (Key::Alert(deployment, start, version), Record::Alert(alert)) => {
                 let exists = windows.contains_key(&(deployment, *start, version));
                 let same = (alert.window, &alert.version) == (*start, version);
-                hold(exists && same, || format!("{key:?} is about another window"))?;
+                hold(exists && same, || format!("{key:?} refers to another window"))?;
             }
             (_, _) => {}
         }
@@ -36,7 +36,7 @@ pub(super) fn reports_have_windows(view: &MemoryState) -> Result<(), String> {
     Ok(())
 }
 
-/// The windows with rows that no verdict covers are exactly those in the index of open windows.
+/// The windows with unscored rows are exactly those in the index of open windows.
 pub(super) fn open_windows_are_indexed(view: &MemoryState) -> Result<(), String> {
     let (mut open, mut indexed) = (BTreeSet::new(), BTreeSet::new());
     for (key, record) in view.entries() {
@@ -57,7 +57,7 @@ pub(super) fn open_windows_are_indexed(view: &MemoryState) -> Result<(), String>
     })
 }
 
-/// The [`DriftBook`] of a deployment counts the stored records correctly, and no window is newer than the newest in the book.
+/// A deployment's [`DriftBook`] counts the stored records correctly, and no window is newer than its `newest`.
 pub(super) fn the_book_counts_what_is_kept(view: &MemoryState) -> Result<(), String> {
     let mut books: BTreeMap<&String, DriftBook> = BTreeMap::new();
     let mut counted: BTreeMap<&String, DriftBook> = BTreeMap::new();
@@ -85,7 +85,7 @@ pub(super) fn the_book_counts_what_is_kept(view: &MemoryState) -> Result<(), Str
         let same = (book.windows, book.predictions, book.outcomes)
             == (counted.windows, counted.predictions, counted.outcomes);
         hold(same, || {
-            format!("{deployment}: {counted:?} is kept, the book says {book:?}")
+            format!("{deployment}: found {counted:?}, recorded {book:?}")
         })?;
     }
     for (deployment, start) in windows {
@@ -97,12 +97,12 @@ pub(super) fn the_book_counts_what_is_kept(view: &MemoryState) -> Result<(), Str
     Ok(())
 }
 
-/// Whether a prediction is in the record of what was served.
+/// Whether a prediction is in the prediction log.
 const fn is_recorded(kept: &KeptPrediction) -> bool {
     matches!(kept, KeptPrediction::Served(_))
 }
 
-/// Every prediction outside the record of served predictions is in the index by age, and every entry there has its prediction.
+/// The age index contains exactly the predictions outside the prediction log.
 pub(super) fn predictions_have_an_age(view: &MemoryState) -> Result<(), String> {
     let (mut kept, mut aged) = (BTreeSet::new(), BTreeSet::new());
     for (key, record) in view.entries() {
@@ -113,15 +113,15 @@ pub(super) fn predictions_have_an_age(view: &MemoryState) -> Result<(), String> 
         }
         if let Key::PredictionAge(deployment, _, id) = key {
             hold(aged.insert((deployment, id)), || {
-                format!("{key:?} is there twice")
+                format!("{key:?} is indexed twice")
             })?;
         }
     }
-    hold(kept == aged, || format!("{kept:?} is kept, {aged:?} has an age"))
+    hold(kept == aged, || format!("stored {kept:?}, indexed {aged:?}"))
 }
 
-/// Every served prediction is stored once under its id and once among those of its flush, and its deletion is scheduled. So is
-/// the deletion of labels that wait.
+/// Every logged prediction is stored once by id and once by flush. Logged predictions and pending labels are scheduled for
+/// deletion.
 pub(super) fn the_record_is_whole_and_goes(view: &MemoryState) -> Result<(), String> {
     let (mut by_id, mut by_flush) = (BTreeSet::new(), BTreeSet::new());
     let (mut kept, mut due) = (BTreeSet::new(), BTreeSet::new());
@@ -151,9 +151,9 @@ pub(super) fn the_record_is_whole_and_goes(view: &MemoryState) -> Result<(), Str
         }
     }
     hold(by_id == by_flush, || {
-        format!("{by_id:?} are known by their id, {by_flush:?} are recorded")
+        format!("stored by id: {by_id:?}, by flush: {by_flush:?}")
     })?;
     hold(kept.is_subset(&due), || {
-        format!("{kept:?} is kept, {due:?} is due")
+        format!("{kept:?} is stored, {due:?} is due")
     })
 }

@@ -1,4 +1,4 @@
-//! What holds of current rows, history and tiles.
+//! Invariants for current rows, history and tiles.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub(super) fn latest_is_newest_history(view: &MemoryState) -> Result<(), String>
         }
         if let (Key::History(entity, id, version), Record::Row(row)) = (key, record) {
             hold(version.0 == row.version(), || {
-                format!("row {:?} is filed as {:?}", row.version(), version.0)
+                format!("row {:?} is stored under {:?}", row.version(), version.0)
             })?;
             newest.entry((entity, *id)).or_insert(row);
         }
@@ -62,7 +62,7 @@ pub(super) fn tiles_equal_history(view: &MemoryState) -> Result<(), String> {
     // A tile without rows only records when the last event in it was replaced or deleted.
     stored.retain(|_, tile| tile.rows > 0);
     hold(counted.keys().eq(stored.keys()), || {
-        "the hops with rows are not the hops with tiles".to_owned()
+        "hops with rows do not match hops with tiles".to_owned()
     })?;
     for ((place, counted), stored) in counted.iter().zip(stored.values()) {
         let has_versions = heads
@@ -88,10 +88,10 @@ pub(super) fn events_count_once(view: &MemoryState) -> Result<(), String> {
         let Some(event) = positions.filter(|positions| !positions.is_empty()) else {
             continue;
         };
-        let event = event_of(row, &event).ok_or_else(|| format!("row {version:?} names no event"))?;
+        let event = event_of(row, &event).ok_or_else(|| format!("row {version:?} has no event key"))?;
         let before = in_history.insert((entity, *id, event), version.0);
         hold(before.is_none(), || {
-            format!("{version:?} and {before:?} tell one event")
+            format!("{version:?} and {before:?} are versions of the same event")
         })?;
     }
     let mut in_force = BTreeMap::new();
@@ -103,7 +103,7 @@ pub(super) fn events_count_once(view: &MemoryState) -> Result<(), String> {
         }
     }
     hold(in_history == in_force, || {
-        format!("history has the events {in_history:?}, in force are {in_force:?}")
+        format!("history has {in_history:?}, current versions are {in_force:?}")
     })
 }
 
@@ -125,7 +125,7 @@ fn yields_the_same(counted: &Tile, stored: &Tile) -> bool {
     counted.rows == stored.rows && same_columns && yield_the_same(&counted.details, &stored.details)
 }
 
-/// The same of what only some functions need.
+/// Compares the state that only some aggregate functions need.
 fn yield_the_same(counted: &Details, stored: &Details) -> bool {
     let variance = |squares: &Squares| squares.variance().map(f64::to_bits);
     let mut squares = counted.squares.iter().zip(&stored.squares);

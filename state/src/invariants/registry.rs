@@ -1,4 +1,4 @@
-//! What holds of models, versions, aliases and datasets.
+//! Invariants for models, versions, aliases and datasets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ pub(super) fn alias_points_to_a_version(view: &MemoryState) -> Result<(), String
     Ok(())
 }
 
-/// Each move of an alias starts at the version where the move before it ended, and the last one ends where the alias points.
+/// Each alias move starts at the previous move's version, and the last one ends at the alias's current version.
 pub(super) fn alias_history_ends_at_the_alias(view: &MemoryState) -> Result<(), String> {
     let mut ends = BTreeMap::new();
     let mut current = BTreeMap::new();
@@ -47,7 +47,7 @@ pub(super) fn alias_history_ends_at_the_alias(view: &MemoryState) -> Result<(), 
             let before = ends.insert((model, alias), moved.version).flatten();
             hold(before == moved.previous, || {
                 format!(
-                    "move {index} of {model}@{alias} left {:?}, it was at {before:?}",
+                    "move {index} of {model}@{alias} starts at {:?}, expected {before:?}",
                     moved.previous
                 )
             })?;

@@ -1,4 +1,4 @@
-//! What holds of the remembered answers, of what is due to go, and of the clock.
+//! Invariants for cached responses, scheduled deletions and the clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::MemoryState;
 
-/// Every request has at most one remembered answer, and the deletion of every answer is scheduled.
+/// Every request has at most one cached response, which is scheduled for deletion.
 pub(super) fn one_answer_per_request(view: &MemoryState) -> Result<(), String> {
     let (mut answered, mut due) = (BTreeMap::new(), BTreeMap::new());
     let (mut spans, mut due_spans) = (BTreeSet::new(), BTreeSet::new());
@@ -21,11 +21,11 @@ pub(super) fn one_answer_per_request(view: &MemoryState) -> Result<(), String> {
             }
             (Key::RequestAge(at, id), _) => {
                 hold(due.insert(id, *at).is_none(), || {
-                    format!("request {id} would be forgotten twice")
+                    format!("request {id} is scheduled to expire twice")
                 })?;
             }
             (Key::Answer(span, id), _) => {
-                hold(once.insert(id), || format!("request {id} has two answers"))?;
+                hold(once.insert(id), || format!("request {id} has two responses"))?;
                 spans.insert(*span);
             }
             (Key::Due(_, Due::Answers(span)), _) => {
@@ -35,24 +35,24 @@ pub(super) fn one_answer_per_request(view: &MemoryState) -> Result<(), String> {
         }
     }
     hold(answered == due, || {
-        format!("answers {answered:?} are not what is to be forgotten {due:?}")
+        format!("responses {answered:?} do not match scheduled deletions {due:?}")
     })?;
     hold(spans.is_subset(&due_spans), || {
-        format!("answers of {spans:?} are there, those of {due_spans:?} are to be forgotten")
+        format!("response buckets {spans:?} exist, {due_spans:?} are scheduled for deletion")
     })
 }
 
-/// The clock is not behind any time that it has given out, and `next_due` is not after the first scheduled deletion.
+/// The clock is not behind any time that it has issued, and `next_due` is not after the first scheduled deletion.
 pub(super) fn clock_is_not_behind(view: &MemoryState) -> Result<(), String> {
     let mut clock = GroupClock::START;
     for (key, record) in view.entries() {
         match key {
             Key::Clock => clock = GroupClock::try_from(record.clone()).map_err(|error| error.to_string())?,
             Key::RequestAge(at, id) | Key::Answer(at, id) => hold(clock.now >= *at, || {
-                format!("request {id} is of {at:?}, the clock says {clock:?}")
+                format!("request {id} is at {at:?}, the clock is {clock:?}")
             })?,
             Key::Due(at, what) => hold(clock.next_due <= *at, || {
-                format!("{what:?} is due at {at:?}, the clock says {clock:?}")
+                format!("{what:?} is due at {at:?}, the clock is {clock:?}")
             })?,
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! What holds of experiments and runs.
+//! Invariants for experiments and runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::record::Record;
 use crate::state_reader::MemoryState;
 use crate::tracking::{Experiment, Indexed, Point, Run, RunCounts, RunPart};
 
-/// Each experiment but the one that is always there is found by its name, and no name leads nowhere.
+/// Every experiment except the default is indexed by name, and no index entry dangles.
 pub(super) fn experiments_have_their_names(view: &MemoryState) -> Result<(), String> {
     let (mut named, mut names) = (BTreeMap::new(), BTreeMap::new());
     for (key, record) in view.entries() {
@@ -25,7 +25,7 @@ pub(super) fn experiments_have_their_names(view: &MemoryState) -> Result<(), Str
     })
 }
 
-/// The runs that are not deleted; of those that are, some parts may be gone already.
+/// The active runs. Deleted runs may already be missing parts.
 fn runs(view: &MemoryState) -> impl Iterator<Item = &Run> {
     let runs = view.entries().filter_map(|(_, record)| match record {
         Record::Run(run) => Some(&**run),
@@ -34,7 +34,7 @@ fn runs(view: &MemoryState) -> impl Iterator<Item = &Run> {
     runs.filter(|run| run.deleted_at.is_none())
 }
 
-/// A run knows how many parts it has.
+/// A run's counts match its parts.
 pub(super) fn runs_count_their_parts(view: &MemoryState) -> Result<(), String> {
     let mut counted: BTreeMap<&String, RunCounts> = BTreeMap::new();
     for (key, _) in view.entries() {
@@ -46,7 +46,7 @@ pub(super) fn runs_count_their_parts(view: &MemoryState) -> Result<(), String> {
     for run in runs(view) {
         let counts = counted.get(&run.id).copied().unwrap_or_default();
         hold(counts == run.counts, || {
-            format!("{}: {counts:?}, it says {:?}", run.id, run.counts)
+            format!("{}: {counts:?}, recorded {:?}", run.id, run.counts)
         })?;
     }
     Ok(())
@@ -54,7 +54,7 @@ pub(super) fn runs_count_their_parts(view: &MemoryState) -> Result<(), String> {
 
 type Count = fn(&mut RunCounts) -> &mut u64;
 
-/// The run that a key belongs to, and which of its counts it is in.
+/// The run that a key belongs to, and the counter it contributes to.
 fn counted_by(key: &Key) -> Option<(&String, Count)> {
     match key {
         Key::RunFile(run, _) => Some((run, |counts| &mut counts.files)),
@@ -72,7 +72,7 @@ fn counted_by(key: &Key) -> Option<(&String, Count)> {
     }
 }
 
-/// The index has what the parts of the runs say, and nothing else.
+/// The search index matches the runs' parts exactly.
 pub(super) fn runs_are_found_by_their_parts(view: &MemoryState) -> Result<(), String> {
     let (mut parts, mut index) = (BTreeSet::new(), BTreeSet::new());
     for (key, record) in view.entries() {
@@ -97,7 +97,7 @@ pub(super) fn runs_are_found_by_their_parts(view: &MemoryState) -> Result<(), St
     })
 }
 
-/// Of each metric, a run shows the newest of its points.
+/// A run reports the latest point of each metric.
 pub(super) fn metrics_show_their_newest_point(view: &MemoryState) -> Result<(), String> {
     let mut newest: BTreeMap<(&String, &String), &Point> = BTreeMap::new();
     let mut shown = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! What holds of jobs and pipeline runs.
+//! Invariants for jobs and pipeline runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,8 +8,8 @@ use crate::key::Key;
 use crate::record::Record;
 use crate::state_reader::MemoryState;
 
-/// A job has had a coordinator exactly if it has an epoch, and has one if it runs. A training has one loss per step, a batch
-/// prediction has none.
+/// A job has a coordinator if and only if it has an epoch, and always while running. A training job has one loss per step; a
+/// batch prediction has none.
 pub(super) fn job_epochs(view: &MemoryState) -> Result<(), String> {
     for (_, record) in view.entries() {
         let Record::Job(job) = record else { continue };
@@ -31,7 +31,7 @@ pub(super) fn job_epochs(view: &MemoryState) -> Result<(), String> {
     Ok(())
 }
 
-/// The runs of a pipeline that are kept are numbered without gaps, and only the newest may be open.
+/// A pipeline's retained runs are numbered without gaps, and only the newest may be open.
 pub(super) fn one_open_pipeline_run(view: &MemoryState) -> Result<(), String> {
     let mut before: BTreeMap<&String, (u64, bool)> = BTreeMap::new();
     for (key, record) in view.entries() {
@@ -51,7 +51,7 @@ pub(super) fn one_open_pipeline_run(view: &MemoryState) -> Result<(), String> {
     Ok(())
 }
 
-/// The jobs and runs that can still move are exactly those in the indexes of open work.
+/// The open work indexes contain exactly the unfinished jobs and runs.
 pub(super) fn open_work_is_indexed(view: &MemoryState) -> Result<(), String> {
     let (mut open, mut indexed) = (BTreeSet::new(), BTreeSet::new());
     for (key, record) in view.entries() {

@@ -1,10 +1,10 @@
-//! Balances the cost of replicas over the nodes, by moves of one replica and, where none helps, by exchanges of two.
+//! Balances replica cost across nodes by moving single replicas or, if that does not help, swapping pairs.
 
 use super::voters::Assignment;
 use super::weigh::BASE;
 use crate::id::NodeId;
 
-/// Groups of one node that are tried in an exchange: its heaviest or lightest.
+/// How many of a node's heaviest or lightest groups are considered for a swap.
 const TRIED_MAX: usize = 64;
 
 /// Whether it is worth moving `weight` from a node to one that is lighter by `gap`: the heavier of the two then ends up lighter
@@ -13,7 +13,7 @@ pub(super) const fn is_worth_it(gap: u64, weight: u64) -> bool {
     2 * gap >= 3 * weight
 }
 
-/// Moves and exchanges replicas until nothing helps. Both make the sum of squared costs smaller, so it ends.
+/// Moves and swaps replicas until neither helps. Both reduce the sum of squared costs, so this terminates.
 pub(super) fn even_out(assignment: &mut Assignment<'_>) {
     while step(assignment) {}
 }
@@ -56,12 +56,12 @@ fn move_one(assignment: &mut Assignment<'_>, out: NodeId, into: NodeId, gap: u64
     true
 }
 
-/// By how much the heavier of two nodes is lighter after `weight` has moved to the other, which is lighter by `gap`.
+/// How much the higher of two node costs drops when `weight` moves to the node that is lighter by `gap`.
 fn closes(gap: u64, weight: u64) -> u64 {
     weight.min(gap.saturating_sub(weight))
 }
 
-/// Exchanges a heavier group for a lighter one, the pair that closes the gap best.
+/// Swaps a heavier group for a lighter one, the pair that closes the gap best.
 fn exchange_two(assignment: &mut Assignment<'_>, out: NodeId, into: NodeId, gap: u64) -> bool {
     let weight = |group: &usize| assignment.groups[*group].replica;
     let movable = |from, to| {

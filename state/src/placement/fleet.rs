@@ -1,4 +1,4 @@
-//! The nodes as the planner sees them: which take replicas, which keep what they have, and which give it up.
+//! Classifies nodes by whether they accept, keep or shed replicas.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use super::Problem;
 use crate::id::NodeId;
 use crate::topology::{Node, NodeState};
 
-/// What a node may be asked to do.
+/// A node's eligibility for replicas and leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stance {
-    /// It takes replicas and leads.
+    /// Accepts replicas and leadership.
     Open,
-    /// It keeps its replicas, takes no more and leads nothing: draining or silent.
+    /// Draining or unresponsive: keeps its replicas, but accepts no more and does not lead.
     Keeps,
-    /// It gives its replicas up where others can take them: decommissioning or dead. One that only serves never gets any.
+    /// Decommissioning or dead: sheds replicas if other nodes can take them. Serving-only nodes never get any.
     Leaves,
 }
 
@@ -49,17 +49,17 @@ impl<'a> Fleet<'a> {
         self.nodes.get(&id).map(|(node, _)| *node)
     }
 
-    /// What a node may be asked to do, unless it has been removed.
+    /// A node's eligibility, unless it has been removed.
     pub(super) fn stance(&self, id: NodeId) -> Option<Stance> {
         self.nodes.get(&id).map(|(_, stance)| *stance)
     }
 
-    /// Whether a node takes replicas and leads.
+    /// Whether a node accepts replicas and leadership.
     pub(super) fn is_open(&self, id: NodeId) -> bool {
         self.stance(id) == Some(Stance::Open)
     }
 
-    /// The nodes that take replicas and lead, in order.
+    /// The nodes that accept replicas and leadership, in order.
     pub(super) fn open(&self) -> &[NodeId] {
         &self.open
     }

@@ -1,4 +1,4 @@
-//! The preferred leaders: each group keeps its leader unless a hand-over, or a chain of them, balances the leaderships.
+//! Preferred leaders. A group keeps its leader unless a transfer, or a chain of transfers, improves balance.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -8,13 +8,13 @@ use super::fleet::{Fleet, Stance};
 use super::weigh::BASE;
 use crate::id::NodeId;
 
-/// Who is to lead a group.
+/// The leader chosen for a group.
 pub(super) struct Led {
-    /// The preferred leader; `None` where no open node votes.
+    /// The preferred leader; `None` if no voter is open.
     pub(super) by: Option<NodeId>,
-    /// Whether an operator has chosen it.
+    /// Whether an operator has pinned it.
     pub(super) is_pinned: bool,
-    /// The leader that an operator has chosen, if it cannot lead now and may come back.
+    /// The pinned leader, if it is temporarily unable to lead.
     pub(super) absent: Option<NodeId>,
 }
 
@@ -24,7 +24,7 @@ struct Leadership<'a> {
     /// Per group, the voters that may lead it.
     eligible: Vec<BTreeSet<NodeId>>,
     leaders: Vec<Option<NodeId>>,
-    /// Per group, whether an operator has chosen its leader.
+    /// Per group, whether an operator has pinned its leader.
     pinned: Vec<bool>,
     costs: BTreeMap<NodeId, u64>,
 }
@@ -71,7 +71,7 @@ pub(super) fn assign(fleet: &Fleet<'_>, groups: &[Group<'_>], voters: &[BTreeSet
         .collect()
 }
 
-/// The leader that an operator has chosen for a group, also if another one stands in for it.
+/// A group's pinned leader, even if another node is standing in for it.
 fn chosen(group: &Group<'_>) -> Option<NodeId> {
     if group.before.pins.leader {
         group.before.preferred_leader
@@ -80,12 +80,12 @@ fn chosen(group: &Group<'_>) -> Option<NodeId> {
     }
 }
 
-/// Whether a node that does not lead now still votes, and may lead later: it is silent or draining.
+/// Whether a non-leading node is still a voter and may lead later: it is unresponsive or draining.
 fn comes_back(fleet: &Fleet<'_>, voters: &BTreeSet<NodeId>, node: NodeId) -> bool {
     voters.contains(&node) && fleet.stance(node) == Some(Stance::Keeps)
 }
 
-/// The open voters at home; where none is at home, all open voters.
+/// The open voters in the home region, or all open voters if it has none.
 fn eligible(fleet: &Fleet<'_>, group: &Group<'_>, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let open = || voters.iter().copied().filter(|node| fleet.is_open(*node));
     let is_home = |node: &NodeId| {
@@ -113,7 +113,7 @@ impl Leadership<'_> {
         *self.costs.entry(to).or_default() += cost;
     }
 
-    /// Gives every group without a leader to its eligible voter that leads least.
+    /// Assigns each leaderless group to its least loaded eligible voter.
     fn fill(&mut self) {
         for group in 0..self.leaders.len() {
             let eligible = self.eligible[group].iter().copied();
@@ -124,7 +124,7 @@ impl Leadership<'_> {
         }
     }
 
-    /// Makes the first hand-over that is worth it.
+    /// Makes the first worthwhile transfer.
     fn hand_one_over(&mut self) -> bool {
         for group in 0..self.leaders.len() {
             let Some(leader) = self.leaders[group].filter(|_| !self.pinned[group]) else {
@@ -141,7 +141,7 @@ impl Leadership<'_> {
         false
     }
 
-    /// Hands groups over along one chain, where the ends are so far apart that it is worth it.
+    /// Transfers leadership along one chain whose endpoints differ enough in cost.
     fn hand_along_a_chain(&mut self) -> bool {
         let mut busiest: Vec<NodeId> = self.costs.keys().copied().collect();
         busiest.sort_by_key(|node| (std::cmp::Reverse(self.cost(*node)), *node));
@@ -156,7 +156,7 @@ impl Leadership<'_> {
         false
     }
 
-    /// The shortest chain of hand-overs from `from` that balances the leaderships. The search visits pinned groups like all
+    /// The shortest chain of transfers from `from` that balances the leaderships. The search visits pinned groups like all
     /// others and discards a chain that contains one. If it skipped them instead, it would find other chains, so that a pin would
     /// move the leaders of other groups.
     fn chain_from(&self, from: NodeId) -> Option<Vec<(usize, NodeId)>> {
@@ -166,7 +166,7 @@ impl Leadership<'_> {
                 groups.entry(*leader).or_default().push(group);
             }
         }
-        // Per reached node: the group that was handed to it, and by whom.
+        // For each visited node: the group transferred to it, and its previous leader.
         let mut reached: BTreeMap<NodeId, (usize, NodeId)> = BTreeMap::new();
         let mut queue = VecDeque::from([from]);
         while let Some(node) = queue.pop_front() {
@@ -206,7 +206,7 @@ impl Leadership<'_> {
     }
 }
 
-/// The hand-overs that lead from `from` to `end`.
+/// The transfers that lead from `from` to `end`.
 fn chain_to(end: NodeId, from: NodeId, reached: &BTreeMap<NodeId, (usize, NodeId)>) -> Vec<(usize, NodeId)> {
     let mut chain = Vec::new();
     let mut node = end;

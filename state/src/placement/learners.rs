@@ -1,5 +1,5 @@
-//! The learners, which follow without a vote: in a group with a home region one node in every region without a voter, in the
-//! control group every node that does not vote.
+//! Learner (non-voting replica) placement. A group with a home region gets one per region without a voter; in the control group,
+//! every non-voter is a learner.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,7 +72,7 @@ fn chosen(
     chosen
 }
 
-/// Moves one learner within its region from an open node to a lighter one, where it is worth it.
+/// Moves one learner within its region from an open node to a lighter one, if worthwhile.
 fn level(
     fleet: &Fleet<'_>,
     groups: &[Group<'_>],
@@ -106,7 +106,7 @@ fn level(
     false
 }
 
-/// The learners of the control group: every other node that takes part. A decommissioning node remains one while it holds
+/// The learners of the control group: every other participating node. A decommissioning node remains one while it holds
 /// replicas, so that it receives the decisions about them.
 fn followers(fleet: &Fleet<'_>, voters: &BTreeSet<NodeId>, holders: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let takes_part = |state: NodeState, id: &NodeId| match state {

@@ -9,16 +9,16 @@ use crate::id::{GroupId, NodeId};
 use crate::namespace::Policy;
 use crate::topology::Placement;
 
-/// Why something moves.
+/// The reason for a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Why {
     /// The group has too few members of this kind.
     Missing,
     /// The group has more members of this kind than it needs.
     Surplus,
-    /// The node gives up its replicas or is gone.
+    /// The node is shedding its replicas or is gone.
     Leaving,
-    /// The node was not heard of for so long that its replicas are rebuilt.
+    /// The node was unresponsive for so long that its replicas are rebuilt.
     Dead,
     /// The new placement satisfies the policy better.
     Policy,
@@ -39,7 +39,7 @@ impl fmt::Display for Why {
     }
 }
 
-/// One change of a group.
+/// One change to a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Move {
     /// The group.
@@ -50,7 +50,7 @@ pub struct Move {
     pub from: Option<NodeId>,
     /// The node that has it after the change, if any.
     pub to: Option<NodeId>,
-    /// Why.
+    /// The reason for the move.
     pub why: Why,
 }
 
@@ -114,7 +114,7 @@ pub fn moves(
     moves
 }
 
-/// Pairs each node that leaves with one that joins; the rest of the longer list stays without a partner.
+/// Pairs each node that leaves with one that joins; the rest of the longer list is unpaired.
 fn pairs(now: &BTreeSet<NodeId>, then: &BTreeSet<NodeId>) -> Vec<(Option<NodeId>, Option<NodeId>)> {
     let mut out = now.difference(then).copied();
     let mut into = then.difference(now).copied();
@@ -122,7 +122,7 @@ fn pairs(now: &BTreeSet<NodeId>, then: &BTreeSet<NodeId>) -> Vec<(Option<NodeId>
     (0..count).map(|_| (out.next(), into.next())).collect()
 }
 
-/// What is needed to tell why a group changes.
+/// Determines why a group's placement changes.
 struct Explain<'a> {
     problem: &'a Problem,
     fleet: &'a Fleet<'a>,

@@ -6,10 +6,10 @@ use crate::id::NodeId;
 use crate::namespace::{Policy, REGION_SHARE_MAX, REGION_VOTERS, ZONE_VOTERS};
 use crate::topology::Node;
 
-/// How well voters satisfy a policy; larger is better. Only scores of equally many voters can be compared.
+/// How well voters satisfy a policy; larger is better. Only scores for the same number of voters can be compared.
 pub type Score = [usize; 4];
 
-/// The score of voters, given by where they are.
+/// Scores voters by their locations.
 pub fn score<'a>(policy: &Policy, voters: impl Iterator<Item = &'a Node>) -> Score {
     let mut regions: BTreeMap<&str, usize> = BTreeMap::new();
     let mut zones: BTreeSet<(&str, &str)> = BTreeSet::new();
@@ -31,7 +31,7 @@ pub fn score<'a>(policy: &Policy, voters: impl Iterator<Item = &'a Node>) -> Sco
     }
 }
 
-/// Whether the active nodes among `nodes` suffice for a policy; else what is missing.
+/// Checks that the active nodes suffice for a policy. The error describes what is missing.
 pub fn feasible<'a>(policy: &Policy, nodes: impl Iterator<Item = &'a Node>) -> Result<(), String> {
     let mut zones: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();

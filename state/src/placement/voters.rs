@@ -1,8 +1,7 @@
-//! The voters of every group: existing voters stay and missing ones are added; then single exchanges satisfy the policies better
-//! and balance the nodes, until none helps any more.
+//! Voter placement. Keeps existing voters and adds missing ones, then applies single swaps that improve policy fit or balance.
 //!
-//! Each exchange raises a group's score, or does not lower it and lowers the sum of the squared costs, so the loop ends. It ends
-//! only when no exchange helps, so planning again finds nothing to do.
+//! Each swap either raises a group's score, or lowers the sum of squared costs without lowering the score, so the loop
+//! terminates. It stops only when no swap helps, so replanning is a no-op.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +17,7 @@ pub(super) struct Assignment<'a> {
     pub(super) groups: &'a [Group<'a>],
     /// The voters of each group.
     pub(super) voters: Vec<BTreeSet<NodeId>>,
-    /// What the replicas of each node cost.
+    /// Total replica cost per node.
     costs: BTreeMap<NodeId, u64>,
 }
 
@@ -73,7 +72,7 @@ impl Assignment<'_> {
         self.costs.get(&node).copied().unwrap_or(0)
     }
 
-    /// Brings a group to its number of voters: nodes that leave are removed first and taken back only as a last resort.
+    /// Adjusts a group's voter count. Leaving nodes are removed first and re-added only as a last resort.
     fn resize(&mut self, group: usize, voters: usize) {
         let held = self.voters[group].clone();
         let others = self
@@ -128,7 +127,7 @@ impl Assignment<'_> {
             })
     }
 
-    /// Makes the exchange between open nodes that improves a group's policy score most, and returns whether there was one.
+    /// Makes the swap between open nodes that improves a group's policy score most, and returns whether there was one.
     fn widen(&mut self, group: usize) -> bool {
         let now = self.score_with(group, None, None);
         let voters = &self.voters[group];

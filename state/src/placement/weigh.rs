@@ -1,6 +1,6 @@
-//! The weights of groups: their observed bytes and load, protected from noise and combined into one cost.
+//! Group costs, derived from observed size and load with hysteresis.
 //!
-//! Invariant: a previous weight that is close to the observed one is used again, so noise never reaches the planner.
+//! Invariant: a previous weight that is close to the observed one is reused, so noise never reaches the planner.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use super::{Group, Problem};
 use crate::id::GroupId;
 use crate::topology::{Placement, Weight};
 
-/// The cost of a replica without bytes and load. A quarter of it is a whole number, see [`STEP`].
+/// The cost of an empty, idle replica. Divisible by 4; see [`STEP`].
 pub(super) const BASE: u64 = 1_000;
 /// Terms of the cost are rounded down to multiples of this, so that small differences have no effect.
 const STEP: u64 = BASE / 4;
-/// The smallest mean of bytes per group that terms are relative to: in an almost empty cluster the counts decide.
+/// Lower bound on the mean group size used for normalization, so that counts dominate in a nearly empty cluster.
 const BYTES_MIN: u64 = 64 << 20;
 /// The same for entries and reads per second.
 const LOAD_MIN: u64 = 200;

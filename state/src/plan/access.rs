@@ -1,7 +1,7 @@
-//! Decides roles, bindings, tokens and the settings of authentication.
+//! Handles commands for roles, bindings, tokens and authentication settings.
 //!
-//! Invariants: bindings and tokens name roles that exist; no two tokens have one secret; while authentication is on, somebody has
-//! the role that may change all this.
+//! Invariants: bindings and tokens reference existing roles; token secrets are unique; while authentication is enabled, at least
+//! one principal has the admin role.
 
 use std::ops::ControlFlow;
 
@@ -21,27 +21,27 @@ use crate::rejection::Rejection;
 use crate::state_reader::Fault;
 use crate::window::{DAY, HOUR, window_text};
 
-/// The most roles that are declared, and the most bindings.
+/// Maximum number of declared roles, and of bindings.
 pub const ROLES_MAX: usize = 1_000;
-/// The most grants of a role.
+/// Maximum number of grants per role.
 pub const GRANTS_MAX: usize = 100;
-/// The most patterns of a grant.
+/// Maximum number of patterns per grant.
 pub const PATTERNS_MAX: usize = 100;
-/// The most subjects of a binding.
+/// Maximum number of subjects per binding.
 pub const SUBJECTS_MAX: usize = 1_000;
-/// The most tokens, ended ones included that are still listed.
+/// Maximum number of tokens, including invalid ones that are still listed.
 pub const TOKENS_MAX: usize = 10_000;
-/// The longest life of a token, in microseconds.
+/// Maximum token lifetime, in microseconds.
 pub const TOKEN_LIFE_MICROS_MAX: i64 = 3_650 * DAY;
-/// How long the revoked token of a job is listed, in microseconds. Jobs must not use up the room for tokens.
+/// How long a revoked job token stays listed, in microseconds. Short, so that jobs do not exhaust the token limit.
 const JOB_TOKENS_KEPT_MICROS: i64 = HOUR;
-/// The most bytes of a token's parcel.
+/// Maximum size of a token's `parcel`, in bytes.
 const PARCEL_BYTES_MAX: usize = 4_096;
-/// The longest and the shortest time for which audit records are kept, in microseconds.
+/// Bounds on audit log retention, in microseconds.
 const AUDIT_KEPT_MICROS_MAX: i64 = 36_500 * DAY;
 const AUDIT_KEPT_MICROS_MIN: i64 = DAY;
 
-/// Decides a change of who may do what.
+/// Handles an access control command.
 pub(super) fn decide(draft: &mut Draft<'_>, command: &AccessCommand) -> Decided {
     topology::cluster(draft)?;
     match command {
@@ -107,7 +107,7 @@ fn check_grant(field: &str, grant: &Grant) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Removes a role, unless somebody has it.
+/// Removes a role, unless it is in use.
 fn remove_role(draft: &mut Draft<'_>, name: &str) -> Decided {
     let place = Key::Role(name.to_owned());
     draft.need::<Role>(&place, "role", name)?;
@@ -221,7 +221,7 @@ fn revoke_token(draft: &mut Draft<'_>, name: &str) -> Decided {
     Ok(Answer::Done)
 }
 
-/// Uses up a token. Who asks next with another request is refused.
+/// Consumes a token. Any later request to consume it is rejected.
 fn spend_token(draft: &mut Draft<'_>, name: &str) -> Decided {
     let mut token: ApiToken = draft.need(&Key::Token(name.to_owned()), "token", name)?;
     if let Some((_, end)) = token.ended(draft.now) {
@@ -236,7 +236,7 @@ fn spend_token(draft: &mut Draft<'_>, name: &str) -> Decided {
     Ok(Answer::Done)
 }
 
-/// Stores a token that ends now, and lists it for some time instead of until after its expiry.
+/// Stores a token that just became invalid, and reschedules its deletion relative to now instead of its expiry.
 fn end(draft: &mut Draft<'_>, token: ApiToken) {
     let name = token.spec.name.clone();
     let planned = token.spec.expires_at.plus_micros(ENDED_TOKENS_KEPT_MICROS);
@@ -250,7 +250,7 @@ fn end(draft: &mut Draft<'_>, token: ApiToken) {
     draft.put(Key::Token(name), token);
 }
 
-/// Records uses that nodes have seen. A token may have ended, or be gone, before its last use is reported.
+/// Records uses reported by nodes. A token may be invalid or deleted by the time its last use is reported.
 fn note_uses(draft: &mut Draft<'_>, uses: &[(String, Timestamp)]) -> Decided {
     within(uses.len(), TOKENS_MAX, "reported uses")?;
     let mut sorted: Vec<_> = uses.iter().collect();
@@ -293,7 +293,7 @@ fn configure(draft: &mut Draft<'_>, settings: AccessSettings) -> Decided {
     Ok(Answer::Done)
 }
 
-/// Refuses a change after which nobody could change rights any more.
+/// Rejects a change that would remove the last admin.
 fn check_admin_stays(draft: &Draft<'_>, bindings: &[RoleBinding], tokens: &[ApiToken]) -> Result<(), Stop> {
     let settings: AccessSettings = draft.get(&Key::AccessSettings)?.unwrap_or_default();
     if !settings.authentication || has_admin(draft.now, bindings, tokens) {
@@ -333,7 +333,7 @@ fn tokens(draft: &Draft<'_>) -> Result<Vec<ApiToken>, Fault> {
     all(draft, &Key::Token(String::new()))
 }
 
-/// The records from `first` on, up to the first of another kind.
+/// The records starting at `first`, up to the first of another kind.
 fn all<T: TryFrom<Record, Error = WrongKind>>(draft: &Draft<'_>, first: &Key) -> Result<Vec<T>, Fault> {
     let mut found = Vec::new();
     draft.scan(first, &mut |_, record| match T::try_from(record) {

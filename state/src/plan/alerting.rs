@@ -1,4 +1,4 @@
-//! Decides alert rules and their alerts.
+//! Handles commands for alert rules and their alerts.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use crate::plan::field::{check_label, check_name, check_text, ensure, within};
 use crate::rejection::Rejection;
 use crate::window::{DAY, MINUTE};
 
-/// How long something may have to last before it is an alert.
+/// Maximum time that a rule can require a condition to hold before firing.
 const LASTS_MICROS_MAX: i64 = DAY;
 
-/// Decides a change. What has happened already changes nothing.
+/// Handles an alert command. Repeating a change has no effect.
 pub(super) fn decide(draft: &mut Draft<'_>, command: &AlertCommand) -> Decided {
     let now = draft.now;
     match command {
@@ -87,7 +87,7 @@ fn check(rule: &AlertRule) -> Result<(), Rejection> {
     })
 }
 
-/// Raises an alert. One that has ended and whose receivers do not know that yet goes on, under its id.
+/// Raises an alert. One that was resolved but not yet reported as such resumes under the same id.
 fn raise(draft: &mut Draft<'_>, rule: &str, (subject, what): (&String, &String)) -> Result<(), Stop> {
     check_text("subject", subject)?;
     check_text("what", what)?;

@@ -1,6 +1,6 @@
-//! Adds to the audit trail of a group what its entries have done, and deletes the records whose time is over.
+//! Appends to a group's audit log and deletes expired records.
 //!
-//! Invariant: a change and its record are in one decision, so neither is there without the other.
+//! Invariant: a change and its audit record are part of one decision, so they are applied atomically.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -23,12 +23,12 @@ use crate::state_reader::Fault;
 use crate::tracking::{RunPart, RunSpec, TrackingCommand};
 use crate::window::DAY;
 
-/// The most observations in one entry.
+/// Maximum number of observations per entry.
 pub const OBSERVATIONS_MAX: usize = 1_000;
-/// The most counts that one entry closes.
+/// Maximum number of aggregates finalized per entry.
 const CLOSED_PER_REQUEST: usize = 200;
 
-/// Refuses a request that could not be written down.
+/// Rejects a request that cannot be audited.
 pub(super) fn check(request: &Request) -> Result<(), Rejection> {
     if let Some(origin) = &request.origin {
         check_origin("origin", origin)?;
@@ -56,7 +56,7 @@ fn check_origin(field: &str, origin: &Origin) -> Result<(), Rejection> {
     }
 }
 
-/// The part of the trail that a decision changes; everything is written once, at its end.
+/// Buffers a decision's audit log changes, so that each is written once at the end.
 #[derive(Default)]
 pub(super) struct Trail {
     book: Option<AuditBook>,
@@ -64,7 +64,7 @@ pub(super) struct Trail {
 }
 
 impl Trail {
-    /// Adds what a request has done, if it belongs into the trail.
+    /// Records a request, if it is audited.
     pub(super) fn note(
         &mut self,
         draft: &mut Draft<'_>,
@@ -99,7 +99,7 @@ impl Trail {
         };
         match &request.command {
             command if command.comes_in_masses() => self.count(draft, record),
-            // One request of a user becomes many entries, each with some of the traces.
+            // One erasure request becomes many entries, each covering some of the records.
             Command::Erase(erasure) if !matches!(erasure, Erasure::Dataset { .. } | Erasure::Job { .. }) => {
                 self.count(draft, record)
             }
@@ -117,7 +117,7 @@ impl Trail {
         }
     }
 
-    /// Gives the requests their records that were counted in the span of time from `span` on.
+    /// Writes audit records for the requests aggregated in the bucket starting at `span`.
     pub(super) fn close(&mut self, draft: &mut Draft<'_>, span: Timestamp) -> Result<(), Fault> {
         let mut counted = Vec::new();
         let mut more = false;
@@ -146,11 +146,11 @@ impl Trail {
         Ok(())
     }
 
-    /// Deletes the records before `number`. The seal of the last one stays, so that the rest can still be checked.
+    /// Deletes the records before `number`. The seal of the last one is kept, so that the rest can be verified.
     pub(super) fn forget_before(&mut self, draft: &mut Draft<'_>, number: u64) -> Result<(), Fault> {
         let last = draft.get::<SealedRecord>(&Key::Audit(number - 1))?;
         let book = self.book(draft)?;
-        // A shorter retention may have been quicker.
+        // A shorter retention may have deleted them already.
         if let Some(last) = last.filter(|_| number > book.first) {
             let first = std::mem::replace(&mut book.first, number);
             book.before = last.seal;
@@ -159,7 +159,7 @@ impl Trail {
         Ok(())
     }
 
-    /// Writes what has changed.
+    /// Writes the buffered changes.
     pub(super) fn put(self, draft: &mut Draft<'_>) {
         for ((span, common), record) in self.counts {
             draft.put(Key::AuditCount(span, common), record);
@@ -177,7 +177,7 @@ impl Trail {
         Ok(self.book.insert(book))
     }
 
-    /// Records of today are kept for this time.
+    /// Sets the retention for today's records.
     fn keep_for(&mut self, draft: &Draft<'_>, micros: i64) -> Result<(), Fault> {
         let micros = micros.max(DAY);
         let known = match &self.book {
@@ -186,7 +186,7 @@ impl Trail {
                 .get::<AuditBook>(&Key::AuditBook)?
                 .map(|book| book.kept_micros),
         };
-        // Requests that are only counted do not write the book each time.
+        // Avoid rewriting the bounds for every aggregated request.
         if known != Some(micros) {
             self.book(draft)?.kept_micros = micros;
         }
@@ -209,7 +209,7 @@ impl Trail {
         Ok(())
     }
 
-    /// Counts requests together with others that have the same in common.
+    /// Aggregates requests with others that have the same aggregation key.
     fn count(&mut self, draft: &mut Draft<'_>, record: AuditRecord) -> Result<(), Fault> {
         let span = draft.now.floor_to(COUNTED_MICROS);
         let place = (span, record.common());
@@ -253,7 +253,7 @@ fn digests(
     let Some(place) = place(command, answer) else {
         return Ok((None, None));
     };
-    let digest = |record: &Record| Digest::of(&minicbor::to_vec(record).expect("a vector takes all bytes"));
+    let digest = |record: &Record| Digest::of(&minicbor::to_vec(record).expect("writing to a Vec cannot fail"));
     let before = draft.view().get(&place)?.as_ref().map(digest);
     let after = match draft.change_of(&place) {
         Some(record) => record.map(digest),
@@ -262,7 +262,7 @@ fn digests(
     Ok((before, after))
 }
 
-/// The key of the record that a command of a user is about, if there is one.
+/// The key of the record that a user command targets, if any.
 fn place(command: &Command, answer: &Answer) -> Option<Key> {
     let numbered = |key: &dyn Fn(u64) -> Key| number_of(answer).map(key);
     Some(match command {

@@ -1,7 +1,7 @@
-//! Decides the catalog: entities, feature views and feature services, and the schemas that data groups know.
+//! Handles catalog commands: entities, feature views, feature services and schema installation.
 //!
 //! Invariants: a view's columns are only ever appended to, so a row written under any schema version can be read under
-//! every later one; tiles kept under one version are the tiles of every later one.
+//! every later one; tiles stored under one version remain valid under every later one.
 
 mod feature_view;
 mod transformations;
@@ -23,16 +23,16 @@ use crate::plan::{namespace, topology};
 use crate::record::Record;
 use crate::rejection::Rejection;
 
-/// The most join keys of an entity.
+/// Maximum number of join keys per entity.
 pub const JOIN_KEYS_MAX: usize = 8;
-/// The most columns of a view, and the most request features of a service.
+/// Maximum number of columns per view, and of request features per service.
 pub const COLUMNS_MAX: usize = 1_000;
-/// The most aggregates of a view.
+/// Maximum number of aggregates per view.
 pub const AGGREGATES_MAX: usize = 200;
-/// The most values of a one-of rule.
+/// Maximum number of values in a one-of rule.
 pub const ONE_OF_MAX: usize = 1_000;
 
-/// The most tags of an object.
+/// Maximum number of tags per object.
 const TAGS_MAX: usize = 50;
 
 fn check_annotations(annotations: &Annotations) -> Result<(), Rejection> {
@@ -111,7 +111,7 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> Decid
         .as_ref()
         .map(|known| known.loads.clone())
         .unwrap_or_default();
-    // Its rows follow the former declaration.
+    // An open load's rows follow the previous declaration.
     loads.abandon(draft.now);
     let (id, schema_version) = match known {
         Some(known) if known.definition == *definition => {
@@ -145,7 +145,7 @@ pub(super) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> Decid
     Ok(Answer::View(id, schema_version))
 }
 
-/// Marks a view as active, because every data group knows the schema version.
+/// Marks a view as active once every data group has installed the schema version.
 pub(super) fn activate_view(draft: &mut Draft<'_>, name: &str, schema_version: u32) -> Decided {
     let place = Key::View(name.to_owned());
     let mut view: InstalledView = draft.need(&place, "feature view", name)?;
@@ -284,7 +284,7 @@ fn check_selection(
     Ok(())
 }
 
-/// Refuses a view that no longer has a feature which a service lists by name.
+/// Rejects a view that drops a feature which a service lists by name.
 fn check_services_keep_their_features(draft: &Draft<'_>, next: &FeatureView) -> Result<(), Stop> {
     let offered = next.feature_names();
     let mut lost = None;
@@ -312,7 +312,7 @@ fn check_services_keep_their_features(draft: &Draft<'_>, next: &FeatureView) -> 
     })
 }
 
-/// The newest schema of a view that this group knows, if `newest` says that there is one.
+/// A view's newest installed schema, if `newest` is set.
 fn newest_schema(
     draft: &Draft<'_>,
     view: ViewId,

@@ -1,6 +1,6 @@
-//! Decides datasets: each build of a name is its next version.
+//! Handles dataset registration. Each build creates a new version.
 //!
-//! Invariant: a manifest's partitions add up to its rows, so every job splits it alike.
+//! Invariant: a manifest's partitions add up to its rows, so every job splits it identically.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::plan::field::{check_name, check_text, ensure, within};
 use crate::plan::registry::check_artifact;
 use crate::rejection::Rejection;
 
-/// The most columns, and the most partitions, of a dataset.
+/// Maximum number of columns, and of partitions, per dataset.
 const PARTS_MAX: usize = 65_536;
 
 /// Registers a built dataset.

@@ -1,7 +1,6 @@
-//! Decides deployments: what is to be served, and on which nodes.
+//! Handles deployment commands: what to serve, and on which nodes.
 //!
-//! Invariant: the revision counts up with every change and with nothing else, so a node that reconciles knows what is
-//! newer.
+//! Invariant: the revision increments exactly when the deployment changes, so a reconciling node can tell which state is newer.
 
 mod ensemble;
 mod rollout;
@@ -24,9 +23,9 @@ use crate::topology::NodeState;
 pub(super) use rollout::roll;
 pub(super) use scaling::scale;
 
-/// The most replicas of a deployment.
+/// Maximum number of replicas per deployment.
 pub const REPLICAS_MAX: u32 = 64;
-/// The most requests that may wait at one replica.
+/// Maximum number of queued requests per replica.
 pub const QUEUE_LIMIT_MAX: u32 = 1_000_000;
 
 /// Declares or changes a deployment.
@@ -114,7 +113,7 @@ fn check_unwatched(draft: &Draft<'_>, name: &str) -> Result<(), Stop> {
     })
 }
 
-/// Whether a declaration makes sense by itself. Whether its models exist and fit together, only their groups know.
+/// Validates a declaration in isolation. Only the models' own groups can check that they exist and are compatible.
 pub fn check(spec: &Deployment) -> Result<(), Rejection> {
     check_name("name", &spec.name)?;
     check_name("model", &spec.model)?;

@@ -1,4 +1,4 @@
-//! The draft of a decision: typed reads of the map as it stands, and the changes that have been decided so far.
+//! A decision under construction: typed reads of the current state, and the changes buffered so far.
 //!
 //! Reads do not see the draft's own changes; a command that changes a record twice keeps it in a variable meanwhile.
 
@@ -16,9 +16,9 @@ use crate::rejection::Rejection;
 use crate::state_reader::{Fault, StateReader};
 use crate::version::ClusterVersion;
 
-/// Why a decision ended without an answer.
+/// Why a command did not succeed.
 pub(super) enum Stop {
-    /// The command is refused, which is an answer too.
+    /// The command was rejected, which is returned to the caller.
     Rejected(Rejection),
     /// The map cannot be read.
     Fault(Fault),
@@ -44,17 +44,17 @@ pub(super) struct Draft<'a> {
     view: &'a dyn StateReader,
     /// The group and index of the log entry.
     pub(super) position: Position,
-    /// The group's clock, this request included.
+    /// The group's clock, including this request.
     pub(super) now: Timestamp,
     /// The cluster version that the command is decided at.
     pub(super) version: ClusterVersion,
     /// The user who sent the request.
     pub(super) by: &'a str,
-    /// Whether a client has sent the request, and not a driver of a node.
+    /// Whether the request came from a client rather than a node's driver.
     pub(super) is_of_client: bool,
-    /// Whether the group is fenced after this decision, if it says so.
+    /// The group's new fencing state, if this decision sets it.
     pub(super) fence: Option<bool>,
-    /// The first change is that of the clock, so that the storage layer learns the cluster version before it encodes the others.
+    /// The clock update comes first, so that the storage layer learns the cluster version before it encodes the others.
     changes: Vec<Change>,
     /// The earliest deletion that this decision has scheduled.
     next_due: Timestamp,
@@ -63,7 +63,7 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// A draft that so far only moves the group's clock to `clock`.
+    /// Creates a draft that only advances the group's clock to `clock`.
     pub(super) fn new(view: &'a dyn StateReader, position: Position, clock: GroupClock, by: &'a str) -> Self {
         Self {
             view,
@@ -79,7 +79,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The map as it stands.
+    /// The current state.
     pub(super) fn view(&self) -> &'a dyn StateReader {
         self.view
     }
@@ -101,7 +101,7 @@ impl<'a> Draft<'a> {
             .collect()
     }
 
-    /// The record at `key`, or the rejection that says which thing does not exist.
+    /// The record at `key`, or a not-found rejection.
     pub(super) fn need<T: TryFrom<Record, Error = WrongKind>>(
         &self,
         key: &Key,
@@ -135,7 +135,7 @@ impl<'a> Draft<'a> {
         Ok(newest)
     }
 
-    /// Visits records from `from` on until `visit` breaks.
+    /// Visits records starting at `from` until `visit` breaks.
     pub(super) fn scan(
         &self,
         from: &Key,
@@ -168,12 +168,12 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Notes that this decision erases an entity, so that every replica removes it from its files, too.
+    /// Records that this decision erases an entity, so that every replica removes it from its files, too.
     pub(super) fn erases(&mut self) {
         self.erases = true;
     }
 
-    /// What the draft does to the record at `key`: `Some(None)` if it deletes it, `None` if it leaves it as it is.
+    /// The pending change to `key`: `Some(None)` if deleted, `None` if unchanged.
     pub(super) fn change_of(&self, key: &Key) -> Option<Option<&Record>> {
         self.changes.iter().find_map(|change| match change {
             Change::Put(changed, record) if changed == key => Some(Some(record)),
@@ -182,12 +182,12 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Makes room for `more` changes.
+    /// Reserves capacity for `more` changes.
     pub(super) fn reserve(&mut self, more: usize) {
         self.changes.reserve(more);
     }
 
-    /// Discards all changes but that of the clock.
+    /// Discards all changes except the clock update.
     pub(super) fn discard(&mut self) {
         self.changes.truncate(1);
         self.next_due = Timestamp::MAX;

@@ -1,7 +1,7 @@
-//! Decides drift monitoring: what is watched, counters that come in, and verdicts.
+//! Handles drift monitoring commands: monitors, counter flushes and reports.
 //!
-//! Invariants: a flush counts once however often it is sent; one alert per window and version; the windows with rows that
-//! no verdict covers are in the index of open windows; what is kept of a deployment is bounded, and the oldest goes first.
+//! Invariants: flushes are idempotent; there is at most one alert per window and version; windows with unscored rows are in the
+//! open window index; storage per deployment is bounded, and the oldest data is evicted first.
 
 mod labels;
 mod predictions;
@@ -35,13 +35,13 @@ pub use self::predictions::PREDICTIONS_KEPT_MAX;
 pub use self::served::SERVED_DAYS_MAX;
 pub(super) use self::served::check_kept;
 
-/// The most windows of one flush.
+/// Maximum number of windows per flush.
 pub const WINDOWS_MAX: usize = 1_000;
-/// The most logged predictions of one flush.
+/// Maximum number of logged predictions per flush.
 pub const PREDICTIONS_MAX: usize = 10_000;
-/// The most windows that are kept of a deployment.
+/// Maximum number of windows retained per deployment.
 pub const WINDOWS_KEPT_MAX: u64 = 10_000;
-/// The most features that a monitor watches by name.
+/// Maximum number of features that a monitor watches by name.
 const WATCHED_MAX: usize = 1_000;
 
 /// Declares or changes a monitor.
@@ -101,7 +101,7 @@ pub(super) fn flush(
     Ok(Answer::Number(sequence))
 }
 
-/// The counts of what is kept for a deployment.
+/// Reads a deployment's drift record counts.
 fn book(draft: &Draft<'_>, deployment: &str) -> Result<DriftBook, Stop> {
     let book = draft.get(&Key::DriftBook(deployment.to_owned()))?;
     Ok(book.unwrap_or(DriftBook {
@@ -137,7 +137,7 @@ fn put_windows(
     Ok(())
 }
 
-/// Stores a window, and marks it as open if it has rows that no verdict covers.
+/// Stores a window, and marks it as open if it has unscored rows.
 fn put_window(
     draft: &mut Draft<'_>,
     (deployment, start, version): (&str, Timestamp, &VersionId),
@@ -155,7 +155,7 @@ fn put_window(
     );
 }
 
-/// Deletes the oldest windows beyond the limit, with their verdicts and alerts, but none of those in `touched`.
+/// Deletes the oldest windows beyond the limit, with their reports and alerts, but none of those in `touched`.
 fn forget_windows(
     draft: &mut Draft<'_>,
     deployment: &str,
@@ -190,8 +190,8 @@ fn forget_windows(
     Ok(())
 }
 
-/// Stores the verdict on a window, and its alert if there is none yet. A preliminary verdict leaves the window open. A final
-/// verdict without an alert deletes the alert of an earlier verdict, since cluster version 2.
+/// Stores a window's report, and its alert if there is none yet. A preliminary report leaves the window open. Since cluster
+/// version 2, a final report without an alert deletes any earlier alert.
 pub(super) fn report(
     draft: &mut Draft<'_>,
     deployment: &str,

@@ -1,7 +1,7 @@
-//! Decides what a group erases of an entity.
+//! Handles erasure commands.
 //!
-//! Invariants: a view holds all of an entity or nothing, so the current row, history and tiles always fit each other; what is
-//! erased is never needed to read what stays.
+//! Invariants: a view holds all of an entity's data or none, so the current row, history and tiles stay consistent; erased data
+//! is never needed to read the rest.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ use crate::row::RowVersion;
 use crate::served::ServedRows;
 use crate::window::Hop;
 
-/// Erases what the command names, and answers how many of these things were there.
+/// Erases the listed records, and returns how many existed.
 pub(super) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> Decided {
     let erased = match erasure {
         Erasure::Rows { view, entity } => rows(draft, *view, entity)?,
@@ -35,7 +35,7 @@ pub(super) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> Decided {
     Ok(Answer::Number(erased as u64))
 }
 
-/// Erases ranges, because an entity may have any number of rows. So only the current row is counted.
+/// Uses range deletes, because an entity may have any number of rows. Only the current row is counted.
 fn rows(draft: &mut Draft<'_>, view: ViewId, entity: &EntityKey) -> Result<usize, Stop> {
     draft.need::<u64>(&Key::SchemaHead(view), "view", &view.to_string())?;
     let current = Key::Latest(entity.clone(), view);
@@ -48,7 +48,7 @@ fn rows(draft: &mut Draft<'_>, view: ViewId, entity: &EntityKey) -> Result<usize
     Ok(usize::from(was_there))
 }
 
-/// The keys of an entity's history, replaced rows, events and tiles in a view, each from one until before another.
+/// The half-open key ranges of an entity's history, replaced rows, events and tiles in a view.
 pub(super) fn ranges(view: ViewId, entity: &EntityKey) -> [(Key, Key); 4] {
     // Rows are stored newest first.
     let newest = Reverse(RowVersion {
@@ -148,7 +148,7 @@ fn job(draft: &mut Draft<'_>, id: &str) -> Result<usize, Stop> {
     Ok(1)
 }
 
-/// Deletes those of the keys that have a record, and returns how many.
+/// Deletes the keys that exist, and returns how many.
 fn delete_found<T>(draft: &mut Draft<'_>, places: Vec<Key>) -> Result<usize, Stop>
 where
     T: TryFrom<Record, Error = crate::record::WrongKind>,

@@ -1,6 +1,6 @@
-//! Decides the fence, behind which a group keeps its content as it is, because a mirror has taken over (ADR 0044).
+//! Fencing: a group rejects writes because a mirror has taken over (ADR 0044).
 //!
-//! Invariant: a request that the fence refuses leaves no trace, so it is new to this group once the fence is lifted, and to the mirror.
+//! Invariant: a fenced-off request is not recorded, so it is still new to the mirror, and to this group once the fence is lifted.
 
 use crate::answer::Answer;
 use crate::command::Command;
@@ -8,13 +8,13 @@ use crate::plan::Decision;
 use crate::plan::draft::{Decided, Draft};
 use crate::plan::field::wrong_state;
 
-/// Puts the fence up, or lifts it.
+/// Sets or lifts the fence.
 pub(super) fn set(draft: &mut Draft<'_>, is_fenced: bool) -> Decided {
     draft.fence = Some(is_fenced);
     Ok(Answer::Done)
 }
 
-/// Whether a fenced group still takes a command: it keeps its replicas, serves its models, and says who may read.
+/// Whether a fenced group accepts a command. Replica management, model serving and access control keep working.
 pub(super) const fn lets_through(command: &Command) -> bool {
     matches!(
         command,
@@ -30,7 +30,7 @@ pub(super) const fn lets_through(command: &Command) -> bool {
     )
 }
 
-/// The answer to every other command.
+/// The response to every other command.
 pub(super) fn refusal() -> Decision {
     let hint = "write to the cluster that has taken over, or lift the fence with `covey mirror fence --lift`";
     Decision {

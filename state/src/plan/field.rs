@@ -1,17 +1,17 @@
-//! Checks of single fields, with the refusals that name them.
+//! Field validators and rejection constructors.
 
 use crate::rejection::Rejection;
 
-/// The longest name.
+/// Maximum name length.
 pub const NAME_LENGTH_MAX: usize = 63;
-/// The longest name that comes from elsewhere, such as that of a user, in bytes.
+/// Maximum length of an external name, such as a user name, in bytes.
 const LABEL_BYTES_MAX: usize = 255;
-/// The longest description, reason or address, in bytes.
+/// Maximum length of a description, reason or address, in bytes.
 pub const TEXT_BYTES_MAX: usize = 4_096;
-/// Values are quoted in refusals up to this many characters.
+/// Values in rejections are truncated to this many characters.
 const QUOTED_MAX: usize = 80;
 
-/// The refusal of a field.
+/// A rejection for an invalid field.
 pub(super) fn invalid(field: impl Into<String>, reason: impl Into<String>) -> Rejection {
     Rejection::Invalid {
         field: field.into(),
@@ -19,7 +19,7 @@ pub(super) fn invalid(field: impl Into<String>, reason: impl Into<String>) -> Re
     }
 }
 
-/// The refusal of a thing that is in a state that does not allow what is asked.
+/// A rejection for an object whose state does not allow the operation.
 pub(super) fn wrong_state(
     kind: &str,
     name: &str,
@@ -34,7 +34,7 @@ pub(super) fn wrong_state(
     }
 }
 
-/// The refusal of a thing that has changed meanwhile.
+/// A rejection for a concurrently modified object.
 pub(super) fn conflict(
     kind: &str,
     name: &str,
@@ -49,7 +49,7 @@ pub(super) fn conflict(
     }
 }
 
-/// Refuses a field whose condition does not hold.
+/// Rejects a field whose condition does not hold.
 pub(super) fn ensure(holds: bool, field: &str, reason: impl FnOnce() -> String) -> Result<(), Rejection> {
     if holds {
         Ok(())
@@ -58,7 +58,7 @@ pub(super) fn ensure(holds: bool, field: &str, reason: impl FnOnce() -> String) 
     }
 }
 
-/// Refuses more than `limit` of something.
+/// Rejects a `count` above `limit`.
 pub(super) fn within(count: usize, limit: usize, what: &str) -> Result<(), Rejection> {
     if count <= limit {
         Ok(())
@@ -70,9 +70,9 @@ pub(super) fn within(count: usize, limit: usize, what: &str) -> Result<(), Rejec
     }
 }
 
-/// A name: a lower-case letter, then lower-case letters, digits, `-` and single `_`.
+/// Validates a name: a lower-case letter, then lower-case letters, digits, `-` and single `_`.
 ///
-/// Two underscores in a row are refused because features are called `view__feature`.
+/// Double underscores are rejected because features are called `view__feature`.
 pub fn check_name(field: &str, name: &str) -> Result<(), Rejection> {
     let starts_well = name.starts_with(|first: char| first.is_ascii_lowercase());
     let goes_on_well = name
@@ -94,10 +94,10 @@ pub fn check_name(field: &str, name: &str) -> Result<(), Rejection> {
     })
 }
 
-/// Names of the times that every row carries besides its columns.
+/// The timestamp columns that every row has.
 const TIMES: [&str; 2] = ["event_time", "created_time"];
 
-/// Whether a name can be that of a column or a join key: the names of the time columns are reserved.
+/// Validates a column or join key name. The timestamp column names are reserved.
 pub(super) fn check_column_name(field: &str, name: &str) -> Result<(), Rejection> {
     check_name(field, name)?;
     ensure(!TIMES.contains(&name), field, || {
@@ -105,7 +105,7 @@ pub(super) fn check_column_name(field: &str, name: &str) -> Result<(), Rejection
     })
 }
 
-/// An id or an address: anything short and printable without spaces.
+/// Validates an id or address: short, printable and without spaces.
 pub(super) fn check_token(field: &str, token: &str) -> Result<(), Rejection> {
     let printable = token.chars().all(|c| c.is_ascii_graphic());
     ensure(
@@ -120,12 +120,12 @@ pub(super) fn check_token(field: &str, token: &str) -> Result<(), Rejection> {
     )
 }
 
-/// Whether a text can be the name of a user, a source or an object as somebody else has given it: short and on one line.
+/// Whether a string is a valid external name for a user, source or object: short and on one line.
 pub(crate) fn is_label(text: &str) -> bool {
     text.len() <= LABEL_BYTES_MAX && !text.chars().any(char::is_control)
 }
 
-/// The name of a user, a source or an object as somebody else has given it.
+/// Validates an external name for a user, source or object.
 pub(super) fn check_label(field: &str, label: &str) -> Result<(), Rejection> {
     ensure(is_label(label), field, || {
         let label = quoted(label);
@@ -136,7 +136,7 @@ pub(super) fn check_label(field: &str, label: &str) -> Result<(), Rejection> {
     })
 }
 
-/// Text for people.
+/// Validates free-form text.
 pub(super) fn check_text(field: &str, text: &str) -> Result<(), Rejection> {
     ensure(text.len() <= TEXT_BYTES_MAX, field, || {
         format!(
@@ -146,14 +146,14 @@ pub(super) fn check_text(field: &str, text: &str) -> Result<(), Rejection> {
     })
 }
 
-/// A number that is neither NaN nor infinite.
+/// Rejects NaN and infinities.
 pub(super) fn check_finite(field: &str, number: f64) -> Result<(), Rejection> {
     ensure(number.is_finite(), field, || {
         format!("{number} is not a finite number")
     })
 }
 
-/// The beginning of a text that may be long.
+/// Truncates a string for use in a message.
 pub(super) fn quoted(text: &str) -> String {
     match text.char_indices().nth(QUOTED_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),

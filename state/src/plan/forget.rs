@@ -15,12 +15,12 @@ use crate::record::Record;
 use crate::request::RequestId;
 use crate::state_reader::Fault;
 
-/// The most scheduled deletions that one entry carries out.
+/// Maximum number of scheduled deletions per entry.
 const DUE_PER_REQUEST: usize = 4;
-/// The most answers from cluster version 1 that one entry deletes.
+/// Maximum number of cluster version 1 responses deleted per entry.
 const EARLY_ANSWERS_PER_REQUEST: usize = 500;
 
-/// Carries out the first scheduled deletions that are due. Returns the clock with the due time of the next one.
+/// Runs the first scheduled deletions that are due. Returns the clock with the due time of the next one.
 pub(super) fn what_is_due(
     draft: &mut Draft<'_>,
     mut clock: GroupClock,
@@ -80,7 +80,7 @@ pub(super) fn what_is_due(
     Ok(clock)
 }
 
-/// Deletes a finished run. The last one stays: it determines the number of the next run, and when that may start.
+/// Deletes a finished run. The last one is kept: it determines the number of the next run, and when that may start.
 fn forget_run(draft: &mut Draft<'_>, name: String, number: u64) -> Result<(), Fault> {
     let next = Key::PipelineRun(name.clone(), number + 1);
     if draft.get::<PipelineRun>(&next)?.is_some() {
@@ -91,7 +91,7 @@ fn forget_run(draft: &mut Draft<'_>, name: String, number: u64) -> Result<(), Fa
     Ok(())
 }
 
-/// Deletes the predictions that one flush brought for one day, and the records under their ids.
+/// Deletes one day's predictions from one flush, and their id records.
 fn forget_served(draft: &mut Draft<'_>, deployment: &str, day: Timestamp, index: u64) -> Result<(), Fault> {
     let mut gone = Vec::new();
     let first = Key::Served(deployment.to_owned(), day, index, 0);

@@ -1,7 +1,7 @@
-//! Decides jobs: who coordinates one, how far it is, and how it ended.
+//! Handles job commands: coordination, progress and completion.
 //!
-//! Invariants: the epoch only grows; only the coordinator of the current epoch moves a job, one step at a time; a
-//! finished job never moves; the jobs that can still move are in the index of open jobs.
+//! Invariants: the epoch only grows; only the current epoch's coordinator advances a job, one step at a time; a finished job
+//! never advances; unfinished jobs are in the open job index.
 
 mod batch;
 mod program;
@@ -27,11 +27,11 @@ use crate::version::ClusterVersion;
 
 pub use self::batch::{FILE_PARTS_MAX, PIECES_MAX};
 
-/// The largest checkpoint of a trainer, in bytes. An entry has at most 16 MiB, so this leaves room for its other fields.
+/// Maximum checkpoint size, in bytes. An entry has at most 16 MiB, so this leaves room for its other fields.
 pub const CHECKPOINT_BYTES_MAX: usize = 15 << 20;
-/// The most iterates of a job.
+/// Maximum number of steps per job.
 pub const STEPS_MAX: u64 = 100_000;
-/// The most features that a job leaves out.
+/// Maximum number of excluded features per job.
 const EXCLUDED_MAX: usize = 10_000;
 
 /// Submits a job.
@@ -62,7 +62,7 @@ pub(super) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> Decided
         output: Vec::new(),
         erased_at: None,
     };
-    // Whoever looks for work finds the kind of a job without reading the job itself.
+    // Lets schedulers determine a job's kind without reading the job.
     let open = match (&spec.run, &spec.batch) {
         (Some(_), _) => Record::Time(draft.now),
         (None, Some(batch)) => Record::Number(batch.rows),
@@ -73,7 +73,7 @@ pub(super) fn submit(draft: &mut Draft<'_>, id: &str, spec: &JobSpec) -> Decided
     Ok(Answer::Done)
 }
 
-/// Hands the job to a coordinator, which gets the next epoch. A program is not taken from a node that still moves it.
+/// Assigns the job to a coordinator with the next epoch. A custom job cannot be claimed while its lease is held.
 pub(super) fn claim(draft: &mut Draft<'_>, id: &str, node: NodeId) -> Decided {
     let mut job = unfinished(draft, id)?;
     if let Some(holder) = job
@@ -90,7 +90,7 @@ pub(super) fn claim(draft: &mut Draft<'_>, id: &str, node: NodeId) -> Decided {
     Ok(Answer::Number(epoch))
 }
 
-/// Commits one step. So many bytes of the checkpoint are kept, and the new ones follow them.
+/// Commits one step. The checkpoint is truncated to `kept` bytes, and the new bytes are appended.
 pub(super) fn advance(
     draft: &mut Draft<'_>,
     (id, epoch): (&str, u64),
@@ -106,7 +106,7 @@ pub(super) fn advance(
         );
         return Err(conflict("job", id, expected, found).into());
     }
-    // The steps of a program only renew its lease, and leave nothing behind.
+    // A custom job's steps only renew its lease and accumulate no state.
     if step > STEPS_MAX && job.spec.run.is_none() {
         return Err(Rejection::Limit {
             what: "steps of a job".to_owned(),
@@ -185,15 +185,15 @@ fn put(draft: &mut Draft<'_>, mut job: Job) {
         draft.delete(Key::OpenJob(job.id.clone()));
         draft.let_go_after(FINISHED_WORK_KEPT_MICROS, Due::Job(job.id.clone()));
         if draft.version >= ClusterVersion::V2 && job.spec.is_training() {
-            // No coordinator resumes a finished job, and its checkpoint may be many times as large as the rest of the record. That of a
-            // batch prediction names its pieces, which have to go, and that of a program is its log.
+            // A finished training job is never resumed, and its checkpoint can dwarf the rest of the record. Other checkpoints
+            // are still needed: a batch prediction's lists the chunks to delete, and a custom job's is its log.
             job.checkpoint = Vec::new();
         }
     }
     draft.put(Key::Job(job.id.clone()), job);
 }
 
-/// The job, if it can still move.
+/// The job, if it has not finished.
 fn unfinished(draft: &Draft<'_>, id: &str) -> Result<Job, Stop> {
     let job: Job = draft.need(&Key::Job(id.to_owned()), "job", id)?;
     let state = match &job.state {
@@ -206,7 +206,7 @@ fn unfinished(draft: &Draft<'_>, id: &str) -> Result<Job, Stop> {
     Err(wrong_state("job", id, state, "submit a new job").into())
 }
 
-/// The job, if it can still move and `epoch` is the one that may move it.
+/// The job, if it is running under `epoch`.
 fn coordinated(draft: &Draft<'_>, id: &str, epoch: u64) -> Result<Job, Stop> {
     let job = unfinished(draft, id)?;
     if job.epoch != epoch || job.state == JobState::Pending {

@@ -1,4 +1,4 @@
-//! Decides the steps of bulk loads; see [`crate::load`].
+//! Handles bulk load commands; see [`crate::load`].
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -13,10 +13,10 @@ use crate::plan::draft::{Decided, Draft, Stop};
 use crate::plan::field::{within, wrong_state};
 use crate::plan::{erase, topology};
 
-/// The most keys of a range that are deleted one by one. Every deleted range slows reads down until it is compacted.
+/// Ranges of up to this many keys use point deletes, because range tombstones slow reads until they are compacted.
 const DELETED_SINGLY_MAX: usize = 32;
 
-/// Decides a step.
+/// Handles a load command.
 pub(super) fn decide(draft: &mut Draft<'_>, command: &LoadCommand) -> Decided {
     match command {
         LoadCommand::Begin(name) => begin(draft, name),
@@ -42,7 +42,7 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &LoadCommand) -> Decided {
     }
 }
 
-/// Refuses rows under an id that is closed.
+/// Rejects rows for a closed view id.
 pub(super) fn check_open(draft: &Draft<'_>, schema: &InstalledView) -> Result<(), Stop> {
     if Retired::of(draft.view(), schema.id)?.is_none() {
         return Ok(());

@@ -1,7 +1,7 @@
-//! Decides namespaces: which groups they have, and which failures those have to survive.
+//! Handles namespace commands: group allocation and placement policies.
 //!
-//! Invariants: the spans of namespaces lie side by side from group 1 on and never change; a policy is accepted only where
-//! the active nodes suffice for it.
+//! Invariants: namespace spans are contiguous from group 1 and never change; a policy is accepted only if the active nodes can
+//! satisfy it.
 
 use std::ops::ControlFlow;
 
@@ -18,7 +18,7 @@ use crate::rejection::Rejection;
 use crate::slot::{SLOTS, Span};
 use crate::topology::{Cluster, Placement};
 
-/// The namespace that a cluster is made with.
+/// Creates a new cluster's default namespace.
 pub(super) fn put_default(draft: &mut Draft<'_>, groups: u64) {
     let namespace = Namespace {
         name: DEFAULT_NAMESPACE.to_owned(),
@@ -71,7 +71,7 @@ pub(super) fn put(draft: &mut Draft<'_>, name: &str, policy: &Policy, groups: Op
     Ok(Answer::Done)
 }
 
-/// Allocates the next groups and spreads them over the nodes that are to create them.
+/// Allocates the next groups and spreads them over the nodes that will create them.
 fn begin(draft: &mut Draft<'_>, cluster: Cluster, policy: &Policy, groups: u64) -> Result<Span, Stop> {
     let span = Span {
         first: cluster.next_group,

@@ -1,4 +1,4 @@
-//! Decides the notes on models and their versions.
+//! Handles notes on models and their versions.
 
 use crate::answer::Answer;
 use crate::key::Key;

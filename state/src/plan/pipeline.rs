@@ -1,6 +1,6 @@
-//! Decides retraining pipelines: what they are, when a run starts, and how it moves on.
+//! Handles retraining pipeline commands: declarations, starting runs and advancing them.
 //!
-//! Invariants: at most one run of a pipeline is open; a run's stage only moves up; the open runs are in their index.
+//! Invariants: a pipeline has at most one open run; a run's stage only moves forward; open runs are indexed.
 
 use std::ops::ControlFlow;
 
@@ -21,9 +21,9 @@ use crate::rejection::Rejection;
 use crate::schedule::Cron;
 use crate::version::ClusterVersion;
 
-/// Failed runs in a row that are passed over to find the one that the cool-down is counted from.
+/// Maximum consecutive failed runs skipped when finding the run that starts the cooldown.
 const FAILURES_PASSED_OVER_MAX: usize = 100;
-/// The most features that a pipeline leaves out.
+/// Maximum number of excluded features per pipeline.
 const EXCLUDED_MAX: usize = 10_000;
 
 /// Declares or changes a pipeline.
@@ -87,7 +87,7 @@ pub(super) fn start(draft: &mut Draft<'_>, pipeline: &Pipeline, trigger: &str, a
     Ok(Answer::Number(number))
 }
 
-/// Moves a run on, if it is still where the caller believes it is.
+/// Advances a run, if it is still at the expected stage.
 pub(super) fn advance(
     draft: &mut Draft<'_>,
     (name, number): (&str, u64),
@@ -147,8 +147,8 @@ fn newest_run(draft: &Draft<'_>, name: &str) -> Result<Option<PipelineRun>, Stop
     Ok(draft.get(&place(newest))?)
 }
 
-/// The newest run that the cool-down is counted from: since cluster version 2 one that has come to a result. `None` if the last
-/// [`FAILURES_PASSED_OVER_MAX`] have failed, or no older run is known.
+/// The run that starts the cooldown: since cluster version 2, the newest that did not fail. `None` if the last
+/// [`FAILURES_PASSED_OVER_MAX`] failed, or no older run is stored.
 fn last_that_counts(draft: &Draft<'_>, newest: &PipelineRun) -> Result<Option<PipelineRun>, Stop> {
     if draft.version < ClusterVersion::V2 {
         return Ok(Some(newest.clone()));

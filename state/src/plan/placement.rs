@@ -1,8 +1,8 @@
-//! Decides the placement of groups by compare-and-set, so that the later of two concurrent planners gets a conflict.
+//! Updates group placements by compare-and-set, so that the later of two concurrent planners gets a conflict.
 //!
-//! Invariants: a placement is consistent in itself; the only voter of a group that does not exist yet is the node that is to
-//! create it; a placement that an operator pins satisfies the group's policy at least as well as the one that it replaces. (The
-//! planner drops a pin when it has to move the group.)
+//! Invariants: a placement is internally consistent; an uncreated group's only voter is the node that will create it; a pinned
+//! placement satisfies the group's policy at least as well as the one it replaces. (The planner drops a pin when it has to move
+//! the group.)
 
 use std::ops::ControlFlow;
 
@@ -101,7 +101,7 @@ fn check_sound(draft: &Draft<'_>, group: GroupId, placement: &Placement) -> Resu
     Ok(())
 }
 
-/// Refuses an operator's choice that satisfies the policy worse than the current placement.
+/// Rejects a pinned placement that satisfies the policy worse than the current placement.
 fn check_pinned(
     draft: &Draft<'_>,
     group: GroupId,
@@ -121,7 +121,7 @@ fn check_pinned(
                 )
             },
         )?;
-        // Every node follows the control group, whatever its state; nobody has moved it there.
+        // Every node follows the control group regardless of its state, so these learners are not moves.
         let follows = group == GroupId::CONTROL && draft.version >= ClusterVersion::V2;
         let followers = placement.learners.iter().filter(|_| !follows);
         let moved = placement.voters.iter().chain(followers).copied();
@@ -136,7 +136,7 @@ fn check_pinned(
             check_kept(draft, &policy, known, placement)?;
         }
     }
-    // A leader that was chosen before and is back was checked when it was chosen.
+    // A returning pinned leader was validated when it was pinned.
     let is_back = known.absent_leader.is_some() && placement.preferred_leader == known.absent_leader;
     if placement.pins.leader && placement.preferred_leader != known.preferred_leader && !is_back {
         check_leader(draft, &policy, placement)?;
@@ -200,7 +200,7 @@ pub(super) fn groups_of(draft: &Draft<'_>, id: NodeId) -> Result<Vec<GroupId>, F
     Ok(groups)
 }
 
-/// Stores the first placement of a new group, whose only voter is to create it.
+/// Stores the first placement of a new group, whose only voter will create it.
 pub(super) fn appoint(draft: &mut Draft<'_>, group: GroupId, maker: NodeId) {
     let placement = Placement {
         revision: 1,

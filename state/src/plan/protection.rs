@@ -1,6 +1,7 @@
-//! Decides protected aliases, which move only by the word of two people.
+//! Protected aliases, which need two people to move.
 //!
-//! Invariant: a protected alias moves only to where somebody has approved it, by the request of somebody else, and once for each approval.
+//! Invariant: a protected alias moves only to an approved target, at the request of someone other than the approver, once per
+//! approval.
 
 use crate::answer::Answer;
 use crate::key::Key;
@@ -8,10 +9,10 @@ use crate::plan::draft::{Decided, Draft, Stop};
 use crate::plan::field::{check_name, within, wrong_state};
 use crate::registry::{Approval, Model, ModelVersion, Protection, ProtectionCommand, ProtectionStep};
 
-/// The most protected aliases of a model.
+/// Maximum number of protected aliases per model.
 const PROTECTED_MAX: usize = 100;
 
-/// Protects an alias, sets it free, or notes an approval, which replaces the one before.
+/// Protects or unprotects an alias, or records an approval, replacing any previous one.
 pub(super) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> Decided {
     let (name, alias) = (&command.model, &command.alias);
     let mut model: Model = draft.need(&Key::Model(name.clone()), "model", name)?;
@@ -43,7 +44,7 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &ProtectionCommand) -> Deci
     Ok(Answer::Done)
 }
 
-/// Uses up the approval for a move of an alias, and returns whose it was; `None` if the alias is not protected.
+/// Consumes the approval for an alias move, and returns the approver; `None` if the alias is not protected.
 pub(super) fn spend(
     draft: &mut Draft<'_>,
     (mut model, alias): (Model, &str),
@@ -52,7 +53,7 @@ pub(super) fn spend(
     let Some(Protection { approval }) = model.protected.get_mut(alias) else {
         return Ok(None);
     };
-    // A job or a pipeline is nobody: whoever has started it could approve what it does.
+    // Jobs and pipelines cannot be the second person: the user who started one could be the approver.
     let fits = |given: &Approval| given.version == version && given.by != draft.by && draft.is_of_client;
     let Some(approval) = approval.take().filter(fits) else {
         let (name, target) = (

@@ -1,6 +1,6 @@
-//! Decides the model registry: models, versions and aliases.
+//! Handles model registry commands: models, versions and aliases.
 //!
-//! Invariants: a version never changes and its number is never given again; an alias points to a version that exists;
+//! Invariants: a version never changes and its number is never reused; an alias points to a version that exists;
 //! every move of an alias is in its history.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ use crate::plan::protection;
 use crate::registry::{AliasMove, Artifact, Model, ModelVersion, VersionSpec};
 use crate::rejection::Rejection;
 
-/// The most artifacts, signature fields and metrics of a version.
+/// Maximum number of artifacts, signature fields and metrics per version.
 const PARTS_MAX: usize = 10_000;
 
 /// Registers a model.
@@ -63,7 +63,7 @@ pub(super) fn create_version(draft: &mut Draft<'_>, name: &str, spec: &VersionSp
     Ok(Answer::Number(number))
 }
 
-/// Moves an alias, if it still points to where the caller believes it does.
+/// Moves an alias, if it still points to the expected version.
 pub(super) fn set_alias(
     draft: &mut Draft<'_>,
     (model, alias): (&str, &str),
@@ -120,7 +120,7 @@ pub(super) fn set_alias(
     Ok(Answer::Done)
 }
 
-/// Whether an artifact's description makes sense.
+/// Validates an artifact's metadata.
 pub(super) fn check_artifact(field: &str, artifact: &Artifact) -> Result<(), Rejection> {
     check_token(&format!("{field}.name"), &artifact.name)?;
     ensure(
@@ -130,7 +130,7 @@ pub(super) fn check_artifact(field: &str, artifact: &Artifact) -> Result<(), Rej
     )
 }
 
-/// Whether every number of a named list is finite and every name is short.
+/// Checks that a map's keys are short and its values finite.
 pub(super) fn check_numbers(field: &str, numbers: &BTreeMap<String, f64>) -> Result<(), Rejection> {
     within(numbers.len(), PARTS_MAX, field)?;
     for (name, number) in numbers {
@@ -140,7 +140,7 @@ pub(super) fn check_numbers(field: &str, numbers: &BTreeMap<String, f64>) -> Res
     Ok(())
 }
 
-/// Whether every text of a named list is short, and its name, too.
+/// Checks that a map's keys and values are short.
 pub(super) fn check_texts(field: &str, texts: &BTreeMap<String, String>) -> Result<(), Rejection> {
     within(texts.len(), PARTS_MAX, field)?;
     for (name, text) in texts {

@@ -1,9 +1,9 @@
-//! What all requests have in common: remembered answers, and the group's clock.
+//! Request deduplication and the group's clock.
 //!
-//! An answer is one small record under the half-day span in which it was given; all answers of a span are deleted together. A
-//! group at cluster version 1 stores its answers differently (see [`early`]).
+//! Each response is cached as a small record in a 12-hour bucket, and a bucket expires as a whole. Cluster version 1 stores
+//! responses differently (see [`early`]).
 //!
-//! Invariant: a request is forgotten only when it would be refused as too old, so it can never be carried out twice.
+//! Invariant: a response expires only once its request would be rejected as too old, so no request is applied twice.
 
 mod early;
 mod producers;
@@ -26,18 +26,18 @@ use crate::version::{ClusterVersion, TooNew};
 pub(super) use self::early::forget as forget_early;
 pub(super) use self::producers::Producers;
 
-/// The answer to a request.
+/// The response to a request.
 type Outcome = Result<Answer, Rejection>;
 
-/// Whether a request is to be decided.
+/// Whether a request needs to be applied.
 pub(super) enum Admission {
-    /// It is new; this is the group's clock before it.
+    /// A new request, with the group's clock before it.
     New(GroupClock),
-    /// Its answer is known, and nothing changes.
+    /// The response is already determined, and nothing changes.
     Settled(Outcome),
 }
 
-/// Tells a new request from a repeat, and from one that is too old for a repeat to be recognised.
+/// Classifies a request as new, a duplicate, or too old to deduplicate.
 pub(super) fn admit(view: &dyn StateReader, request: &Request) -> Result<Admission, Fault> {
     if request.version > ClusterVersion::CURRENT {
         let found = request.version;
@@ -59,13 +59,13 @@ pub(super) fn admit(view: &dyn StateReader, request: &Request) -> Result<Admissi
     Ok(Admission::New(clock))
 }
 
-/// The answer that a request got, if it is remembered.
+/// A request's cached response, if any.
 fn known(view: &dyn StateReader, clock: &GroupClock, id: &RequestId) -> Result<Option<Outcome>, Fault> {
     let early = Key::Request(id.clone());
     if clock.version < ClusterVersion::V2 {
         return view.get(&early)?.map(outcome).transpose();
     }
-    // These spans cover the retention and at most one span more.
+    // These buckets cover the retention period and at most one extra bucket.
     let spans = RETENTION_MICROS / ANSWERS_SPAN_MICROS;
     let newest = answers_span(clock.now);
     let mut keys: Vec<Key> = (0..=spans)
@@ -86,7 +86,7 @@ fn outcome(record: Record) -> Result<Outcome, Fault> {
     }
 }
 
-/// Stores the outcome, adds to the audit trail, carries out a few scheduled deletions that are due, and returns the clock as it stands after the request.
+/// Caches the outcome, appends to the audit log, runs a few due deletions, and returns the updated clock.
 pub(super) fn remember(
     draft: &mut Draft<'_>,
     before: GroupClock,
@@ -113,8 +113,7 @@ pub(super) fn remember(
     }
     let span = answers_span(clock.now);
     if was_raised || span != answers_span(before.now) {
-        // All answers of the span are kept until the retention of the last one has passed, which may be given just before the
-        // span ends.
+        // Keep the bucket until its last possible response, given just before the bucket ends, has expired.
         let ends = span.plus_micros(ANSWERS_SPAN_MICROS + RETENTION_MICROS);
         draft.let_go_after(ends.micros() - clock.now.micros(), Due::Answers(span));
     }
@@ -128,7 +127,7 @@ pub(super) fn remember(
     }
     let mut trail = Trail::default();
     trail.note(draft, request, outcome)?;
-    // An erasure may change the very records whose time is over, so it leaves them to the next entry.
+    // An erasure may modify the records that are expiring, so defer expiry to the next entry.
     if clock.now >= clock.next_due && !matches!(request.command, Command::Erase(_)) {
         clock = forget::what_is_due(draft, clock, &mut producers, &mut trail)?;
     }

@@ -1,4 +1,4 @@
-//! Decides pushed rows: good ones become the current row, history and tiles; bad ones become dead letters.
+//! Handles pushes: valid rows update the current row, history and tiles; invalid rows become dead letters.
 //!
 //! This is the hot path. The rows are checked first. Then every current row and tile that they touch is read once, in two
 //! batches, updated in memory, and written once. So a row sees the effect of earlier rows of its own command.
@@ -34,7 +34,7 @@ use self::events::Settled;
 
 pub use self::check::{AGGREGATED_MAGNITUDE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-/// The most rows of one command.
+/// Maximum number of rows per command.
 pub const ROWS_MAX: usize = 10_000;
 
 /// The rows of a command.
@@ -53,19 +53,19 @@ pub(super) struct Incoming<'a> {
 
 /// A row that has passed every check.
 struct GoodRow {
-    /// Its entity's place in [`Batch::entities`].
+    /// Its entity's index in [`Batch::entities`].
     entity: usize,
     row: Row,
 }
 
-/// The good rows of a command, and the entities they are about.
+/// A command's valid rows and their entities.
 #[derive(Default)]
 struct Batch {
     entities: Vec<EntityKey>,
     rows: Vec<GoodRow>,
 }
 
-/// Stores rows of one view; each is accepted or refused on its own.
+/// Stores rows of one view; each is accepted or rejected individually.
 pub(super) fn push(
     draft: &mut Draft<'_>,
     (view, schema_version): (ViewId, u32),
@@ -103,7 +103,7 @@ pub(super) fn push(
     })
 }
 
-/// Splits the command into good rows and refusals; the bad rows are stored as dead letters.
+/// Splits the command into valid and rejected rows, and stores the latter as dead letters.
 fn sort_out(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
@@ -212,7 +212,7 @@ fn installed(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Result<Ins
     })
 }
 
-/// The newest schema known here, which says what tiles are kept; `None` when it is `schema_version` itself.
+/// The newest installed schema, which determines the tiles to maintain; `None` if it is `schema_version` itself.
 fn newest(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Result<Option<InstalledView>, Stop> {
     let head = draft
         .get::<u64>(&Key::SchemaHead(view))?

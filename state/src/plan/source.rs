@@ -1,6 +1,6 @@
-//! Decides sources, and how far they have been read.
+//! Handles commands for sources and their read offsets.
 //!
-//! Invariant: of two readers that have begun from the same revision, the report of only one is taken.
+//! Invariant: if two readers start from the same revision, only one report is accepted.
 
 use crate::answer::Answer;
 use crate::key::Key;
@@ -12,7 +12,7 @@ use crate::window::DAY;
 
 use super::catalog::COLUMNS_MAX;
 
-/// The shortest and the longest time between two looks, in microseconds.
+/// The allowed poll intervals, in microseconds.
 const EVERY_MICROS: std::ops::RangeInclusive<i64> = 1_000_000..=30 * DAY;
 
 pub(super) fn decide(draft: &mut Draft<'_>, command: &SourceCommand) -> Decided {
@@ -66,7 +66,7 @@ fn check(source: &Source) -> Result<(), Rejection> {
     })
 }
 
-/// The marks would say nothing of other rows.
+/// Rejects changes that would invalidate the stored offsets.
 fn check_succession(known: &Source, next: &Source) -> Result<(), Rejection> {
     let fixed = [
         ("view", known.view == next.view),
@@ -83,7 +83,7 @@ fn check_succession(known: &Source, next: &Source) -> Result<(), Rejection> {
     })
 }
 
-/// An address without the brokers of a topic.
+/// Strips the brokers from a topic address.
 fn place(address: &str) -> (bool, &str) {
     match address.trim_end_matches('/').rsplit_once('/') {
         Some((_, topic)) if address.starts_with("kafka") => (true, topic),

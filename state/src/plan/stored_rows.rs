@@ -1,7 +1,7 @@
-//! Counts the rows that each sender has pushed, for as long as they are kept, so that nodes can hold senders to a limit.
+//! Counts each caller's retained rows, so that nodes can enforce storage quotas.
 //!
-//! Invariant: rows and their count are in one decision, so a repeated push counts once. Nothing is refused here: a group knows only its own
-//! part of a sender's rows.
+//! Invariant: rows and their count are in one decision, so a retried push counts once. Nothing is rejected here, because a group
+//! sees only its share of a caller's rows.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::request::Request;
 use crate::state_reader::Fault;
 use crate::window::DAY;
 
-/// Counts what a request has stored, if it is a push whose sender is proved. Refused rows count while they are dead letters.
+/// Counts the rows stored by an authenticated push. Rejected rows count while they are dead letters.
 pub(super) fn count(draft: &mut Draft<'_>, request: &Request, answer: &Answer) -> Result<(), Fault> {
     let (
         Command::PushRows {
@@ -56,7 +56,7 @@ pub(super) fn count(draft: &mut Draft<'_>, request: &Request, answer: &Answer) -
     Ok(())
 }
 
-/// How long a view keeps its rows, in microseconds; `None` for ever.
+/// A view's retention, in microseconds; `None` if unlimited.
 fn retention(draft: &Draft<'_>, view: ViewId, schema_version: u32) -> Result<Option<i64>, Fault> {
     let schema = draft.get::<InstalledView>(&Key::Schema(view, schema_version))?;
     Ok(schema.and_then(|schema| schema.definition.retention_micros))

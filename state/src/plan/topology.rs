@@ -1,7 +1,7 @@
-//! Decides the cluster's own description: its creation, its version, its replication factor and its nodes.
+//! Handles cluster metadata: initialization, version, replication factor and nodes.
 //!
-//! Invariants: there is one cluster; a node's id is assigned once and never again; so is its certificate's name; a removed node stays
-//! removed and is in no placement; no node is decommissioned that a group's voters or a namespace's policy need.
+//! Invariants: there is one cluster; node ids and certificate names are assigned only once; a removed node stays removed and is
+//! in no placement; a node needed for a group's voter count or a namespace's policy cannot be decommissioned.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -21,11 +21,11 @@ use crate::version::ClusterVersion;
 
 /// The largest number of voters per group.
 pub const REPLICATION_FACTOR_MAX: u32 = 7;
-/// A refusal names at most this many groups.
+/// A rejection lists at most this many groups.
 const NAMED_GROUPS_MAX: usize = 8;
 const FIRST_NODE: NodeId = NodeId::new(1);
 
-/// The cluster that a founding command describes: data groups, then voters per group, in `shape`.
+/// Builds the record of a new cluster. `shape` is the number of data groups and the replication factor.
 pub(super) fn founded(draft: &Draft<'_>, id: u128, name: &str, shape: (u64, u32)) -> Cluster {
     let (groups, replication_factor) = shape;
     Cluster {
@@ -41,7 +41,7 @@ pub(super) fn founded(draft: &Draft<'_>, id: u128, name: &str, shape: (u64, u32)
     }
 }
 
-/// Makes the cluster, once.
+/// Creates the cluster, once.
 pub(super) fn init(draft: &mut Draft<'_>, cluster: Cluster, first: &NodeSpec) -> Decided {
     if let Some(known) = draft.get::<Cluster>(&Key::Cluster)? {
         return Err(Rejection::Exists {
@@ -79,7 +79,7 @@ pub(super) fn init(draft: &mut Draft<'_>, cluster: Cluster, first: &NodeSpec) ->
     Ok(Answer::Node(FIRST_NODE))
 }
 
-/// The cluster, or the refusal that says that there is none yet.
+/// The cluster, or a rejection if it is not initialized.
 pub(super) fn cluster(draft: &Draft<'_>) -> Result<Cluster, Stop> {
     draft.get(&Key::Cluster)?.ok_or_else(|| {
         wrong_state(
@@ -92,8 +92,7 @@ pub(super) fn cluster(draft: &Draft<'_>) -> Result<Cluster, Stop> {
     })
 }
 
-/// Raises the cluster's version to that of the entry. Every node that has not been removed has to run a binary that understands
-/// it.
+/// Upgrades the cluster to the entry's version. Every node that has not been removed must run a binary that supports it.
 pub(super) fn raise_version(draft: &mut Draft<'_>) -> Decided {
     let mut cluster = cluster(draft)?;
     let mut behind = None;
@@ -119,8 +118,8 @@ pub(super) fn raise_version(draft: &mut Draft<'_>) -> Decided {
     Ok(Answer::Number(u64::from(draft.version.get())))
 }
 
-/// Changes the replication factor. It rises only as far as there are nodes, and does not fall to one below a namespace that is to
-/// survive something, because the control group would not.
+/// Changes the replication factor. Raising it requires enough nodes. It cannot drop to 1 while a namespace has a survival policy,
+/// because the control group would not survive the same failure.
 pub(super) fn set_factor(draft: &mut Draft<'_>, factor: u32) -> Decided {
     let mut cluster = cluster(draft)?;
     check_factor(factor)?;
@@ -155,7 +154,7 @@ fn check_factor(factor: u32) -> Result<(), Rejection> {
     )
 }
 
-/// Gives a joining node its id.
+/// Assigns a joining node its id.
 pub(super) fn register(draft: &mut Draft<'_>, spec: &NodeSpec) -> Decided {
     let mut cluster = cluster(draft)?;
     check_spec(spec)?;
@@ -195,7 +194,7 @@ pub(super) fn update(draft: &mut Draft<'_>, id: NodeId, spec: &NodeSpec) -> Deci
     Ok(Answer::Done)
 }
 
-/// Changes whether a node takes part, drains, leaves or is removed.
+/// Changes a node's membership state.
 pub(super) fn set_state(draft: &mut Draft<'_>, id: NodeId, state: NodeState) -> Decided {
     let mut node = present(draft, id)?;
     if node.state == state {
@@ -261,7 +260,7 @@ fn check_spec(spec: &NodeSpec) -> Result<(), Rejection> {
     certificate.try_for_each(|name| check_token("certificate", name))
 }
 
-/// Whether a node's binary understands what the others write.
+/// Checks that a node's binary supports the cluster version.
 fn check_binary(cluster: &Cluster, spec: &NodeSpec) -> Result<(), Rejection> {
     if ClusterVersion::of_binary(&spec.binary) >= cluster.version {
         return Ok(());
@@ -278,7 +277,7 @@ fn check_binary(cluster: &Cluster, spec: &NodeSpec) -> Result<(), Rejection> {
     ))
 }
 
-/// Refuses an address or a certificate that another node has.
+/// Rejects an address or certificate used by another node.
 fn check_is_free(draft: &Draft<'_>, spec: &NodeSpec, own: Option<NodeId>) -> Result<(), Stop> {
     let nodes = nodes(draft)?;
     let mut others = nodes
@@ -299,8 +298,7 @@ fn check_is_free(draft: &Draft<'_>, spec: &NodeSpec, own: Option<NodeId>) -> Res
     }
 }
 
-/// Refuses to decommission a node if groups would have fewer voters without it, or if a namespace's policy can be satisfied with
-/// it and not without it.
+/// Rejects decommissioning a node if that would reduce any group's voter count or make a namespace's policy unsatisfiable.
 fn check_can_do_without(draft: &Draft<'_>, leaving: &Node) -> Result<(), Stop> {
     let cluster = cluster(draft)?;
     let staying = |state| matches!(state, NodeState::Active | NodeState::Draining);
@@ -331,7 +329,7 @@ fn check_can_do_without(draft: &Draft<'_>, leaving: &Node) -> Result<(), Stop> {
     Ok(())
 }
 
-/// All nodes, removed ones too.
+/// All nodes, including removed ones.
 pub(super) fn nodes(draft: &Draft<'_>) -> Result<Vec<Node>, Stop> {
     let mut nodes = Vec::new();
     draft.scan(&Key::Node(NodeId::new(0)), &mut |_, record| {

@@ -1,7 +1,6 @@
-//! Decides experiments and runs.
+//! Handles experiment tracking commands.
 //!
-//! Invariants: a run changes only while it is not deleted; its counts are those of its parts; what searches find it by is in the index
-//! exactly as it is in its parts.
+//! Invariants: a deleted run cannot be modified; a run's counts and search index entries match its parts exactly.
 
 mod edit;
 mod experiment;
@@ -18,7 +17,7 @@ use crate::tracking::{NAME_CHARS_MAX, TAG_CHARS_MAX, TITLE_CHARS_MAX, TrackingCo
 
 pub(super) use self::forget::{forget_experiment, forget_run};
 
-/// Decides a change of experiments or runs.
+/// Handles an experiment or run command.
 pub(super) fn decide(draft: &mut Draft<'_>, command: &TrackingCommand) -> Decided {
     match command {
         TrackingCommand::CreateExperiment { name, tags, files_at } => {
@@ -30,9 +29,9 @@ pub(super) fn decide(draft: &mut Draft<'_>, command: &TrackingCommand) -> Decide
     }
 }
 
-/// Whether a text is one of at most so many characters.
+/// Checks that a string has at most `chars_max` characters.
 pub(super) fn check_length(field: &str, text: &str, chars_max: usize) -> Result<(), Rejection> {
-    // No character has less than one byte.
+    // The byte length is an upper bound on the character count.
     ensure(
         text.len() <= chars_max || text.chars().count() <= chars_max,
         field,
@@ -40,7 +39,7 @@ pub(super) fn check_length(field: &str, text: &str, chars_max: usize) -> Result<
     )
 }
 
-/// Whether a text is one line of at most so many characters, and not empty.
+/// Checks that a string is a single non-empty line of at most `chars_max` characters.
 fn check_line(field: &str, line: &str, chars_max: usize) -> Result<(), Rejection> {
     check_length(field, line, chars_max)?;
     ensure(
@@ -50,12 +49,12 @@ fn check_line(field: &str, line: &str, chars_max: usize) -> Result<(), Rejection
     )
 }
 
-/// Whether a text can be the name of an experiment or a run.
+/// Validates an experiment or run name.
 fn check_title(field: &str, title: &str) -> Result<(), Rejection> {
     check_line(field, title, TITLE_CHARS_MAX)
 }
 
-/// Whether a tag has a name, and neither that nor its text is too long.
+/// Checks that a tag has a name, and that its name and value are not too long.
 fn check_tag(name: &str, text: &str) -> Result<(), Rejection> {
     check_line("tags", name, NAME_CHARS_MAX)?;
     check_length(&format!("tags.{name}"), text, TAG_CHARS_MAX)

@@ -1,43 +1,42 @@
-//! What a read of several windows looks at: which tiles, and which single rows.
+//! Determines which tiles and raw rows a multi-window read scans.
 //!
-//! All windows of a read end at the same moment, so each lies within the longer ones. The time between two of their beginnings is read
-//! once, and counts in every window that began before it. It is made of the widest tiles that fit into it, then of narrower ones, and of
-//! single rows where no tile fits.
+//! All windows of a read end at the same time, so they are nested. The interval between two window starts is read once and
+//! contributes to every window that contains it. It is covered by the widest tiles that fit, then narrower ones, then raw rows.
 //!
-//! Invariant: the stretches of a cover do not overlap, and together they are the longest window.
+//! Invariant: a cover's segments do not overlap, and together they span the longest window.
 
 use crate::id::Timestamp;
 use crate::read::Moment;
 use crate::window::Hop;
 
-/// As many tiles may lie between two stretches that one scan reads: to pass them takes less time than to begin another scan.
+/// Maximum gap, in tiles, between two segments of one scan. Skipping this many is cheaper than starting another scan.
 const PASSED_TILES_MAX: i64 = 8;
 
-/// What is read as of one moment, the same for every entity.
+/// The scans for one read time, shared by all entities.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cover {
     pub(super) moment: Moment,
-    /// When the windows begin, the longest first, each moment once.
+    /// The distinct window starts, longest window first.
     pub(super) begins: Vec<Timestamp>,
-    /// The scans of tiles.
+    /// The tile scans.
     pub(super) tiles: Vec<(Hop, Vec<Stretch>)>,
-    /// The scans of rows before the head.
+    /// The row scans before the head.
     pub(super) rows: Vec<Vec<Stretch>>,
-    /// The scan of the rows after the last whole tile, until the moment. It is empty if that tile ends there.
+    /// The row scan from the last whole tile to the read time. Empty if that tile ends at the read time.
     pub(super) head: Vec<Stretch>,
 }
 
-/// Some time within a part, from one moment until before another one.
+/// A half-open time range within a part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stretch {
     pub(super) from: Timestamp,
     pub(super) until: Timestamp,
-    /// The part between two beginnings of windows that it belongs to, by the place of the first of them.
+    /// Its part (the interval between two window starts), as the index of the first start.
     pub(super) part: usize,
 }
 
 impl Cover {
-    /// The moment that it is for.
+    /// The read time.
     pub const fn moment(&self) -> Moment {
         self.moment
     }
@@ -81,7 +80,7 @@ impl Cover {
     }
 }
 
-/// Cuts stretches into what whole tiles of this width cover and the time before and after them.
+/// Splits segments into ranges covered by whole tiles of this width, and the remaining edges.
 fn cut(stretches: &[Stretch], width: i64) -> (Vec<Stretch>, Vec<Stretch>) {
     let (mut whole, mut edges) = (Vec::new(), Vec::new());
     for stretch in stretches {
@@ -107,7 +106,7 @@ fn cut(stretches: &[Stretch], width: i64) -> (Vec<Stretch>, Vec<Stretch>) {
     (whole, edges)
 }
 
-/// Puts stretches that are at most `near` microseconds apart into one scan.
+/// Groups segments that are at most `near` microseconds apart into one scan.
 fn scans(stretches: &[Stretch], near: i64) -> impl Iterator<Item = Vec<Stretch>> {
     let is_near = move |one: &Stretch, next: &Stretch| next.from <= one.until.plus_micros(near);
     stretches.chunk_by(is_near).map(<[Stretch]>::to_vec)

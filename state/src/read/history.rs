@@ -1,5 +1,4 @@
-//! History as of an earlier moment: the rows in force, and between them the rows that were in force then and have been replaced
-//! since.
+//! Point-in-time history: the current rows, merged with rows that were current at the read time but have since been replaced.
 //!
 //! Only views with an event key have such rows, and only reads of a time before the last replacement look for them.
 
@@ -20,13 +19,13 @@ use crate::state_reader::{Fault, StateReader};
 /// Replaced rows that are read in one batch.
 const CHUNK_ROWS: usize = 16;
 
-/// One entity's history, read as of several moments in turn; cheapest from the newest moment to the oldest.
+/// One entity's history, read at several points in time; cheapest from newest to oldest.
 pub(super) struct History<'a> {
     view: &'a dyn StateReader,
     of: Of<'a>,
-    /// Only rows that the log held through this index count; `None` for all rows.
+    /// Only rows up to this log index are visible; `None` for all rows.
     pub(super) through: Option<u64>,
-    /// What is read of each row; others may be null.
+    /// The columns to read; others may be null.
     columns: Columns<'a>,
     /// The entity's last replacement, once it has been read.
     last: Cell<Option<Option<Replacement>>>,
@@ -50,8 +49,8 @@ impl<'a> History<'a> {
         }
     }
 
-    /// Visits the rows that were known, newest first from event time `newest` on. Returns the range of moments as of which it
-    /// would have visited the same rows.
+    /// Visits the visible rows, newest first, starting at event time `newest`. Returns the range of read times that would visit
+    /// the same rows.
     pub(super) fn visit(
         &self,
         newest: Timestamp,
@@ -83,7 +82,7 @@ impl<'a> History<'a> {
         Ok(known.steady())
     }
 
-    /// Whether no row of the entity that was in force then has been replaced since, so that history alone suffices.
+    /// Whether all of the entity's replacements are visible to the read, so that history alone suffices.
     pub(super) fn knew_all_replacements(&self, known: &Known) -> Result<bool, Fault> {
         let (entity, installed) = self.of;
         if installed.definition.event_key.is_empty() {
@@ -102,8 +101,8 @@ impl<'a> History<'a> {
     }
 }
 
-/// Visits the rows of a view, entity by entity and newest first, from `from` on, a key of history. A row is visited under the key
-/// that it has, or had, in history.
+/// Visits a view's rows by entity, newest first, starting at history key `from`. Each row is visited under its current or former
+/// history key.
 pub fn rows(
     view: &dyn StateReader,
     installed: &InstalledView,
@@ -125,7 +124,7 @@ pub fn rows(
     })
 }
 
-/// Visits history from `from` on, with replaced rows that were in force in their former places, until the visitor breaks.
+/// Visits history starting at `from`, merging in replaced rows that were current, until the visitor breaks.
 fn visit_all(
     view: &dyn StateReader,
     from: &Key,
@@ -157,12 +156,12 @@ fn visit_all(
     Ok(())
 }
 
-/// The replaced rows of a view in the order of history: a contiguous range that has been read, and a position in it.
+/// A buffered cursor over a view's replaced rows, in history order.
 struct Replaced<'a> {
     view: &'a dyn StateReader,
     installed: &'a InstalledView,
     event_positions: Vec<usize>,
-    /// Where the range begins, as a key of history.
+    /// The history key at which the buffered range starts.
     first: Option<Key>,
     found: Vec<ReplacedRow>,
     /// Where to continue reading; `None` at the end.
@@ -192,7 +191,7 @@ impl<'a> Replaced<'a> {
         }
     }
 
-    /// Moves to the first replaced row at or after `from`, a key of history.
+    /// Moves to the first replaced row at or after history key `from`.
     fn beginning(&mut self, from: &Key) -> &mut Self {
         let reaches = self.next.is_none() || self.found.last().is_some_and(|last| last.key >= *from);
         if self.first.as_ref().is_some_and(|first| first <= from) && reaches {
@@ -209,7 +208,7 @@ impl<'a> Replaced<'a> {
         self
     }
 
-    /// Visits the replaced rows before `end`, in the order of history, that were in force.
+    /// Visits the replaced rows before `end` that were current, in history order.
     fn visit_until(
         &mut self,
         end: Option<&Key>,
@@ -270,7 +269,7 @@ impl<'a> Replaced<'a> {
 }
 
 impl ReplacedRow {
-    /// Whether this version of its event was the one in force.
+    /// Whether this version of its event was current at the read time.
     fn was_in_force(&self, known: &Known) -> bool {
         let event = self.event.iter().flatten().next();
         let in_force = event.and_then(|event| event.in_force_as_of(known));
@@ -278,7 +277,7 @@ impl ReplacedRow {
     }
 }
 
-/// The values of a row's event key, which stand at `positions`; `None` if one is missing.
+/// The values of a row's event key at `positions`; `None` if one is missing.
 pub(crate) fn event_of(row: &Row, positions: &[usize]) -> Option<EntityKey> {
     let part = |position: &usize| row.values.get(*position)?.key_part();
     positions.iter().map(part).collect::<Option<_>>().map(EntityKey)

@@ -1,18 +1,18 @@
-//! Which records were known as of a read, and for which other moments the same ones were.
+//! Record visibility for point-in-time reads, and the range of read times with the same visibility.
 //!
-//! Invariant: a read finds the same as of two moments if nothing that it has looked at became known between them.
+//! Invariant: a read gives the same result at two times if no record it examined became known between them.
 
 use std::cell::Cell;
 
 use crate::id::Timestamp;
 use crate::read::{AsOf, Moment};
 
-/// A range of moments as of which a read sees the same records.
+/// A range of read times that see the same records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Steady {
-    /// When the newest record became known that the read sees.
+    /// When the newest visible record became known.
     after: Timestamp,
-    /// When the oldest record became known that the read does not see.
+    /// When the oldest invisible record became known.
     until: Timestamp,
 }
 
@@ -22,13 +22,13 @@ impl Steady {
         moment.knows(self.after) && !moment.knows(self.until)
     }
 
-    /// Whether the read has passed no record that a later one will see.
+    /// Whether the read skipped no record that a later one will see.
     pub(super) fn has_no_end(self) -> bool {
         self.until == Timestamp::MAX
     }
 }
 
-/// Tells a read which records it sees, and narrows the range of moments for which all these answers hold.
+/// Decides which records a read sees, and tracks the range of read times for which those decisions hold.
 pub(crate) struct Known {
     as_of: AsOf,
     steady: Cell<Steady>,
@@ -46,7 +46,7 @@ impl Known {
         }
     }
 
-    /// Whether the read sees a record that was made at `created` and stored by the log entry at `log_index`.
+    /// Whether the read sees a record that was created at `created` and stored by the log entry at `log_index`.
     pub(crate) fn has(&self, created: Timestamp, log_index: u64) -> bool {
         if self.as_of.through.is_some_and(|through| log_index > through) {
             return false;
@@ -66,7 +66,7 @@ impl Known {
         knew
     }
 
-    /// The range of moments for which all answers so far hold.
+    /// The range of read times for which all decisions so far hold.
     pub(super) const fn steady(&self) -> Steady {
         self.steady.get()
     }
@@ -89,7 +89,7 @@ mod tests {
         });
         let has = |created, log_index| known.has(Timestamp::from_micros(created), log_index);
         assert!(has(3, 1) && has(5, 2) && !has(10, 3) && !has(14, 4));
-        assert!(!has(6, 8), "the log did not hold it");
+        assert!(!has(6, 8), "beyond the log index");
         let steady = known.steady();
         let held: Vec<i64> = (0..20).filter(|at| steady.holds(before(*at))).collect();
         assert_eq!(held, [6, 7, 8, 9, 10]);

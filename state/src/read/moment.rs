@@ -1,7 +1,6 @@
-//! The moment as of which features are read, and which rows were known by then.
+//! The point in time at which features are read, and which rows were known by then.
 //!
-//! Invariant: with [`Cutoff::Before`], a read as of a moment uses no row that became known at or after it, neither in a column
-//! nor in a window.
+//! Invariant: with [`Cutoff::Before`], neither columns nor windows use a row that became known at or after the read time.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -10,21 +9,21 @@ use crate::id::Timestamp;
 use crate::row::Row;
 use crate::version::ClusterVersion;
 
-/// Whether a read as of a moment sees what happened at that very moment, and what became known after it.
+/// Whether a read sees events at exactly the read time, and rows that became known after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize, Encode, Decode)]
 #[cbor(index_only)]
 pub enum Cutoff {
-    /// Every row with an event time up to and including the moment, whenever it was made: clusters at version 1.
+    /// Every row with an event time up to and including the read time, whenever it was created. Used at cluster version 1.
     #[default]
     #[n(0)]
     UpTo,
-    /// What was true and known before the moment.
+    /// Only rows that occurred and were known before the read time.
     #[n(1)]
     Before,
 }
 
 impl Cutoff {
-    /// Whether it is the cutoff of release 0.1, which records leave out.
+    /// Whether it is the cutoff of release 0.1, which records omit.
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -38,7 +37,7 @@ impl Cutoff {
         }
     }
 
-    /// The moment of a read as of `at`.
+    /// The read time for a read as of `at`.
     pub const fn as_of(self, at: Timestamp) -> Moment {
         match self {
             Self::UpTo => Moment::AsOf(at),
@@ -46,7 +45,7 @@ impl Cutoff {
         }
     }
 
-    /// The moment of a read as of now, which is `at`.
+    /// The read time for a read as of now, which is `at`.
     pub const fn now(self, at: Timestamp) -> Moment {
         match self {
             Self::UpTo => Moment::Now(at),
@@ -55,26 +54,26 @@ impl Cutoff {
     }
 }
 
-/// The moment as of which an entity is read.
+/// The point in time at which an entity is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Moment {
     /// [`Cutoff::UpTo`]: its current row, whatever that row's event time, with windows that end at this time.
     Now(Timestamp),
-    /// [`Cutoff::UpTo`]: what was true at this event time.
+    /// [`Cutoff::UpTo`]: the state at this event time.
     AsOf(Timestamp),
     /// [`Cutoff::Before`]: rows whose event time and created time are both before this.
     Before(Timestamp),
 }
 
 impl Moment {
-    /// The time that windows end at and that a row's age is judged by.
+    /// The time that windows end at and that a row's age is measured at.
     pub const fn at(self) -> Timestamp {
         match self {
             Self::Now(at) | Self::AsOf(at) | Self::Before(at) => at,
         }
     }
 
-    /// Whether `row` can be the one that is current at this moment.
+    /// Whether `row` can be the current row at this time.
     pub fn sees(self, row: &Row) -> bool {
         match self {
             Self::Now(_) => true,
@@ -92,7 +91,7 @@ impl Moment {
         }
     }
 
-    /// Whether a row that was made at `created` was known.
+    /// Whether a row that was created at `created` was known.
     pub(super) fn knows(self, created: Timestamp) -> bool {
         match self {
             Self::Now(_) | Self::AsOf(_) => true,
@@ -104,7 +103,7 @@ impl Moment {
 /// The point in time, and in the log, that a read refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AsOf {
-    /// The moment.
+    /// The read time.
     pub moment: Moment,
     /// Only rows up to this log index are used; `None` for all rows.
     pub through: Option<u64>,

@@ -1,9 +1,9 @@
-//! What the windows of an entity hold before their newest minutes, for a store to keep from one read to the next.
+//! An entity's partial window aggregates, excluding the last few minutes, which a store can cache between reads.
 //!
-//! Windows begin at whole steps, and only the rows after the last whole tile are counted one by one. So for some minutes all reads of an
-//! entity have the same sums before those rows, and an event that comes on time leaves them as they are.
+//! Windows start on step boundaries, and only rows after the last whole tile are aggregated individually. So for several minutes
+//! all reads of an entity share the same partial sums, and on-time events do not invalidate them.
 //!
-//! Invariant: the sums count every stored row of their time, so they are right until a row or a tile of that time changes.
+//! Invariant: the sums include every stored row in their time range, so they are valid until a row or tile in that range changes.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use crate::read::cover::Cover;
 use crate::read::window_plan::WindowPlan;
 use crate::tile::Tile;
 
-/// For so many different selections of a view's windows an entity has sums at once.
+/// Maximum number of window selections cached per entity and view.
 const SELECTIONS_MAX: usize = 4;
 
-/// The sums of one entity in one view, until the same event time. Clones share them.
+/// The sums of one entity in one view, all ending at the same event time. Clones share them.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WindowSums {
     until: Timestamp,
@@ -25,21 +25,21 @@ pub struct WindowSums {
     selections: Arc<[Arc<Selection>]>,
 }
 
-/// The sums for windows with certain beginnings.
+/// The sums for one set of window starts.
 #[derive(Debug, PartialEq)]
 struct Selection {
-    /// It determines what the parts hold.
+    /// Determines the layout of the parts.
     schema_version: u32,
     begins: Vec<Timestamp>,
-    /// When the last of the rows became known: the sums are valid for moments after it.
+    /// When the last of the rows became known: the sums are valid for read times after it.
     known: Timestamp,
-    /// From each beginning to the next one; none at all if there is no row.
+    /// One per interval between window starts; empty if there are no rows.
     parts: Vec<Tile>,
 }
 
 impl WindowSums {
-    /// Whose sums may count the record at a key, and the last event time in it. Sums that [reach](Self::reach) that time are wrong once
-    /// the record changes.
+    /// The entity and view whose sums may include the record at `key`, and its last event time. Changing the record invalidates
+    /// sums that [cover](Self::reach) that time.
     pub const fn counting(key: &Key) -> Option<((&EntityKey, ViewId), Timestamp)> {
         if let Key::History(entity, view, version) = key {
             Some(((entity, *view), version.0.event_time))
@@ -55,7 +55,7 @@ impl WindowSums {
         event_time < self.until
     }
 
-    /// About how much memory they take, in bytes.
+    /// Approximate memory use, in bytes.
     pub fn bytes(&self) -> usize {
         let of_one = |one: &Arc<Selection>| {
             let parts: usize = one.parts.iter().map(Tile::bytes).sum();
@@ -64,14 +64,14 @@ impl WindowSums {
         self.selections.iter().map(of_one).sum()
     }
 
-    /// What lies before the head of a cover in each of its parts, if that is among these sums.
+    /// The cached sums for each part of a cover, excluding its head, if available.
     pub(super) fn parts(&self, plan: &WindowPlan<'_>, cover: &Cover) -> Option<&[Tile]> {
         let found = self.selections.iter().find(|one| one.is_for(plan, cover))?;
         let is_valid = self.until == cover.head_from() && cover.moment.knows(found.known);
         is_valid.then_some(&found.parts)
     }
 
-    /// Sums with these parts of a cover, and with what the `earlier` ones have for other windows until the same time.
+    /// Builds sums from a cover's parts, keeping other selections from `earlier` if they end at the same time.
     pub(super) fn with(
         earlier: Option<Self>,
         (plan, cover): (&WindowPlan<'_>, &Cover),
@@ -100,7 +100,7 @@ impl Selection {
     }
 }
 
-/// When the last row of these parts became known; never, if one of their tiles does not say it.
+/// When the last row of these parts became known; never, if one of their tiles does not record it.
 pub(super) fn known_at(parts: &[Tile]) -> Timestamp {
     let known = parts.iter().map(|part| part.known.unwrap_or(Timestamp::MAX));
     known.max().unwrap_or(Timestamp::MIN)

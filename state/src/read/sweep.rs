@@ -1,8 +1,8 @@
-//! The windows of one entity as of many moments, by one pass over its rows: the merge scan of training sets.
+//! Computes one entity's windows at many read times in one pass over its rows: the merge scan for training sets.
 //!
-//! Rows and moments are walked together, oldest first. A window is a queue of two stacks (Tangwongsan, Hirzel and Schneider,
-//! *Sliding-Window Aggregation Algorithms*, 2018): the rows before a pivot are counted backwards, those from it on forwards, so a row is
-//! counted about twice, in however many windows it lies, and nothing is ever subtracted.
+//! Rows and read times advance together, oldest first. A window is a two-stack queue (Tangwongsan, Hirzel and Schneider,
+//! *Sliding-Window Aggregation Algorithms*, 2018): rows before a pivot are aggregated backwards and the rest forwards, so each
+//! row is processed about twice, however many windows contain it, and nothing is subtracted.
 //!
 //! Invariant: it yields the same bits as [`super::Windows`], because a tile depends only on the set of its rows.
 
@@ -19,31 +19,31 @@ use crate::tile::Tile;
 use crate::value::Value;
 use crate::window::Aggregate;
 
-/// So many rows are read in the time that one moment takes from tiles.
+/// The number of rows that cost as much to scan as one tile-based read.
 const ROWS_PER_MOMENT: usize = 32;
-/// The most memory that the rows of a sweep take.
+/// Memory budget for a sweep's rows.
 const ROWS_BYTES_MAX: usize = 16 << 20;
-/// The most beginnings of a window that are counted in advance.
+/// Maximum number of window starts to precompute.
 const OLDER_MAX: usize = 64;
-/// The most rows that became known late and are counted one by one for each moment.
+/// Maximum number of late rows aggregated individually for each read time.
 const LATE_MAX: usize = 32;
 
-/// Gets the place of a moment, the newest row as of it, and the values of the plan's aggregates, which it may take.
+/// Receives a read time's index, the newest row at that time, and the plan's aggregate values, which it may take.
 pub type VisitSwept<'a> = &'a mut dyn FnMut(usize, Option<&Row>, &mut Vec<Value>) -> Result<(), Fault>;
 
-/// The rows of an entity that some moments need.
+/// An entity's rows for a set of read times.
 pub struct Sweep<'a> {
     plan: &'a WindowPlan<'a>,
     moments: &'a [Moment],
-    /// In the order of their versions, the oldest first.
+    /// In version order, oldest first.
     rows: Vec<Row>,
 }
 
 impl<'a> Sweep<'a> {
-    /// Reads the rows for `moments`, which are ascending and of one cutoff, up to the log index `through`.
+    /// Reads the rows for `moments`, which are ascending and share a cutoff, up to the log index `through`.
     ///
-    /// `None` if tiles have to answer: where there are many more rows than moments, where an event was replaced after the first moment,
-    /// and for [`Moment::Now`].
+    /// Returns `None` if tiles must be used instead: when rows far outnumber read times, when an event was replaced after the
+    /// first read time, and for [`Moment::Now`].
     pub fn read(
         view: &dyn StateReader,
         (entity, plan): (&EntityKey, &'a WindowPlan<'a>),
@@ -79,7 +79,7 @@ impl<'a> Sweep<'a> {
                 bytes += weight(row);
                 rows.push(row.clone());
             }
-            // The last row that is needed is the one that was current at the first moment, or the one before its windows.
+            // The oldest row needed is the one current at the first read time, or the one before its windows.
             let is_last = is_needed && row.event_time < begin && first.sees(row);
             match is_last || !is_worth_it(passed, bytes) {
                 true => ControlFlow::Break(()),
@@ -90,7 +90,7 @@ impl<'a> Sweep<'a> {
         Ok(is_worth_it(passed, bytes).then_some(Self { plan, moments, rows }))
     }
 
-    /// Visits the moments in their order. The first error of the visitor ends it.
+    /// Visits the read times in order, stopping at the first error.
     pub fn visit(&self, visit: VisitSwept<'_>) -> Result<(), Fault> {
         let (mut queues, places) = self.queues();
         let mut arrivals = self.arrivals().into_iter().peekable();
@@ -111,7 +111,7 @@ impl<'a> Sweep<'a> {
         Ok(())
     }
 
-    /// One queue for each length and step, and for each wanted aggregate the place of its own.
+    /// Returns one queue per window length and step, and each requested aggregate's queue index.
     fn queues(&self) -> (Vec<Queue<'a>>, Vec<Option<usize>>) {
         let mut queues: Vec<Queue<'a>> = Vec::new();
         let reach = |window: &Aggregate| (window.window_micros, window.step_micros);
@@ -133,7 +133,7 @@ impl<'a> Sweep<'a> {
         (queues, places)
     }
 
-    /// The places of the rows, in the order in which later and later moments see them.
+    /// Row indexes, in the order in which the rows become visible.
     fn arrivals(&self) -> Vec<usize> {
         let mut order: Vec<usize> = (0..self.rows.len()).collect();
         if let Some(Moment::Before(_)) = self.moments.first() {
@@ -142,7 +142,7 @@ impl<'a> Sweep<'a> {
         order
     }
 
-    /// The place of the first row from an event time on, which is not before the place `from`.
+    /// The index of the first row at or after an event time, searching from index `from`.
     fn first_row(&self, from: usize, begin: Timestamp) -> usize {
         from + self.rows[from..]
             .iter()
@@ -151,28 +151,28 @@ impl<'a> Sweep<'a> {
     }
 }
 
-/// The memory of a row.
+/// A row's memory use, in bytes.
 fn weight(row: &Row) -> usize {
     let content: usize = row.values.iter().map(Value::content_bytes).sum();
     size_of::<Row>() + size_of_val(row.values.as_slice()) + content
 }
 
-/// A window while it slides. Rows are known by their places in the sweep.
+/// A sliding window. Rows are identified by their index in the sweep.
 struct Queue<'a> {
     window: &'a Aggregate,
-    /// The first row of the window as of the last moment.
+    /// The first row of the window at the last read time.
     first: usize,
-    /// The first row that is counted forwards.
+    /// The first row that is aggregated forwards.
     pivot: usize,
-    /// For rows with which the window is going to begin, the count from there to the pivot. The next one is the last.
+    /// For each upcoming window start, the aggregate from that row to the pivot. The next start is last.
     older: Vec<(usize, Tile)>,
-    /// The rows before the pivot that became known after these were counted.
+    /// The rows before the pivot that became known after `older` was computed.
     late: Vec<usize>,
-    /// The count of the known rows from the pivot on.
+    /// The aggregate of the known rows from the pivot on.
     newer: Tile,
-    /// The count of the window as of the last moment.
+    /// The window's aggregate at the last read time.
     sum: Tile,
-    /// Whether a row has become known since `sum` was counted.
+    /// Whether a row has become known since `sum` was computed.
     is_behind: bool,
 }
 
@@ -190,7 +190,7 @@ impl<'a> Queue<'a> {
         }
     }
 
-    /// Takes a row that has become known.
+    /// Adds a row that has become known.
     fn add(&mut self, sweep: &Sweep<'_>, row: usize) {
         self.is_behind = true;
         match row < self.pivot {
@@ -199,7 +199,7 @@ impl<'a> Queue<'a> {
         }
     }
 
-    /// Counts the window as of the moment at this place.
+    /// Computes the window for the read time at this index.
     fn count(&mut self, sweep: &Sweep<'_>, place: usize) {
         let first = sweep.first_row(self.first, self.window.span(sweep.moments[place].at()).tail);
         if first == self.first && !self.is_behind {
@@ -210,7 +210,7 @@ impl<'a> Queue<'a> {
         if self.older.is_empty() || self.late.len() > LATE_MAX {
             self.turn(sweep, place);
         }
-        let (_, older) = self.older.last().expect("turning counts from the first row");
+        let (_, older) = self.older.last().expect("a flip covers the first row");
         self.sum.set_to(older);
         self.sum.merge(&self.newer);
         for row in self.late.iter().filter(|row| **row >= first) {
@@ -218,7 +218,7 @@ impl<'a> Queue<'a> {
         }
     }
 
-    /// Moves the pivot to the moment at this place, and counts the rows before it backwards.
+    /// Moves the pivot to the read time at this index, and aggregates the rows before it backwards.
     fn turn(&mut self, sweep: &Sweep<'_>, place: usize) {
         let (moment, layout) = (sweep.moments[place], &sweep.plan.layout);
         self.pivot = sweep.first_row(self.first, moment.newest().plus_micros(1));

@@ -1,9 +1,9 @@
-//! The windows of an entity with few rows, counted from the rows themselves.
+//! Computes a sparse entity's windows directly from its rows.
 //!
-//! Such an entity has about one tile for each row, and every width of tiles takes a scan of its own. The scan that finds the newest rows
-//! has been begun anyway, so it goes on to the beginning of the longest window, and gives up as soon as the rows prove to be many.
+//! Such an entity has about one tile per row, and each tile width needs its own scan. The scan for the newest rows is already
+//! open, so it continues to the start of the longest window, and aborts if the rows turn out to be dense.
 //!
-//! Invariant: a walk that was not given up has counted every row between the beginning of the longest window and those of that scan.
+//! Invariant: a scan that was not aborted has aggregated every row between the start of the longest window and the newest rows.
 
 use std::ops::ControlFlow;
 
@@ -11,23 +11,23 @@ use crate::read::cover::Cover;
 use crate::row::Row;
 use crate::tile::{Layout, Tile};
 
-/// So many rows are counted, however near each other they are.
+/// The number of rows scanned regardless of density.
 const ROWS_MIN: i64 = 6;
-/// So many more rows may be spread over the longest window.
+/// The number of additional rows allowed across the longest window.
 const SPREAD_ROWS_MAX: i64 = 32;
 
-/// The rows that were counted so far, newest first.
+/// The rows aggregated so far, newest first.
 pub(super) struct Walk<'a> {
     cover: &'a Cover,
     layout: &'a Layout<'a>,
-    /// One for each part of the cover, from the first row on.
+    /// One per part of the cover, allocated at the first row.
     parts: Vec<Tile>,
     rows: i64,
     is_given_up: bool,
 }
 
 impl<'a> Walk<'a> {
-    /// A walk through the windows of a cover.
+    /// Starts a scan over a cover's windows.
     pub(super) const fn new(cover: &'a Cover, layout: &'a Layout<'a>) -> Self {
         Self {
             cover,
@@ -38,7 +38,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Counts the next older row, and says whether it wants another one.
+    /// Adds the next older row, and returns whether to continue.
     pub(super) fn count(&mut self, row: &Row) -> ControlFlow<()> {
         let begins = &self.cover.begins;
         let begun = begins.partition_point(|begin| *begin <= row.event_time);
@@ -57,7 +57,7 @@ impl<'a> Walk<'a> {
         ControlFlow::Continue(())
     }
 
-    /// What it has counted in each part of the cover, which is nothing if there was no row; `None` if the rows were too many.
+    /// The aggregate for each part of the cover, empty if there were no rows; `None` if aborted.
     pub(super) fn finish(self) -> Option<Vec<Tile>> {
         (!self.is_given_up).then_some(self.parts)
     }

@@ -1,4 +1,4 @@
-//! What a read of windows knows before it looks at any entity: which windows are wanted, and what the view's tiles hold.
+//! The entity-independent part of a window read: the requested windows and the view's tile layout.
 
 use crate::catalog::InstalledView;
 use crate::key::Key;
@@ -10,12 +10,12 @@ use crate::tile::{Layout, Tile};
 use crate::value::Value;
 use crate::window::{Aggregate, Hop};
 
-/// The windows of a view that a read wants, and what it takes to compute them.
+/// The requested windows of a view, and the metadata to compute them.
 pub struct WindowPlan<'a> {
     pub(super) installed: &'a InstalledView,
-    /// What the tiles hold.
+    /// The tile layout.
     pub(super) layout: Layout<'a>,
-    /// The widths of tiles that the view keeps, the narrowest first.
+    /// The view's tile widths, narrowest first.
     pub(super) hops: Vec<Hop>,
     pub(super) wanted: Vec<Option<&'a Aggregate>>,
     /// The positions of the columns that are read.
@@ -23,7 +23,7 @@ pub struct WindowPlan<'a> {
 }
 
 impl<'a> WindowPlan<'a> {
-    /// Wants the aggregates at positions `wanted` of the view's definition, and of the newest row the columns at `columns`.
+    /// Plans a read of the aggregates at positions `wanted`, and of the newest row's `columns`.
     pub fn new(
         view: &dyn StateReader,
         installed: &'a InstalledView,
@@ -50,16 +50,16 @@ impl<'a> WindowPlan<'a> {
         lengths.max().unwrap_or(0)
     }
 
-    /// What these windows need as of a moment.
+    /// The scans that these windows need at a read time.
     pub fn cover(&self, moment: Moment) -> Cover {
         let windows = self.wanted.iter().flatten();
         let begins = windows.map(|window| window.span(moment.at()).tail);
         Cover::new(moment, begins.collect(), &self.hops)
     }
 
-    /// The values of the windows, from what was counted in each part of a cover.
+    /// Computes the window values from the aggregates of a cover's parts.
     pub(super) fn values(&self, cover: &Cover, mut parts: Vec<Tile>) -> Vec<Value> {
-        // From here on each part has all that came after it, too, and so is a window.
+        // Merge each part with all later ones, so that it spans a whole window.
         for place in (1..parts.len()).rev() {
             let (longer, shorter) = parts.split_at_mut(place);
             longer[place - 1].merge(&shorter[0]);
@@ -77,7 +77,7 @@ impl<'a> WindowPlan<'a> {
     }
 }
 
-/// The widths of a view's tiles. A later version of the view may have given up some, which then lack its newest rows.
+/// A view's usable tile widths. A later version may have dropped some, which then lack the newest rows.
 fn kept_hops(view: &dyn StateReader, installed: &InstalledView) -> Result<Vec<Hop>, Fault> {
     let mut hops = installed.definition.hops();
     let newest = view.get(&Key::SchemaHead(installed.id))?;

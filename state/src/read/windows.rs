@@ -1,7 +1,7 @@
-//! Aggregates over windows, put together from tiles and single rows.
+//! Window aggregates, assembled from tiles and raw rows.
 //!
-//! [`WindowPlan`] is made once for a read of many entities, [`Cover`] once for each moment, and [`Windows`] for each entity.
-//! A store may keep [`WindowSums`] between reads, which then count only the newest minutes.
+//! A [`WindowPlan`] is built once per read, a [`Cover`] once per read time, and [`Windows`] once per entity. A store may cache
+//! [`WindowSums`], so that later reads scan only the last few minutes.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use crate::value::Value;
 use crate::version::ClusterVersion;
 use crate::window::Hop;
 
-/// The most computed tiles that are cached; the longest windows of a view have fewer.
+/// Maximum number of recomputed tiles to cache; the longest windows of a view have fewer.
 const RECOUNTED_MAX: usize = 1_024;
 
 /// The values of the aggregates at positions `wanted` of the view's definition, in that order. A position that the
@@ -43,31 +43,30 @@ pub fn aggregates(
     Windows::new(view, entity, &plan, as_of.through).at(&plan.cover(as_of.moment))
 }
 
-/// The windows of one entity, read as of several moments in turn; cheapest from the newest moment to the oldest.
+/// One entity's windows, read at several points in time; cheapest from newest to oldest.
 pub struct Windows<'a> {
     view: &'a dyn StateReader,
     entity: &'a EntityKey,
     plan: &'a WindowPlan<'a>,
     history: History<'a>,
-    /// Tiles that had to be computed from their rows, with the moments for which they are valid: neighbouring reads need most of
-    /// them again.
+    /// Tiles recomputed from rows, with their validity ranges. Nearby reads reuse most of them.
     recounted: BTreeMap<(Hop, Timestamp), (Steady, Tile)>,
-    /// When all rows of tiles that do not say it were known, once it has been read.
+    /// When the rows of legacy tiles were all known, loaded lazily.
     early_known: Cell<Option<Timestamp>>,
-    /// What the tiles of the last read have yielded, if it is kept.
+    /// The tile sums of the last read, if cached.
     kept: Option<Kept>,
     keeps: bool,
-    /// Whether the store is asked for [`WindowSums`], and given them.
+    /// Whether to read and populate the store's [`WindowSums`] cache.
     shares: bool,
-    /// Whether single rows are tried before tiles.
+    /// Whether raw rows are tried before tiles.
     walks: bool,
     newest: Option<Row>,
 }
 
-/// The sums of a cover's tiles. Moments near each other need the same tiles.
+/// The sums of a cover's tiles. Nearby read times need the same tiles.
 struct Kept {
     tiles: Vec<(Hop, Vec<Stretch>)>,
-    /// When the last row in them became known: they are valid for moments after it.
+    /// When the last row in them became known: they are valid for read times after it.
     known: Timestamp,
     parts: Vec<Tile>,
 }
@@ -96,33 +95,33 @@ impl<'a> Windows<'a> {
         }
     }
 
-    /// Keeps what tiles have yielded, which pays if the entity is read as of several moments near each other.
+    /// Caches tile sums, which helps when the entity is read at several nearby times.
     #[must_use]
     pub const fn keeping(mut self) -> Self {
         self.keeps = true;
         self.unshared()
     }
 
-    /// Neither uses nor replaces the sums that a store keeps, which are for moments that many reads have in common.
+    /// Bypasses the store's cached sums, which are meant for read times that many reads share.
     #[must_use]
     pub const fn unshared(mut self) -> Self {
         self.shares = false;
         self
     }
 
-    /// Counts single rows in place of tiles as long as the entity has few. Its windows then take one scan, however many there are.
+    /// Scans raw rows instead of tiles while the entity has few, so that any number of windows needs one scan.
     #[must_use]
     pub const fn walking(mut self) -> Self {
         self.walks = true;
         self
     }
 
-    /// The entity's newest row as of the last moment that was read, if there is one, with the columns that the plan wants.
+    /// The entity's newest row at the last read time, if any, with the plan's columns.
     pub const fn newest(&self) -> Option<&Row> {
         self.newest.as_ref()
     }
 
-    /// The values of the plan's aggregates as of the moment of a cover, which the same plan has made.
+    /// The plan's aggregate values at the read time of `cover`, which must come from the same plan.
     pub fn at(&mut self, cover: &Cover) -> Result<Vec<Value>, Fault> {
         let (plan, of) = (self.plan, (self.entity, self.plan.installed.id));
         let shares = self.shares_sums(cover)?;
@@ -146,7 +145,7 @@ impl<'a> Windows<'a> {
         Ok(plan.values(cover, parts))
     }
 
-    /// Whether this read has the same sums as others may have: it is of one moment, and of the rows that are in force.
+    /// Whether this read can share cached sums: it has a single read time and sees only current rows.
     fn shares_sums(&self, cover: &Cover) -> Result<bool, Fault> {
         let (moment, through) = (cover.moment, self.history.through);
         let is_online = through.is_none() && matches!(moment, Moment::Before(_)) && self.shares;
@@ -154,9 +153,9 @@ impl<'a> Windows<'a> {
         Ok(is_online && !cover.begins.is_empty() && self.history.knew_all_replacements(&known)?)
     }
 
-    /// Counts the rows of a cover's head. It has none if the entity's newest row is older, which then spares the scan.
+    /// Aggregates the rows in a cover's head, skipping the scan if the entity's newest row is older.
     fn count_head(&mut self, cover: &Cover, parts: &mut [Tile]) -> Result<(), Fault> {
-        // A row from before all windows may have left history already.
+        // A row older than all windows may already have expired from history.
         let older = cover.begins[0]..cover.head_from();
         let is_older = |row: &Row| older.contains(&row.event_time) && cover.moment.sees(row);
         let (entity, columns) = (self.entity, Columns::Only(&self.plan.columns));
@@ -173,7 +172,7 @@ impl<'a> Windows<'a> {
         Ok(())
     }
 
-    /// Counts the rows of a cover's head, and returns for each part what lies before it, and whether no stored row is left out there.
+    /// Aggregates a cover's head. Returns each part's sums before the head, and whether they include every stored row.
     fn count_cover(&mut self, cover: &Cover, parts: &mut [Tile]) -> Result<(Vec<Tile>, bool), Fault> {
         let mut walk = self.walks.then(|| Walk::new(cover, &self.plan.layout));
         let mut has_all_rows = self.count_rows(cover.moment, &cover.head, parts, walk.as_mut())?;
@@ -188,7 +187,7 @@ impl<'a> Windows<'a> {
         Ok((older, has_all_rows && is_as_stored))
     }
 
-    /// For each part of the time what its tiles hold, and whether all of them were valid as they are stored.
+    /// Returns each part's tile sums, and whether all tiles were valid as stored.
     fn tile_sums(&mut self, cover: &Cover) -> Result<(Vec<Tile>, bool), Fault> {
         let is_same = |kept: &&Kept| {
             let is_known = cover.moment.knows(kept.known);
@@ -212,8 +211,8 @@ impl<'a> Windows<'a> {
         Ok((parts, is_as_stored))
     }
 
-    /// Counts the rows of one scan, newest first, and shows older ones to a walk. An empty scan looks for the newest row only.
-    /// Returns whether all rows that it came by were known.
+    /// Aggregates one scan's rows, newest first, and passes older ones to `walk`. An empty scan only finds the newest row.
+    /// Returns whether every row encountered was visible.
     fn count_rows(
         &mut self,
         moment: Moment,
@@ -242,7 +241,7 @@ impl<'a> Windows<'a> {
         Ok(steady.has_no_end())
     }
 
-    /// Counts the tiles of one scan. Returns whether all of them were valid as they are stored.
+    /// Aggregates one scan's tiles. Returns whether all were valid as stored.
     fn count_tiles(
         &mut self,
         moment: Moment,
@@ -289,7 +288,7 @@ impl<'a> Windows<'a> {
         Ok(changed.is_empty())
     }
 
-    /// A tile computed from the rows that were known, or the cached one if it is valid for this moment.
+    /// A tile computed from the rows that were known, or the cached one if it is valid for this read time.
     fn recounted(&mut self, moment: Moment, place: (Hop, Timestamp)) -> Result<&Tile, Fault> {
         if self.recounted.len() >= RECOUNTED_MAX {
             self.recounted.clear();
@@ -306,7 +305,7 @@ impl<'a> Windows<'a> {
         Ok(tile)
     }
 
-    /// Whether a tile holds what it held as of a moment, and all that the view needs.
+    /// Whether a tile is unchanged since the read time and has everything the view needs.
     fn is_as_it_was(&self, moment: Moment, tile: &StoredTile<'_>) -> Result<bool, Fault> {
         let through = self.history.through;
         let was_complete =
@@ -321,7 +320,7 @@ impl<'a> Windows<'a> {
         })
     }
 
-    /// When all rows of tiles that do not say it were known: these tiles are from before the group rose to version 2.
+    /// When the rows of legacy tiles were all known. These tiles predate the upgrade to version 2 and do not record it.
     fn early_tiles_known(&self) -> Result<Timestamp, Fault> {
         if let Some(known) = self.early_known.get() {
             return Ok(known);
@@ -334,7 +333,7 @@ impl<'a> Windows<'a> {
     }
 }
 
-/// Adds to each part what another count has for it.
+/// Merges `others` into `parts` element-wise.
 fn add(parts: &mut [Tile], others: &[Tile]) {
     for (part, other) in parts.iter_mut().zip(others) {
         part.merge(other);

@@ -1,4 +1,4 @@
-//! The decision on a rollout, from its declaration and the evidence. Pure, and without floating-point numbers.
+//! Evaluates a rollout against its evidence. Pure, with integer arithmetic only.
 
 use super::{Current, Evidence, Limits, Step, WHOLE};
 use crate::id::Timestamp;
@@ -7,18 +7,18 @@ use crate::window::{MINUTE, window_text};
 /// How long nodes may take to load a new version, in microseconds.
 pub const LOADING_LIMIT_MICROS: i64 = 10 * MINUTE;
 
-/// Where the evidence leads, and why.
+/// The result of an evaluation, with its reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// The rollout stays where it is.
     Wait(String),
-    /// The step is over: the next one begins, or the new version answers everything.
+    /// The step is complete: start the next one, or promote the candidate.
     GoOn(String),
-    /// The version before answers everything.
+    /// Return all traffic to the previous version.
     RollBack(String),
 }
 
-/// Judges a rollout by what is known of the new version in the present step.
+/// Evaluates a rollout on the current step's evidence.
 pub fn judge(current: &Current, evidence: &Evidence, now: Timestamp) -> Verdict {
     if current.is_paused {
         return Verdict::Wait("it is paused".to_owned());
@@ -58,8 +58,8 @@ fn judge_loading(current: &Current, evidence: &Evidence, now: Timestamp) -> Verd
 }
 
 impl Limits {
-    /// Which limit is exceeded. The sums only grow, so a limit that would be exceeded even if all requests up to the least number went
-    /// well is exceeded now.
+    /// Describes the exceeded limit, if any. Sums only grow, so this fails early if a limit would be exceeded even with perfect
+    /// results up to the minimum request count.
     fn exceeded(&self, step: &Step, evidence: &Evidence) -> Option<String> {
         let Evidence {
             asked,
@@ -112,7 +112,7 @@ impl Limits {
         })
     }
 
-    /// What has to be known before the step may end.
+    /// Describes the evidence still needed before the step can end.
     fn lacking(&self, step: &Step, evidence: &Evidence) -> Option<String> {
         if evidence.asked < self.requests_min {
             return Some(format!(
@@ -131,7 +131,7 @@ impl Limits {
     }
 }
 
-/// Millionths as people write them: 0.05.
+/// Formats millionths as a decimal, such as 0.05.
 fn decimal(millionths: u64) -> String {
     let whole = u64::from(WHOLE);
     let text = format!("{}.{:06}", millionths / whole, millionths % whole);
@@ -254,7 +254,7 @@ mod tests {
         };
         assert!(
             matches!(judged(&canary(50_000), &few(1)), Verdict::Wait(_)),
-            "it may still go well"
+            "it may still pass"
         );
         goes_back(&few(2), "failed 2 of 2");
     }
@@ -273,7 +273,7 @@ mod tests {
             },
             "0 of 50 labels",
         );
-        // In a shadow the new version gives no answers that labels could judge.
+        // In shadow mode, the candidate serves no predictions that could be labeled.
         let shadow = judged(
             &canary(0),
             &Evidence {

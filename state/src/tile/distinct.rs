@@ -1,22 +1,22 @@
-//! How many different values there are, without keeping the values.
+//! Distinct counts using a k-minimum-values (KMV) sketch.
 //!
-//! Each value has a hash, and the smallest hashes are kept. As long as all fit, their number is the answer. Beyond that the answer follows
-//! from how densely they lie (Bar-Yossef et al., Counting Distinct Elements in a Data Stream, 2002).
+//! The sketch keeps the smallest value hashes. While all fit, the count is exact. Beyond that it is estimated from their density
+//! (Bar-Yossef et al., Counting Distinct Elements in a Data Stream, 2002).
 //!
-//! Invariant: what is kept is a function of the set of values. Their order, repetitions and distribution over tiles make no difference.
+//! Invariant: the sketch depends only on the set of values, not on order, repetition or distribution over tiles.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::value::{Content, Value};
 
-/// Up to this many different values are counted exactly. More are estimated, with a standard error of 3.2%.
+/// Up to this many distinct values are counted exactly. More are estimated, with a standard error of 3.2%.
 pub const DISTINCT_EXACT_MAX: usize = 1_024;
 
-/// The different values of one column in a tile.
+/// The distinct values of one column in a tile.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Distinct {
-    /// The smallest hashes in increasing order, one more than [`DISTINCT_EXACT_MAX`] at most.
+    /// The smallest hashes in ascending order, at most [`DISTINCT_EXACT_MAX`] + 1.
     hashes: Vec<u64>,
 }
 
@@ -26,7 +26,7 @@ impl Distinct {
         size_of::<Self>() + self.hashes.capacity() * size_of::<u64>()
     }
 
-    /// Counts a value.
+    /// Adds a value.
     pub(super) fn add(&mut self, value: &Value) {
         let hash = hash_of(value);
         let is_full = self.hashes.len() > DISTINCT_EXACT_MAX;
@@ -39,19 +39,19 @@ impl Distinct {
         }
     }
 
-    /// Counts everything that `other` has counted.
+    /// Merges `other` into this sketch.
     pub(super) fn merge(&mut self, other: &Self) {
         if other.hashes.is_empty() {
             return;
         }
-        // Both halves are in order, so this takes one pass.
+        // Both halves are sorted, so this takes one pass.
         self.hashes.extend_from_slice(&other.hashes);
         self.hashes.sort();
         self.hashes.dedup();
         self.hashes.truncate(DISTINCT_EXACT_MAX + 1);
     }
 
-    /// The number of different values.
+    /// The number of distinct values.
     pub(super) fn count(&self) -> u64 {
         let kept = self.hashes.len() as u64;
         match self.hashes.last() {
@@ -64,11 +64,11 @@ impl Distinct {
     }
 }
 
-/// The first 64 bits of the value's SHA-256: nobody can choose values whose hashes are equal or especially small.
+/// The first 64 bits of the value's SHA-256, so that an attacker cannot craft colliding or unusually small hashes.
 fn hash_of(value: &Value) -> u64 {
     let mut hasher = Sha256::new();
     match (value, value.content()) {
-        // Both zeros are one value.
+        // Normalize -0.0.
         (Value::Float64(number), _) => hasher.update((number + 0.0).to_bits().to_le_bytes()),
         (_, Content::Bits(bits)) => hasher.update(bits.to_le_bytes()),
         (_, Content::Text(text)) => hasher.update(text),

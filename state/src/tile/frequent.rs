@@ -1,7 +1,7 @@
-//! The different values of a column with their number, from which the most frequent ones are read.
+//! Per-value counts for top-k aggregates.
 //!
-//! Invariant: what is kept is a function of the values and their number. Their order and distribution over tiles make no difference: once
-//! there are more different values than are kept, none is, and more values never make them fewer.
+//! Invariant: the state depends only on the multiset of values, not on order or distribution over tiles. Once there are too many
+//! distinct values, all counts are dropped, and adding values never reverses that.
 
 use std::cmp::Reverse;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::ranked::{SIGN, ordered};
 use crate::value::{Content, Value};
 
-/// The most different values in a window whose most frequent ones are known.
+/// Maximum number of distinct values in a window for which top-k is available.
 pub const FREQUENT_MAX: usize = 1_024;
 
 /// The values of one column in a tile.
@@ -18,7 +18,7 @@ pub const FREQUENT_MAX: usize = 1_024;
 pub struct Frequent {
     /// Whether there were more than [`FREQUENT_MAX`]; then none is kept.
     is_over: bool,
-    /// Each with its number, in their order.
+    /// Values with their counts, sorted by value.
     counts: Vec<(Value, u64)>,
 }
 
@@ -29,13 +29,13 @@ impl Frequent {
         size_of::<Self>() + self.counts.capacity() * size_of::<(Value, u64)>() + content
     }
 
-    /// Counts a value.
+    /// Adds a value.
     pub(super) fn add(&mut self, value: &Value) {
         self.add_many(value, 1);
         self.check();
     }
 
-    /// Counts everything that `other` has counted.
+    /// Merges the counts of `other`.
     pub(super) fn merge(&mut self, other: &Self) {
         self.is_over |= other.is_over;
         other
@@ -45,14 +45,13 @@ impl Frequent {
         self.check();
     }
 
-    /// The most frequent values, the most frequent first and equally frequent ones in their order; `None` if there were too many different
-    /// ones.
+    /// The top values by descending count, with ties in value order; `None` if there were too many distinct values.
     pub(super) fn top(&self, most: usize) -> Option<Vec<Value>> {
         if self.is_over {
             return None;
         }
         let mut counts: Vec<&(Value, u64)> = self.counts.iter().collect();
-        // This keeps the order of those that are equally frequent.
+        // A stable sort keeps ties in value order.
         counts.sort_by_key(|(_, count)| Reverse(*count));
         let values = counts.into_iter().take(most);
         Some(values.map(|(value, _)| value.clone()).collect())
@@ -81,7 +80,7 @@ impl Frequent {
     }
 }
 
-/// Where a value stands among those of its type.
+/// A value's sort key within its type.
 fn place(value: &Value) -> (u64, &[u8]) {
     let whole = |number: i64| (number.cast_unsigned() ^ SIGN, [].as_slice());
     match (value, value.content()) {

@@ -1,6 +1,6 @@
-//! What the tiles of a view hold, as its aggregates need it, and where each aggregate finds its part.
+//! The layout of a view's tiles: the parts that its aggregates need, and which part each aggregate uses.
 //!
-//! Invariant: two versions of a view may have tiles in common if each list of the earlier one is the beginning of that of the later one.
+//! Invariant: two versions of a view can share tiles if each of the earlier version's lists is a prefix of the later one's.
 
 use crate::catalog::FeatureView;
 use crate::row::Row;
@@ -10,35 +10,35 @@ use crate::value::list::{Element, List};
 use crate::window::condition::{Condition, to_text};
 use crate::window::{Aggregate, Function};
 
-/// What counts in one part of a tile: the values of a column in the rows that meet the conditions.
+/// The input to one part of a tile: the values of a column in the rows that meet the conditions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Source<'a> {
     column: &'a str,
     conditions: &'a [Condition],
-    /// The place of the column among the values of a row.
+    /// The column's index in a row.
     position: usize,
-    /// The places of the columns of the conditions.
+    /// The indexes of the condition columns.
     compared: Vec<usize>,
-    /// The type of the lists that its values make, if there are such lists.
+    /// The list element type for this column, if its values can form lists.
     element: Option<Element>,
-    /// How many of the newest values are kept, where it is these that count.
+    /// The number of values to keep for `last_n`.
     pub(super) newest: u16,
 }
 
 /// The parts of a tile, in the order in which aggregates first need them.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Layout<'a> {
-    /// Those of [`Tile::columns`].
+    /// Sources for [`Tile::columns`].
     pub(super) columns: Vec<Source<'a>>,
-    /// Those of [`super::Details::squares`].
+    /// Sources for [`super::Details::squares`].
     pub(super) squares: Vec<Source<'a>>,
-    /// Those of [`super::Details::distinct`].
+    /// Sources for [`super::Details::distinct`].
     pub(super) distinct: Vec<Source<'a>>,
-    /// Those of [`super::Details::ranked`].
+    /// Sources for [`super::Details::ranked`].
     pub(super) ranked: Vec<Source<'a>>,
-    /// Those of [`super::Lists::frequent`].
+    /// Sources for [`super::Lists::frequent`].
     pub(super) frequent: Vec<Source<'a>>,
-    /// Those of [`super::Lists::recent`].
+    /// Sources for [`super::Lists::recent`].
     pub(super) recent: Vec<Source<'a>>,
 }
 
@@ -84,7 +84,7 @@ impl<'a> Layout<'a> {
         ]
     }
 
-    /// Whether there is nothing to be kept.
+    /// Whether the layout has no parts.
     pub fn is_empty(&self) -> bool {
         self.columns.is_empty() && self.has_no_details()
     }
@@ -93,7 +93,7 @@ impl<'a> Layout<'a> {
         self.details().into_iter().all(Vec::is_empty)
     }
 
-    /// Whether a tile has all parts. One that was written before some of the aggregates were declared has not.
+    /// Whether a tile has all parts. A tile written before some aggregates were declared does not.
     pub(crate) fn is_filled(&self, tile: &Tile) -> bool {
         tile.columns.len() >= self.columns.len()
             && tile.details.squares.len() >= self.squares.len()
@@ -103,18 +103,18 @@ impl<'a> Layout<'a> {
             && tile.details.lists.recent.len() >= self.recent.len()
     }
 
-    /// Whether a tile that has so many columns and no details has all parts.
+    /// Whether a tile with this many columns and no details has all parts.
     pub(crate) fn is_filled_by_columns(&self, columns: usize) -> bool {
         columns >= self.columns.len() && self.has_no_details()
     }
 
-    /// The positions among the values of a row that count in some part, or decide whether others do.
+    /// The positions of the aggregated and filter columns.
     pub(crate) fn positions(&self) -> impl Iterator<Item = usize> {
         let sources = self.details().into_iter().chain([&self.columns]).flatten();
         sources.flat_map(|source| source.compared.iter().copied().chain([source.position]))
     }
 
-    /// The first part, by name and content, that the tiles of `next` would not have in its place.
+    /// The name and contents of the first list of parts that `next` does not preserve.
     pub(crate) fn lost_in(&self, next: &Self) -> Option<(&'static str, Vec<String>)> {
         let parts = [
             ("aggregated columns", &self.columns, &next.columns),
@@ -173,7 +173,7 @@ impl<'a> Layout<'a> {
     }
 }
 
-/// The place of an aggregate's part among parts of its kind.
+/// The index of an aggregate's part among parts of its kind.
 fn place(sources: &[Source<'_>], aggregate: &Aggregate) -> Option<usize> {
     let is_it = |source: &Source<'_>| {
         source.column == aggregate.column
@@ -207,7 +207,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// The value that counts; `None` if the row has none or does not meet the conditions.
+    /// The value to aggregate; `None` if the row has none or does not meet the conditions.
     pub(super) fn value<'r>(&self, row: &'r Row) -> Option<&'r Value> {
         let value = row.values.get(self.position).filter(|value| !value.is_null())?;
         let mut conditions = self.conditions.iter().zip(&self.compared);

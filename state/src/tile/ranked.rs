@@ -1,17 +1,17 @@
-//! Values with their number, in order, from which quantiles are read.
+//! A mergeable quantile sketch: sorted values with their counts.
 //!
-//! As long as there are few enough different values, all are kept as they are. Beyond that, the last bits of all of them are cut off, as few
-//! as needed, so that neighbours become one. The cut takes the same share of a value wherever it lies, because a number's first bits are its
-//! magnitude. (The idea of DDSketch, Masson et al. 2019, with the buckets of floating-point numbers themselves.)
+//! With few distinct values, all are stored exactly. Beyond that, the minimum number of low bits is dropped from every value,
+//! which merges neighbors. The relative error is the same everywhere, because a float's high bits hold its magnitude. (This is
+//! DDSketch, Masson et al. 2019, with the floating-point representation as buckets.)
 //!
-//! Invariant: what is kept is a function of the values and their number. Their order and distribution over tiles make no difference: more
-//! values never need fewer bits to be cut off, and what is cut off once would be in the end.
+//! Invariant: the sketch depends only on the multiset of values, not on order or distribution over tiles: adding values never
+//! reduces the number of dropped bits, so bits dropped early would have been dropped in the end.
 
 use serde::{Deserialize, Serialize};
 
-/// Up to this many different values, quantiles are exact.
+/// Up to this many distinct values, quantiles are exact.
 ///
-/// Beyond that the answer is too near to zero, by less than 0.8% (2^-7) if the values are zero or lie within a factor of 250 of each other,
+/// Beyond that the result is biased toward zero, by less than 0.8% (2^-7) if the values are zero or lie within a factor of 250 of each other,
 /// and by less than 3.2% (2^-5) within a factor of four billion.
 pub const RANKED_EXACT_MAX: usize = 1_024;
 
@@ -21,9 +21,9 @@ pub(super) const SIGN: u64 = 1 << 63;
 /// The values of one column in a tile.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Ranked {
-    /// How many of the last bits are cut off.
+    /// The number of low bits dropped.
     cut: u32,
-    /// The remaining bits, in the order of the values, with the number of values that have them.
+    /// The truncated values with their counts, in value order.
     counts: Vec<(u64, u64)>,
 }
 
@@ -33,7 +33,7 @@ impl Ranked {
         size_of::<Self>() + self.counts.capacity() * size_of::<(u64, u64)>()
     }
 
-    /// Counts a value.
+    /// Adds a value.
     pub(super) fn add(&mut self, number: f64) {
         let bits = ordered(number) >> self.cut;
         match self.counts.binary_search_by_key(&bits, |(known, _)| *known) {
@@ -45,7 +45,7 @@ impl Ranked {
         }
     }
 
-    /// Counts everything that `other` has counted.
+    /// Merges `other` into this sketch.
     pub(super) fn merge(&mut self, other: &Self) {
         if other.counts.is_empty() {
             return;
@@ -54,13 +54,13 @@ impl Ranked {
         let further = self.cut - other.cut;
         let theirs = other.counts.iter().map(|(bits, count)| (bits >> further, *count));
         self.counts.extend(theirs);
-        // Both halves are in order, so this takes one pass.
+        // Both halves are sorted, so this takes one pass.
         self.counts.sort_by_key(|(bits, _)| *bits);
         self.unite();
         self.shorten();
     }
 
-    /// The least value that `permille` thousandths of the values do not exceed; `None` if there is none.
+    /// The smallest value that `permille` thousandths of the values do not exceed; `None` if there is none.
     pub(super) fn quantile(&self, permille: u16) -> Option<f64> {
         let total: u64 = self.counts.iter().map(|(_, count)| count).sum();
         let rank = (u128::from(total) * u128::from(permille)).div_ceil(1_000).max(1);
@@ -73,7 +73,7 @@ impl Ranked {
         found.map(|(bits, _)| number(bits << self.cut, self.cut))
     }
 
-    /// Cuts off as few bits as needed.
+    /// Drops the fewest bits needed to fit the size limit.
     fn shorten(&mut self) {
         while self.counts.len() > RANKED_EXACT_MAX {
             self.cut_to(self.cut + 1);
@@ -89,7 +89,7 @@ impl Ranked {
         }
     }
 
-    /// Makes neighbours with the same bits one.
+    /// Merges adjacent buckets with equal bits.
     fn unite(&mut self) {
         self.counts.dedup_by(|next, kept| {
             let is_same = next.0 == kept.0;
@@ -99,9 +99,9 @@ impl Ranked {
     }
 }
 
-/// The bits of a number, changed so that they have its order.
+/// Maps a float to bits with the same sort order.
 pub(super) fn ordered(number: f64) -> u64 {
-    // Both zeros are one value.
+    // Normalize -0.0.
     let bits = (number + 0.0).to_bits();
     if bits & SIGN == 0 { bits | SIGN } else { !bits }
 }

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::row::RowVersion;
 use crate::value::Value;
 
-/// The newest values of one column in a tile, each with the place of its row in the order; the newest first.
+/// The newest values of one column in a tile, each with its row version, newest first.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Recent {
-    /// How many are kept.
+    /// The number of values to keep.
     most: u16,
     values: Vec<(RowVersion, Value)>,
 }
@@ -22,7 +22,7 @@ impl Recent {
         size_of::<Self>() + self.values.capacity() * size_of::<(RowVersion, Value)>() + content
     }
 
-    /// Counts the value of a row; so many are wanted.
+    /// Adds a row's value, keeping at most `most`.
     pub(super) fn add(&mut self, version: RowVersion, value: &Value, most: u16) {
         self.most = most;
         let place = self.values.partition_point(|(known, _)| *known > version);
@@ -32,7 +32,7 @@ impl Recent {
         }
     }
 
-    /// Counts everything that `other` has counted.
+    /// Merges the values of `other`.
     pub(super) fn merge(&mut self, other: &Self) {
         self.most = self.most.max(other.most);
         self.values.extend_from_slice(&other.values);

@@ -8,10 +8,10 @@ use crate::exact_sum::ExactSum;
 
 /// The largest magnitude of a value whose variance is computed. The squares of as many values as a log can hold do not overflow.
 pub const SQUARED_MAGNITUDE_MAX: f64 = 1e140;
-/// Values closer to zero than this count as zero: their squares could not be written exactly.
+/// Values closer to zero than this count as zero: their squares could not be represented exactly.
 const SQUARED_MAGNITUDE_MIN: f64 = 1e-140;
 
-/// The values of one column that count in a tile, for the variance.
+/// The variance state for one column in a tile.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Squares {
     count: u64,
@@ -20,7 +20,7 @@ pub struct Squares {
 }
 
 impl Squares {
-    /// Counts a value. One beyond [`SQUARED_MAGNITUDE_MAX`], which rows from before the window was declared may have, counts as that.
+    /// Adds a value, clamped to [`SQUARED_MAGNITUDE_MAX`]. Rows that predate the window's declaration may exceed it.
     pub(super) fn add(&mut self, number: f64) {
         let number = match number.abs() < SQUARED_MAGNITUDE_MIN {
             true => 0.0,
@@ -31,7 +31,7 @@ impl Squares {
         self.squares.add_product(number, number);
     }
 
-    /// Counts everything that `other` has counted.
+    /// Merges the sums of `other`.
     pub(super) fn merge(&mut self, other: &Self) {
         self.count += other.count;
         self.sum.merge(&other.sum);

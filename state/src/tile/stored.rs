@@ -1,7 +1,7 @@
-//! Tiles as a store has them, counted in place.
+//! Merges stored tiles without decoding them first.
 //!
-//! A window is merged from up to a few hundred tiles, and to make each of them a [`Tile`] first would take most of the time of a read. So
-//! what the bytes of a tile hold is added to the window's own tile while they are read.
+//! A window merges up to a few hundred tiles, and decoding each into a [`Tile`] would dominate read time. Instead, a tile's bytes
+//! are added to the window's accumulator as they are parsed.
 //!
 //! Invariant: [`StoredTile::add_to`] is [`Tile::merge`] of the decoded tile.
 
@@ -11,19 +11,19 @@ use crate::row::RowVersion;
 use crate::state_reader::Fault;
 use crate::tile::{ColumnTile, Layout, Tile, least, most};
 
-/// The bits of a byte of a number that are a part of it; the last bit says whether another byte follows.
+/// Payload bits per varint byte; the top bit is the continuation flag.
 const NUMBER_BITS: u32 = 7;
 
 /// A tile that has been read.
 #[derive(Debug, Clone, Copy)]
 pub enum StoredTile<'a> {
-    /// One that is in memory as it is.
+    /// A decoded tile.
     Whole(&'a Tile),
-    /// One without details, as bytes.
+    /// An encoded tile without details.
     Packed(PackedTile<'a>),
 }
 
-/// The bytes of a tile without details: those of its fields in postcard, and beside them when its rows were known.
+/// A postcard-encoded tile without details, and the time at which its rows were known.
 #[derive(Debug, Clone, Copy)]
 pub struct PackedTile<'a> {
     through: u64,
@@ -33,9 +33,9 @@ pub struct PackedTile<'a> {
     rest: Bytes<'a>,
 }
 
-/// The bytes of a tile end before it does. Their checksum was right, so this is no damage of the disk.
+/// A tile's bytes end prematurely. The checksum was valid, so this is not disk corruption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the bytes of a stored tile do not hold a tile")]
+#[error("stored tile is malformed")]
 pub struct Cut;
 
 impl From<Cut> for Fault {
@@ -83,7 +83,7 @@ impl StoredTile<'_> {
         }
     }
 
-    /// Counts everything that it has counted in `sum`.
+    /// Merges this tile into `sum`.
     pub(crate) fn add_to(&self, sum: &mut Tile) -> Result<(), Cut> {
         let tile = match self {
             Self::Whole(tile) => {
@@ -103,7 +103,7 @@ impl StoredTile<'_> {
     }
 }
 
-/// Bytes in postcard that are read from the front.
+/// A cursor over postcard-encoded bytes.
 #[derive(Debug, Clone, Copy)]
 struct Bytes<'a>(&'a [u8]);
 
@@ -114,7 +114,7 @@ impl Bytes<'_> {
         Ok(*first)
     }
 
-    /// An unsigned number, seven bits in each byte, the lowest first.
+    /// Reads an unsigned LEB128 varint.
     fn number(&mut self) -> Result<u64, Cut> {
         let mut number = 0;
         for shift in (0..u64::BITS).step_by(NUMBER_BITS as usize) {
@@ -127,7 +127,7 @@ impl Bytes<'_> {
         Err(Cut)
     }
 
-    /// A length that these bytes can hold.
+    /// Reads a length, bounded by the remaining bytes.
     fn length(&mut self) -> Result<usize, Cut> {
         let length = usize::try_from(self.number()?).map_err(|_| Cut)?;
         if length <= self.0.len() {
@@ -137,7 +137,7 @@ impl Bytes<'_> {
         }
     }
 
-    /// A time: numbers near zero are short, the lowest bit is the sign.
+    /// Reads a zigzag-encoded timestamp.
     fn time(&mut self) -> Result<Timestamp, Cut> {
         let folded = self.number()?;
         let micros = (folded >> 1).cast_signed() ^ -(folded & 1).cast_signed();

@@ -1,4 +1,4 @@
-//! What changes experiments and runs.
+//! Commands for experiments and runs.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use crate::id::Timestamp;
 use crate::registry::Artifact;
 use crate::tracking::{DatasetInput, Experiment, Point, RunKind, RunStatus};
 
-/// A change of experiments, in the control group, or of runs, in the data group of the run.
+/// A change to an experiment (in the control group) or a run (in its data group).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum TrackingCommand {
-    /// Control: makes an experiment and answers with its number.
+    /// Control: creates an experiment and returns its id.
     #[n(0)]
     CreateExperiment {
         /// Unique name.
         #[n(0)]
         name: String,
-        /// Notes by name.
+        /// Tags by name.
         #[n(1)]
         tags: BTreeMap<String, String>,
-        /// Where clients keep the files of its runs, if not in the cluster.
+        /// The artifact location of its runs, if outside the cluster.
         #[n(2)]
         #[serde(skip)]
         files_at: Option<String>,
@@ -29,7 +29,7 @@ pub enum TrackingCommand {
     /// Control: changes an experiment.
     #[n(1)]
     ChangeExperiment(#[n(0)] u64, #[n(1)] ExperimentChange),
-    /// Data: makes a run. If there is one with this id, nothing changes.
+    /// Data: creates a run, unless the id already exists.
     #[n(2)]
     CreateRun(#[n(0)] RunSpec),
     /// Data: changes a run.
@@ -37,13 +37,13 @@ pub enum TrackingCommand {
     ChangeRun(#[n(0)] String, #[n(1)] RunChange),
 }
 
-/// A change of an experiment.
+/// A change to an experiment.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum ExperimentChange {
-    /// Gives it another name.
+    /// Renames it.
     #[n(0)]
     Rename(#[n(0)] String),
-    /// Sets a tag, or takes it away.
+    /// Sets or removes a tag.
     #[n(1)]
     SetTag(#[n(0)] String, #[n(1)] Option<String>),
     /// Deletes it. It can be restored for [`crate::tracking::DELETED_KEPT_MICROS`].
@@ -60,38 +60,38 @@ pub struct RunSpec {
     /// Unique id.
     #[n(0)]
     pub id: String,
-    /// What it is.
+    /// Run or logged model.
     #[n(1)]
     pub kind: RunKind,
     /// The number of its experiment, which the caller has looked up.
     #[n(2)]
     pub experiment: u64,
-    /// A name for people.
+    /// Human-readable name.
     #[n(3)]
     pub name: String,
-    /// Who it is for.
+    /// The owning user.
     #[n(4)]
     pub user: String,
     /// When it began; `None` for now.
     #[n(5)]
     pub started_at: Option<Timestamp>,
-    /// The run that has logged this model, if it is one.
+    /// For a logged model, the run that logged it.
     #[n(6)]
     pub source: Option<String>,
-    /// What kind of model it is, if it is one.
+    /// For a logged model, its type.
     #[n(7)]
     pub model_type: String,
-    /// The first parameters and tags.
+    /// The initial parameters and tags.
     #[n(8)]
     pub logged: Batch,
-    /// Where clients keep its files, if not in the cluster.
+    /// Its artifact location, if outside the cluster.
     #[n(9)]
     #[serde(skip)]
     pub files_at: Option<String>,
 }
 
 impl RunSpec {
-    /// A run of nobody in the experiment that is always there, with its id as its name.
+    /// A run in the default experiment with no user, named after its id.
     pub fn new(id: String) -> Self {
         Self {
             name: id.clone(),
@@ -108,38 +108,38 @@ impl RunSpec {
     }
 }
 
-/// Parameters, tags and points that are logged together: all or nothing.
+/// Parameters, tags and points that are logged atomically.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Batch {
-    /// Parameters with their names. One that is there already must have the same value.
+    /// Parameter names and values. An existing parameter must have the same value.
     #[n(0)]
     pub params: Vec<(String, String)>,
-    /// Tags with their names. Of several with one name, the last one stays.
+    /// Tag names and values. For duplicate names, the last wins.
     #[n(1)]
     pub tags: Vec<(String, String)>,
-    /// Points of metrics.
+    /// Metric points.
     #[n(2)]
     pub points: Vec<Point>,
 }
 
-/// What a run has read and written.
+/// A run's inputs and outputs.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct Links {
-    /// Datasets that it has read.
+    /// Input datasets.
     #[n(0)]
     pub datasets: Vec<DatasetInput>,
-    /// The ids of models that it has read.
+    /// Input model ids.
     #[n(1)]
     pub read: Vec<String>,
-    /// The ids of models that it has written, each with the step at which it did.
+    /// Output model ids, each with its step.
     #[n(2)]
     pub written: Vec<(String, i64)>,
 }
 
-/// What is new about a run as a whole; `None` leaves it as it is.
+/// An update to a run's metadata; `None` leaves a field unchanged.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct RunUpdate {
-    /// How far it is.
+    /// Its status.
     #[n(0)]
     pub status: Option<RunStatus>,
     /// When it ended.
@@ -150,25 +150,25 @@ pub struct RunUpdate {
     pub name: Option<String>,
 }
 
-/// A change of a run.
+/// A change to a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub enum RunChange {
     /// Adds parameters, tags and points.
     #[n(0)]
     Log(#[n(0)] Batch),
-    /// Changes what is known of it as a whole.
+    /// Updates its metadata.
     #[n(1)]
     Update(#[n(0)] RunUpdate),
-    /// Takes a tag away.
+    /// Removes a tag.
     #[n(2)]
     RemoveTag(#[n(0)] String),
     /// Adds datasets and models.
     #[n(3)]
     Link(#[n(0)] Links),
-    /// Stores a file under a path. One that was there is replaced.
+    /// Stores a file at a path, replacing any existing one.
     #[n(4)]
     PutFile(#[n(0)] String, #[n(1)] Artifact),
-    /// Takes the file at a path away, or everything in a folder.
+    /// Removes the file at a path, or a directory recursively.
     #[n(5)]
     RemoveFile(#[n(0)] String),
     /// Deletes it. It can be restored for [`crate::tracking::DELETED_KEPT_MICROS`].

@@ -10,37 +10,37 @@ use crate::id::Timestamp;
 /// A named set of runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Experiment {
-    /// Its number, which is never given again.
+    /// Its id, which is never reused.
     #[n(0)]
     pub id: u64,
     /// Unique name, also among deleted experiments.
     #[n(1)]
     pub name: String,
-    /// Notes by name.
+    /// Tags by name.
     #[n(2)]
     pub tags: BTreeMap<String, String>,
-    /// When it was made.
+    /// When it was created.
     #[n(3)]
     pub created_at: Timestamp,
-    /// When it was changed last.
+    /// When it was last updated.
     #[n(4)]
     pub updated_at: Timestamp,
     /// When it was deleted, if it is.
     #[n(5)]
     pub deleted_at: Option<Timestamp>,
-    /// Where clients keep the files of its runs, if not in the cluster: a URI or a path, which no node opens.
+    /// The artifact location of its runs, if outside the cluster: a URI or path that nodes never open.
     #[n(6)]
     #[serde(skip)]
     pub files_at: Option<String>,
 }
 
 impl Experiment {
-    /// The number of the experiment that is always there.
+    /// The id of the default experiment.
     pub const DEFAULT: u64 = 0;
     /// Its name.
     pub const DEFAULT_NAME: &str = "Default";
 
-    /// The experiment that every cluster has, before anybody has changed it; `created_at` is the time at which the cluster was made.
+    /// The default experiment in its initial state; `created_at` is the cluster's creation time.
     pub fn first(created_at: Timestamp) -> Self {
         Self {
             id: Self::DEFAULT,

@@ -1,4 +1,4 @@
-//! The grammar in which clients of MLflow write filters and orders:
+//! The grammar of MLflow filter and order-by strings:
 //!
 //! ```text
 //! filter := clause (AND clause)*                       nothing else joins clauses, and there are no parentheses around them
@@ -11,7 +11,7 @@
 //! order  := name [ASC | DESC]
 //! ```
 //!
-//! A name without an entity is an attribute. Every refusal says at which character of the text something is wrong.
+//! A name without an entity is an attribute. Every error reports its character position.
 
 mod parser;
 mod token;
@@ -25,30 +25,30 @@ pub use self::vocabulary::{EXPERIMENTS, Entity, Kind, MODELS, RUNS, VERSIONS, Vo
 use self::parser::Parser;
 use super::{Attribute, Column, Condition, DatasetField, Order, Test};
 
-/// The most clauses of a filter, and the most columns of an order.
+/// Maximum number of filter clauses, and of order-by columns.
 pub const CLAUSES_MAX: usize = 100;
 
-/// A name in a filter or an order, as the vocabulary has it.
+/// A resolved name in a filter or order-by clause.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Name {
-    /// What it is the name of.
+    /// The entity type.
     pub entity: Entity,
-    /// The key, of an attribute the one that all its other names stand for.
+    /// The key; for an attribute, its canonical name.
     pub key: String,
 }
 
-/// The clauses of a filter with these names; none if it is empty.
+/// Parses a filter with the given vocabulary. An empty filter has no clauses.
 ///
 /// # Errors
-/// What is wrong with the text, and where.
+/// Describes the problem and its position.
 pub fn clauses(filter: &str, vocabulary: &Vocabulary) -> Result<Vec<(Name, Test)>, String> {
     Parser::new(filter, vocabulary)?.filter()
 }
 
-/// The columns of an order with these names, each with whether it is descending.
+/// Parses order-by clauses with the given vocabulary, returning each column and whether it is descending.
 ///
 /// # Errors
-/// What is wrong with which of the texts, and where.
+/// Describes the invalid clause, the problem and its position.
 pub fn columns(order: &[String], vocabulary: &Vocabulary) -> Result<Vec<(Name, bool)>, String> {
     if order.len() > CLAUSES_MAX {
         return Err(format!("Invalid order_by: more than {CLAUSES_MAX} columns"));
@@ -60,10 +60,10 @@ pub fn columns(order: &[String], vocabulary: &Vocabulary) -> Result<Vec<(Name, b
     order.iter().map(column).collect()
 }
 
-/// The conditions of a filter of runs, or of models that runs have logged. Times are microseconds since 1970.
+/// Parses a filter on runs or logged models. Times are microseconds since 1970.
 ///
 /// # Errors
-/// What is wrong with the text, and where.
+/// Describes the problem and its position.
 pub fn runs(filter: &str) -> Result<Vec<Condition>, String> {
     let clauses = clauses(filter, &RUNS)?.into_iter();
     let condition = |(name, test)| Condition {
@@ -73,10 +73,10 @@ pub fn runs(filter: &str) -> Result<Vec<Condition>, String> {
     Ok(clauses.map(condition).collect())
 }
 
-/// The order of runs, or of models that runs have logged.
+/// Parses the sort order for runs or logged models.
 ///
 /// # Errors
-/// What is wrong with which of the texts, and where.
+/// Describes the invalid clause, the problem and its position.
 pub fn order(order: &[String]) -> Result<Vec<Order>, String> {
     let columns = columns(order, &RUNS)?.into_iter();
     let order = |(name, descending)| Order {
@@ -86,7 +86,7 @@ pub fn order(order: &[String]) -> Result<Vec<Order>, String> {
     Ok(columns.map(order).collect())
 }
 
-/// What a name in the vocabulary of runs stands for.
+/// Maps a name in the run vocabulary to its column.
 fn column(Name { entity, key }: Name) -> Column {
     match entity {
         Entity::Metric => Column::Metric(key),

@@ -1,9 +1,9 @@
-//! Finds the runs of one group that a search asks for.
+//! Searches the runs in one group.
 //!
-//! There are several ways to find them: along the index of one of the conditions, which lists all runs that may meet it, or along an
-//! index that has the order of the answer, until the page is full. Which one is shorter depends on the data, so all are gone at the
-//! same time in small steps, and the first that has the answer ends the search. It thus costs a small multiple of the shortest way,
-//! however many runs there are. What one of them has found out about a condition spares the others to look at runs that do not meet it.
+//! A search has several possible access paths: the index of one condition, which lists all candidate runs, or an index in result
+//! order, scanned until the page is full. The cheapest depends on the data, so all advance in small interleaved steps and the
+//! first to finish wins. A search therefore costs a small multiple of the best path, however many runs there are. A finished
+//! condition scan also lets the other paths skip runs that cannot match.
 
 mod judge;
 mod sieve;
@@ -25,7 +25,7 @@ use self::judge::Judge;
 use self::sieve::Sieve;
 use self::way::{Page, Way};
 
-/// The first `limit` places after `after` among the runs of this group in some experiments, each with what counts as deleted there.
+/// The sort keys of the first `limit` matching runs after `after` in this group. Each experiment has its own lifecycle filter.
 pub fn find(
     view: &dyn StateReader,
     search: &Search,
@@ -97,7 +97,7 @@ fn all_runs() -> Range<Indexed> {
     Indexed::Started(Reverse(Timestamp::MAX))..Indexed::Metric(String::new(), MetricValue::MIN)
 }
 
-/// The part of the index with all runs that may meet a condition, and perhaps others. `None` if it says nothing about that.
+/// An index range that contains every run that may match a condition; `None` if no index applies.
 fn range_of(condition: &Condition) -> Option<Range<Indexed>> {
     let Condition { column, test } = condition;
     if *test == Test::Missing {
@@ -125,7 +125,7 @@ fn range_of(condition: &Condition) -> Option<Range<Indexed>> {
     }
 }
 
-/// The text that comes right after `text`.
+/// The smallest string greater than `text`.
 fn after(text: &str) -> String {
     format!("{text}\0")
 }
@@ -175,7 +175,7 @@ fn texts(field: TextField, name: &str, test: &Test) -> Range<Indexed> {
 
 #[allow(
     clippy::cast_possible_truncation,
-    reason = "a time beyond all others finds the same runs"
+    reason = "saturating an out-of-range time finds the same runs"
 )]
 fn started(test: &Test) -> Option<Range<Indexed>> {
     let Test::Number(comparison, than) = test else {
@@ -183,7 +183,7 @@ fn started(test: &Test) -> Option<Range<Indexed>> {
     };
     let at = Timestamp::from_micros(*than as i64);
     let from = |at| Indexed::Started(Reverse(at));
-    // A fraction of a microsecond more on either side does no harm.
+    // Widening the range slightly on either side is harmless.
     let (newer, older) = (from(at.plus_micros(1)), from(at.plus_micros(-2)));
     Some(match comparison {
         Comparison::Less | Comparison::AtMost => newer..all_runs().end,

@@ -1,4 +1,4 @@
-//! What searches find runs by.
+//! The run search index.
 
 use std::cmp::Reverse;
 
@@ -8,21 +8,21 @@ use crate::id::Timestamp;
 use crate::record::Record;
 use crate::tracking::{DatasetInput, MetricValue, Run, RunPart};
 
-/// Texts are in the index up to this many bytes; whoever searches compares the rest.
+/// Strings are indexed by a prefix of this many bytes; the search compares the rest.
 const TEXT_BYTES_MAX: usize = 100;
 
-/// A value of a run by which it is found.
+/// An indexed value of a run.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Indexed {
     /// When it began, newest first. Every run has this.
     Started(Reverse<Timestamp>),
     /// The newest value of a metric.
     Metric(String, MetricValue),
-    /// A text: what it is, its name, and the beginning of the text.
+    /// A string: its field kind, name and prefix.
     Text(TextField, String, String),
 }
 
-/// What a text is.
+/// The kind of an indexed string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum TextField {
     /// A parameter.
@@ -36,7 +36,7 @@ pub enum TextField {
 }
 
 impl Indexed {
-    /// A text as the index has it.
+    /// The index entry for a string.
     pub fn text(field: TextField, name: &str, text: &str) -> Self {
         Self::Text(
             field,
@@ -45,7 +45,7 @@ impl Indexed {
         )
     }
 
-    /// What a run is found by that its head says.
+    /// The index entries for a run's head.
     pub(crate) fn of_head(run: &Run) -> [Self; 4] {
         let text = |name, text| Self::text(TextField::Attribute, name, text);
         [
@@ -56,7 +56,7 @@ impl Indexed {
         ]
     }
 
-    /// What a run is found by because of another part.
+    /// The index entries for any other part of a run.
     pub(crate) fn of_part(part: &RunPart, record: &Record) -> Vec<Self> {
         match (part, record) {
             (RunPart::Param(name), Record::Text(text)) => vec![Self::text(TextField::Param, name, text)],

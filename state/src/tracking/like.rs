@@ -1,10 +1,10 @@
-//! The patterns of SQL's `LIKE`.
+//! SQL `LIKE` pattern matching.
 
-/// Whether a text fits a pattern, in which `%` stands for any characters, also none, and `_` for one.
+/// Whether `text` matches `pattern`, where `%` matches zero or more characters and `_` exactly one.
 pub(super) fn like(pattern: &str, text: &str) -> bool {
     let (pattern, text): (Vec<char>, Vec<char>) = (pattern.chars().collect(), text.chars().collect());
     let (mut at, mut from) = (0, 0);
-    // The last `%`, and where the text after what it stands for begins. Only the last one ever has to take more.
+    // The position of the last `%` and the end of its match. Only the last `%` ever needs backtracking.
     let mut open: Option<(usize, usize)> = None;
     while from < text.len() {
         match pattern.get(at) {

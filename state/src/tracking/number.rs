@@ -1,16 +1,16 @@
-//! The value of a metric as a number that keys can hold.
+//! An order-preserving encoding of metric values for keys.
 
 use std::fmt;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// The sign of a number.
+/// The sign bit.
 const SIGN: u64 = 1 << 63;
 
-/// The value of a metric: any number, infinities and NaN included. It sorts by size, and NaN comes last.
+/// The value of a metric: any number, infinities and NaN included. It sorts numerically, and NaN comes last.
 ///
-/// All NaN are one, and -0 is 0, so that equal values are one point.
+/// NaNs and -0 are normalized, so that equal values are the same point.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode)]
 #[cbor(transparent)]
 pub struct MetricValue(#[n(0)] u64);
@@ -26,7 +26,7 @@ impl MetricValue {
         if number.is_nan() {
             return Self::NAN;
         }
-        // Adding 0 makes -0 to 0.
+        // Adding 0 normalizes -0.
         let bits = (number + 0.0).to_bits();
         Self(if bits & SIGN == 0 { bits | SIGN } else { !bits })
     }

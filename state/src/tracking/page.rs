@@ -1,4 +1,4 @@
-//! Pages of a search: where a run stands in the order of the answer, and how the answers of several groups become one.
+//! Search pagination: run sort keys, and merging results from several groups.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use crate::id::{GroupId, Timestamp};
 use crate::tracking::MetricValue;
 
-/// What a run is sorted by in one column. Within a column all are of one kind, or [`Rank::Last`].
+/// A run's sort value for one column. All values in a column are the same variant, or [`Rank::Last`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Rank {
-    /// The bits of a number, turned around if large ones come first.
+    /// A number's bits, inverted for descending order.
     Number(u64),
-    /// A text.
+    /// A string.
     Text(String),
-    /// A text, the largest first.
+    /// A string, in descending order.
     TextDown(Reverse<String>),
     /// No value, or NaN.
     Last,
@@ -31,7 +31,7 @@ impl Rank {
         }
     }
 
-    /// The number with this rank; `None` for texts and what comes last.
+    /// The number with this rank; `None` for strings and missing values.
     pub(super) const fn number(&self, descending: bool) -> Option<MetricValue> {
         match self {
             Self::Number(bits) if descending => Some(MetricValue::from_bits(!*bits)),
@@ -41,10 +41,10 @@ impl Rank {
     }
 }
 
-/// Where a run stands in the order of an answer. It says everything about the order, so that a search can go on after it.
+/// A run's complete sort key, which also serves as a pagination cursor.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
-    /// By the columns that were asked for.
+    /// First by the requested columns.
     pub ranks: Vec<Rank>,
     /// Then the newest first.
     pub started: Reverse<Timestamp>,
@@ -52,18 +52,17 @@ pub struct Place {
     pub run: String,
 }
 
-/// One page from several groups. Each group gives its first places, and is asked again only if it may have more of those that belong
-/// onto the page.
+/// Merges one page from several groups. Each returns its first keys, and is queried again only if it may have more for this page.
 #[derive(Debug)]
 pub struct Gathering {
     limit: usize,
     found: BTreeSet<Place>,
-    /// The groups that may have more, each with the place up to which it has answered.
+    /// The groups that may have more, each with its cursor.
     open: BTreeMap<GroupId, Option<Place>>,
 }
 
 impl Gathering {
-    /// A page of `limit` places after this one.
+    /// Starts a page of `limit` runs after the cursor `after`.
     pub fn new(groups: impl IntoIterator<Item = GroupId>, after: Option<&Place>, limit: usize) -> Self {
         Self {
             limit,
@@ -72,7 +71,7 @@ impl Gathering {
         }
     }
 
-    /// The groups to ask now, each with the place after which its answer begins. Nobody is asked when the page is complete.
+    /// The groups to query next, each with its cursor. Empty once the page is complete.
     pub fn wanted(&self) -> Vec<(GroupId, Option<Place>)> {
         let last = self
             .limit
@@ -87,7 +86,7 @@ impl Gathering {
         open.map(|(group, after)| (*group, after.clone())).collect()
     }
 
-    /// Takes the answer of a group, which was asked for the next `asked` places.
+    /// Adds a group's response to a request for `asked` keys.
     pub fn take(&mut self, group: GroupId, places: Vec<Place>, asked: usize) {
         match places.last() {
             Some(last) if places.len() >= asked => drop(self.open.insert(group, Some(last.clone()))),
@@ -115,7 +114,7 @@ mod tests {
         }
     }
 
-    /// Groups that hold the numbers below `count`, dealt out by `group_of`, and how many places they were asked for.
+    /// Merges a page of the numbers below `count`, sharded by `group_of`. Also returns how many keys were fetched.
     fn gathered(count: usize, limit: usize, group_of: impl Fn(usize) -> u64) -> (Vec<Place>, usize) {
         let share = limit / 4 + 1;
         let mut gathering = Gathering::new((1..=4).map(GroupId::new), None, limit);
@@ -152,7 +151,7 @@ mod tests {
     #[test]
     fn groups_that_share_evenly_give_little_more_than_the_page_has() {
         let (_, asked) = gathered(10_000, 400, |number| 1 + number as u64 % 4);
-        assert!(asked <= 404, "{asked} places for a page of 400");
+        assert!(asked <= 404, "{asked} keys for a page of 400");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::tracking::{DatasetInput, Indexed, MetricValue, Point, PointPlace, Run
 /// A run with everything but its files and the history of its metrics.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RunContent {
-    /// What is known of it as a whole.
+    /// Its metadata.
     pub run: Run,
     /// Its parameters.
     pub params: BTreeMap<String, String>,
@@ -21,11 +21,11 @@ pub struct RunContent {
     pub tags: BTreeMap<String, String>,
     /// The newest point of each metric, by name.
     pub metrics: Vec<Point>,
-    /// The datasets that it has read.
+    /// Input datasets.
     pub datasets: Vec<DatasetInput>,
-    /// The ids of models that it has read.
+    /// Input model ids.
     pub read: Vec<String>,
-    /// The ids of models that it has written, each with the step at which it did.
+    /// Output model ids, each with its step.
     pub written: Vec<(String, i64)>,
 }
 
@@ -77,7 +77,7 @@ pub fn content(view: &dyn StateReader, id: &str) -> Result<Option<RunContent>, F
     found.transpose().map_err(|wrong| Fault(Box::new(wrong)))
 }
 
-/// At most `limit` points of a metric, by time, step and value, from the first one after `after` on.
+/// Up to `limit` points of a metric after the cursor `after`, ordered by time, step and value.
 pub fn history(
     view: &dyn StateReader,
     (run, metric): (&str, &str),
@@ -101,16 +101,16 @@ pub fn history(
     Ok(found)
 }
 
-/// A file or a folder of a run.
+/// A run's file or directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileEntry {
-    /// Its path from the top of the run's files.
+    /// Its path from the run's artifact root.
     pub path: String,
-    /// The size of a file in bytes; `None` for a folder.
+    /// The size of a file in bytes; `None` for a directory.
     pub bytes: Option<u64>,
 }
 
-/// What is directly in a folder of a run, by path; an empty `folder` is the top.
+/// Lists the direct children of a run's directory, by path; an empty `folder` is the root.
 pub fn files(view: &dyn StateReader, run: &str, folder: &str) -> Result<Vec<FileEntry>, Fault> {
     let start = match folder {
         "" => String::new(),
@@ -147,7 +147,7 @@ pub fn files(view: &dyn StateReader, run: &str, folder: &str) -> Result<Vec<File
 pub fn inhabited(view: &dyn StateReader, kind: RunKind) -> Result<Vec<u64>, Fault> {
     let mut found: Vec<u64> = Vec::new();
     loop {
-        // One step for each experiment, however many runs it has.
+        // One seek per experiment, however many runs it has.
         let (next, known) = (found.last().map_or(0, |last| last + 1), found.len());
         let from = Key::RunIndex(
             kind,

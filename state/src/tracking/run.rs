@@ -10,47 +10,46 @@ use crate::id::Timestamp;
 use crate::registry::Artifact;
 use crate::tracking::MetricValue;
 
-/// What is kept as a run.
+/// The kinds of objects stored as runs.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, Encode, Decode,
 )]
 #[cbor(index_only)]
 pub enum RunKind {
-    /// One execution of something: a training, an evaluation.
+    /// One execution, such as a training or evaluation.
     #[default]
     #[n(0)]
     Run,
-    /// A model that a run has logged and that is not in the registry by that. It runs while its files are uploaded, and is finished when
-    /// it is ready.
+    /// A model logged by a run, which does not register it. It is running while its files upload, and finished once it is ready.
     #[n(1)]
     Model,
 }
 
-/// How far a run is.
+/// A run's status.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
 )]
 #[cbor(index_only)]
 pub enum RunStatus {
-    /// It goes on.
+    /// In progress.
     #[n(0)]
     Running,
-    /// It waits.
+    /// Waiting to start.
     #[n(1)]
     Scheduled,
-    /// It has ended well.
+    /// Completed successfully.
     #[n(2)]
     Finished,
-    /// It has ended with an error.
+    /// Ended with an error.
     #[n(3)]
     Failed,
-    /// Somebody has ended it.
+    /// Stopped by a user.
     #[n(4)]
     Killed,
 }
 
 impl RunStatus {
-    /// Every one.
+    /// All statuses.
     pub const ALL: [Self; 5] = [
         Self::Running,
         Self::Scheduled,
@@ -59,7 +58,7 @@ impl RunStatus {
         Self::Killed,
     ];
 
-    /// Whether it does not go on.
+    /// Whether the run has ended.
     pub const fn is_final(self) -> bool {
         match self {
             Self::Running | Self::Scheduled => false,
@@ -67,7 +66,7 @@ impl RunStatus {
         }
     }
 
-    /// Its name, as filters have it.
+    /// Its name in filters.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Running => "RUNNING",
@@ -108,25 +107,25 @@ pub struct RunCounts {
     pub files: u64,
 }
 
-/// What is known of a run as a whole.
+/// A run's metadata.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Run {
     /// Unique id.
     #[n(0)]
     pub id: String,
-    /// What it is.
+    /// Run or logged model.
     #[n(1)]
     pub kind: RunKind,
     /// The number of its experiment.
     #[n(2)]
     pub experiment: u64,
-    /// A name for people; several runs may have the same.
+    /// Human-readable name; not necessarily unique.
     #[n(3)]
     pub name: String,
-    /// Who it is for, as the client says.
+    /// The owning user, as reported by the client.
     #[n(4)]
     pub user: String,
-    /// How far it is.
+    /// Its status.
     #[n(5)]
     pub status: RunStatus,
     /// When it began, by the client's clock.
@@ -135,42 +134,42 @@ pub struct Run {
     /// When it ended, by the client's clock.
     #[n(7)]
     pub ended_at: Option<Timestamp>,
-    /// When it was made, by the group's clock.
+    /// When it was created, by the group's clock.
     #[n(8)]
     pub created_at: Timestamp,
-    /// When something of it was changed last, by the group's clock.
+    /// When any part of it last changed, by the group's clock.
     #[n(9)]
     pub updated_at: Timestamp,
     /// When it was deleted, if it is.
     #[n(10)]
     pub deleted_at: Option<Timestamp>,
-    /// The run that has logged this model, if it is one.
+    /// For a logged model, the run that logged it.
     #[n(11)]
     pub source: Option<String>,
-    /// What kind of model it is, if it is one: a word of the client.
+    /// For a logged model, its client-defined type.
     #[n(12)]
     pub model_type: String,
     /// How many parts it has.
     #[n(13)]
     pub counts: RunCounts,
-    /// Where clients keep its files, if not in the cluster: a URI or a path, which no node opens.
+    /// Its artifact location, if outside the cluster: a URI or path that nodes never open.
     #[n(14)]
     #[serde(skip)]
     pub files_at: Option<String>,
 }
 
-/// A dataset, as clients name one.
+/// A client's reference to a dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct DatasetRef {
     /// Its name.
     #[n(0)]
     pub name: String,
-    /// What tells its versions apart.
+    /// Identifies its version.
     #[n(1)]
     pub digest: String,
 }
 
-/// The value of a metric at one moment.
+/// The value of a metric at one point in time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
 pub struct Point {
     /// The name of the metric.
@@ -193,34 +192,34 @@ pub struct Point {
     pub dataset: Option<DatasetRef>,
 }
 
-/// Where a point stands in the history of its metric: time, step and value. Two points with the same place are one.
+/// A point's position in its metric's history: time, step and value. Points with the same key are duplicates.
 pub type PointPlace = (Timestamp, i64, MetricValue);
 
 impl Point {
-    /// Where it stands in the history of its metric.
+    /// Its position in its metric's history.
     pub const fn place(&self) -> PointPlace {
         (self.at, self.step, self.value)
     }
 
-    /// What determines which of two points of a metric is the newer one.
+    /// The ordering that determines a metric's latest point.
     pub const fn age(&self) -> (i64, Timestamp, MetricValue) {
         (self.step, self.at, self.value)
     }
 }
 
-/// A dataset that a run has read.
+/// A run's input dataset.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, Encode, Decode)]
 pub struct DatasetInput {
     /// Its name.
     #[n(0)]
     pub name: String,
-    /// What tells its versions apart.
+    /// Identifies its version.
     #[n(1)]
     pub digest: String,
-    /// What kind of source it has.
+    /// The source type.
     #[n(2)]
     pub source_type: String,
-    /// Where it is from.
+    /// Its source.
     #[n(3)]
     pub source: String,
     /// Its columns, as the client describes them.
@@ -229,7 +228,7 @@ pub struct DatasetInput {
     /// Its statistics, as the client describes them.
     #[n(5)]
     pub profile: String,
-    /// Notes by name; that with the name [`DatasetInput::CONTEXT`] says what the dataset was used for.
+    /// Tags by name; [`DatasetInput::CONTEXT`] records what the dataset was used for.
     #[n(6)]
     pub tags: BTreeMap<String, String>,
 }
@@ -250,10 +249,10 @@ pub struct RunFile {
     pub at: Timestamp,
 }
 
-/// A part of a run. Only the files and the points of its metrics are apart: see [`crate::Key::RunFile`] and [`crate::Key::RunPoint`].
+/// A part of a run. Files and metric points are stored separately: see [`crate::Key::RunFile`] and [`crate::Key::RunPoint`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RunPart {
-    /// What is known of it as a whole.
+    /// Its metadata.
     Head,
     /// A parameter, by its name.
     Param(String),
@@ -261,10 +260,10 @@ pub enum RunPart {
     Tag(String),
     /// The newest point of a metric, by its name.
     Metric(String),
-    /// A dataset that it has read, by name and digest.
+    /// An input dataset, by name and digest.
     Dataset(String, String),
-    /// A model that it has read, by its id.
+    /// An input model, by id.
     ModelInput(String),
-    /// A model that it has written, by its id.
+    /// An output model, by id.
     ModelOutput(String),
 }

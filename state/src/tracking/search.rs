@@ -1,9 +1,9 @@
-//! What a search asks for: conditions that a run has to meet, and the order of the answer.
+//! Search queries: filter conditions and sort order.
 
 use crate::tracking::like::like;
 use crate::tracking::{MetricValue, RunKind};
 
-/// What runs are searched for and sorted by.
+/// A column to filter or sort runs by.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Column {
     /// The newest value of a metric.
@@ -12,49 +12,49 @@ pub enum Column {
     Param(String),
     /// A tag.
     Tag(String),
-    /// Something that every run has.
+    /// A built-in attribute.
     Attribute(Attribute),
-    /// Something of the datasets that it has read; one of them is enough.
+    /// A field of its input datasets; any one of them may match.
     Dataset(DatasetField),
 }
 
-/// Something that every run has. Times are numbers: microseconds since 1970.
+/// A built-in run attribute. Times are numbers: microseconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Attribute {
-    /// Its id: a text.
+    /// Its id: a string.
     Id,
-    /// Its name: a text.
+    /// Its name: a string.
     Name,
-    /// Who it is for: a text.
+    /// Its user: a string.
     User,
-    /// How far it is: the text of [`crate::tracking::RunStatus::name`].
+    /// Its status, as in [`crate::tracking::RunStatus::name`].
     Status,
-    /// The run that has logged this model: a text.
+    /// The run that logged this model: a string.
     Source,
-    /// What kind of model it is: a text.
+    /// The model type: a string.
     ModelType,
     /// When it began.
     Started,
     /// When it ended.
     Ended,
-    /// When it was made.
+    /// When it was created.
     Created,
-    /// When something of it was changed last.
+    /// When it was last updated.
     Updated,
 }
 
-/// Something of a dataset: a text.
+/// A string field of a dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DatasetField {
     /// Its name.
     Name,
-    /// What tells its versions apart.
+    /// Its version digest.
     Digest,
     /// What it was used for.
     Context,
 }
 
-/// How two numbers compare.
+/// A numeric comparison operator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Comparison {
     /// `<`
@@ -71,35 +71,35 @@ pub enum Comparison {
     More,
 }
 
-/// What a condition asks of a value. A value that is not there passes [`Test::Missing`] and nothing else; a text passes no test of
-/// numbers, and a number none of texts.
+/// A predicate on a value. A missing value matches only [`Test::Missing`]; strings never match numeric predicates, and vice
+/// versa.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Test {
     /// A comparison with a number. NaN differs from every number.
     Number(Comparison, f64),
-    /// The text is this one.
+    /// Equals this string.
     Is(String),
-    /// The text is another one.
+    /// Differs from this string.
     IsNot(String),
-    /// The text fits a pattern, in which `%` stands for any characters and `_` for one.
+    /// Matches a pattern, where `%` matches any characters and `_` exactly one.
     Like {
         /// The pattern.
         pattern: String,
-        /// Whether capital and small letters are the same.
+        /// Whether matching is case-insensitive.
         any_case: bool,
     },
-    /// The text is one of these.
+    /// The string is one of these.
     OneOf(Vec<String>),
-    /// The text is none of these.
+    /// The string is none of these.
     NoneOf(Vec<String>),
     /// There is no value.
     Missing,
-    /// There is one.
+    /// There is a value.
     Present,
 }
 
 impl Test {
-    /// Whether a number passes.
+    /// Whether a number matches.
     pub fn takes_number(&self, number: f64) -> bool {
         match self {
             Self::Number(comparison, than) => match comparison {
@@ -120,7 +120,7 @@ impl Test {
         }
     }
 
-    /// Whether a text passes.
+    /// Whether a string matches.
     pub fn takes_text(&self, text: &str) -> bool {
         match self {
             Self::Is(wanted) => text == wanted,
@@ -137,12 +137,12 @@ impl Test {
     }
 }
 
-/// One condition. A search has several, and a run has to meet them all.
+/// A search condition. A run must match all of a search's conditions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Condition {
-    /// What is looked at.
+    /// The column to test.
     pub column: Column,
-    /// What it has to be.
+    /// The predicate.
     pub test: Test,
 }
 
@@ -155,7 +155,7 @@ pub struct Order {
     pub descending: bool,
 }
 
-/// Whether deleted runs are found.
+/// Filters runs by deletion state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Lifecycle {
     /// Those that are not deleted.
@@ -168,7 +168,7 @@ pub enum Lifecycle {
 }
 
 impl Lifecycle {
-    /// Whether it asks for one that is deleted, or for one that is not.
+    /// Whether it includes runs with this deletion state.
     pub const fn takes(self, is_deleted: bool) -> bool {
         match self {
             Self::Active => !is_deleted,
@@ -178,23 +178,23 @@ impl Lifecycle {
     }
 }
 
-/// What runs of some experiments to find, and in which order. Equal ones are sorted by their start, newest first, and then by id.
+/// A run search across experiments. Ties are sorted by start time, newest first, then by id.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Search {
     /// Runs or models.
     pub kind: RunKind,
-    /// The numbers of the experiments.
+    /// The experiment ids.
     pub experiments: Vec<u64>,
     /// All of these have to be met.
     pub conditions: Vec<Condition>,
-    /// The first column counts most.
+    /// The sort columns, most significant first.
     pub order: Vec<Order>,
-    /// Whether deleted ones are found.
+    /// The deletion state filter.
     pub lifecycle: Lifecycle,
 }
 
 impl Search {
-    /// Whether the answer has the newest runs first, and no other order.
+    /// Whether results are sorted only by start time, newest first.
     pub(super) fn is_newest_first(&self) -> bool {
         let newest = Order {
             column: Column::Attribute(Attribute::Started),

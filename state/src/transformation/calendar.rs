@@ -1,15 +1,15 @@
-//! The parts of a moment in the Gregorian calendar, in UTC.
+//! Gregorian calendar fields of a timestamp, in UTC.
 
 use super::function::Function;
 use crate::id::Timestamp;
 use crate::window::{DAY, HOUR, MINUTE};
 
-/// The days of 400 years, after which the calendar repeats.
+/// The days in 400 years, after which the calendar repeats.
 const ERA_DAYS: i64 = 146_097;
 /// The days from 1 March of the year 0 to 1970.
 const DAYS_BEFORE_1970: i64 = 719_468;
 
-/// The part that a function asks for, if it asks for one. Sunday is day 0 of the week.
+/// The calendar field that `function` extracts, if any. Sunday is day 0 of the week.
 pub(super) fn part(function: Function, at: Timestamp) -> Option<i64> {
     let (days, time) = (at.micros().div_euclid(DAY), at.micros().rem_euclid(DAY));
     Some(match function {

@@ -1,7 +1,7 @@
-//! What the functions give for arguments of the types that they take.
+//! Evaluates functions on type-checked arguments.
 //!
-//! Null is treated as in SQL: most functions give null for it, and `and`, `or` and `in` have three truth values. Transcendental functions
-//! come from `libm`, because those of the operating system differ from machine to machine.
+//! Null follows SQL: most functions propagate it, and `and`, `or` and `in` use three-valued logic. Transcendental functions come
+//! from `libm`, because system implementations differ between machines.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -16,10 +16,10 @@ use crate::value::Value::{Bool, Float64, Int64, Null, String as Text};
 use crate::value::vector::Vector;
 use crate::window::DAY;
 
-/// The longest text that `||` makes, in bytes; a longer one is null.
+/// Maximum length of a `||` result, in bytes; a longer one is null.
 const JOINED_BYTES_MAX: usize = 64 << 10;
 
-/// A value with the type that it has in expressions.
+/// Widens a value to its expression type.
 pub(super) fn widened(value: Cow<'_, Value>) -> Cow<'_, Value> {
     Cow::Owned(match *value {
         Value::Int32(number) => Int64(number.into()),
@@ -31,7 +31,7 @@ pub(super) fn widened(value: Cow<'_, Value>) -> Cow<'_, Value> {
     })
 }
 
-/// The value of a call. Arguments that do not matter are not computed.
+/// Evaluates a call. Arguments are evaluated lazily.
 pub(super) fn call<'a>(function: Function, arguments: &'a [Term], row: &Row<'a>) -> Cow<'a, Value> {
     let value = |place: usize| arguments[place].value(row);
     let values = || arguments.iter().map(|argument| argument.value(row));
@@ -73,7 +73,7 @@ pub(super) fn call<'a>(function: Function, arguments: &'a [Term], row: &Row<'a>)
     found.unwrap_or(Cow::Owned(Null))
 }
 
-/// The functions that may be true or false although an argument is null.
+/// Evaluates the functions that can be true or false despite a null argument.
 fn logic<'a>(function: Function, mut values: impl Iterator<Item = Cow<'a, Value>>) -> Option<bool> {
     let truth = |value: Cow<'_, Value>| (!value.is_null()).then(|| *value == Bool(true));
     match function {
@@ -96,7 +96,7 @@ fn logic<'a>(function: Function, mut values: impl Iterator<Item = Cow<'a, Value>
     }
 }
 
-/// `decisive` if any of the truths is; otherwise unknown if any is unknown.
+/// Returns `decisive` if any operand equals it; otherwise unknown if any is unknown.
 fn decided_by(decisive: bool, truths: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let mut result = Some(!decisive);
     for truth in truths {
@@ -156,7 +156,7 @@ fn of_one(function: Function, value: &Value) -> Option<Value> {
     }
 }
 
-#[allow(clippy::cast_possible_truncation, reason = "the number is whole and in range")]
+#[allow(clippy::cast_possible_truncation, reason = "the number is an integer and in range")]
 fn whole(number: f64) -> Option<i64> {
     let end = -(i64::MIN as f64);
     (-end..end).contains(&number).then_some(number as i64)
@@ -237,7 +237,7 @@ fn of_three(function: Function, one: &Value, other: &Value, third: &Value) -> Op
     }
 }
 
-/// To so many digits after the point, or before it if they are negative; halves away from zero.
+/// Rounds to `digits` decimal places (left of the point if negative), with ties away from zero.
 fn rounded(number: f64, digits: i64) -> f64 {
     let scale = libm::pow(10.0, digits.unsigned_abs().min(308) as f64);
     match digits.is_negative() {
@@ -247,7 +247,7 @@ fn rounded(number: f64, digits: i64) -> f64 {
     }
 }
 
-/// At most so many characters from the one with this number on, counted from 1.
+/// Up to `length` characters, starting at the 1-based position `first`.
 fn substring(text: &str, first: i64, length: i64) -> Option<Value> {
     let skipped = usize::try_from(first.checked_sub(1)?).ok()?;
     let characters = text.chars().skip(skipped).take(length.try_into().ok()?);

@@ -1,4 +1,4 @@
-//! A transformation whose names are looked up and whose types fit, ready to be computed.
+//! A resolved, type-checked transformation, ready for evaluation.
 
 use std::borrow::Cow;
 
@@ -12,13 +12,13 @@ use crate::value::{DataType, Value};
 /// A checked transformation.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Formula {
-    /// The name of the feature that it gives.
+    /// The name of the output feature.
     pub name: String,
     /// The type of that feature.
     pub data_type: DataType,
-    /// The names of the features that it reads, each once.
+    /// The distinct names of its input features.
     pub inputs: Vec<String>,
-    /// The number of its constants, features and operations, which its cost follows.
+    /// The number of its constants, features and operations, which determines its cost.
     pub size: usize,
     root: Term,
 }
@@ -41,10 +41,10 @@ pub(super) struct Row<'a> {
 }
 
 impl Formula {
-    /// Checks a transformation against the features before it, of which `type_of` gives the types.
+    /// Checks a transformation against the features before it, whose types `type_of` returns.
     ///
     /// # Errors
-    /// What does not fit, in words for whoever wrote the expression.
+    /// A user-facing description of the error.
     pub fn new(
         transformation: &Transformation,
         type_of: &dyn Fn(&str) -> Option<DataType>,
@@ -68,8 +68,7 @@ impl Formula {
         })
     }
 
-    /// The value for one row of some columns, which are those of [`Self::inputs`] in their order. `now` is the moment as of which the
-    /// row is read.
+    /// Evaluates one row. `inputs` holds the columns of [`Self::inputs`] in order, and `now` is the row's as-of time.
     ///
     /// # Panics
     /// If a column is missing or has no such row.

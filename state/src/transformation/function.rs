@@ -1,14 +1,14 @@
-//! The operators and functions of expressions, with the numbers under which they are stored and the words by which they are written.
+//! Expression operators and functions, with their stored ids and SQL names.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 macro_rules! functions {
     ($($number:literal $name:ident $word:literal,)* ; $($called_number:literal $called:ident $called_word:literal,)*) => {
-        /// An operator or a function. A number keeps its meaning for ever.
+        /// An operator or a function. Ids never change meaning.
         ///
-        /// The arguments of [`Function::Case`] are pairs of a condition and a result, and last the result if none holds. Those of
-        /// [`Function::Switch`] begin with a value, and the pairs with what it may equal.
+        /// The arguments of [`Function::Case`] are condition-result pairs, then a default result. Those of [`Function::Switch`]
+        /// start with a value, which the first item of each pair is compared with.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
         #[cbor(index_only)]
         pub enum Function {
@@ -17,10 +17,10 @@ macro_rules! functions {
         }
 
         impl Function {
-            /// Those that are called by their word.
+            /// The functions that are called by name.
             pub const CALLED: &[Self] = &[$(Self::$called),*];
 
-            /// How it is written.
+            /// Its SQL name.
             pub const fn word(self) -> &'static str {
                 match self {
                     $(Self::$name => $word,)*

@@ -1,23 +1,23 @@
-//! The types that each function takes and gives.
+//! Function signatures.
 //!
-//! Expressions know five types of single values: narrow numbers are widened when they are read, and a date is its midnight. Where integers
-//! meet floats, they become floats.
+//! Expressions have five scalar types: narrow numbers are widened on read, and a date becomes its midnight timestamp. Integers
+//! mixed with floats are coerced to floats.
 
 use super::function::Function;
 use crate::value::DataType;
 use crate::value::DataType::{Bool, Float64, Int64, String as Text, Timestamp};
 
-/// The type of an expression; `None` for the constant `null`, which fits everywhere.
+/// The type of an expression; `None` for the constant `null`, which matches any type.
 pub(super) type Type = Option<DataType>;
 
-/// How a function is called.
+/// A function's resolved signature.
 pub(super) struct Signature {
-    /// The type that each argument is given.
+    /// The type that each argument is coerced to.
     pub(super) takes: Vec<Type>,
     pub(super) gives: Type,
 }
 
-/// The type that values of a feature have in expressions.
+/// The expression type for a feature type.
 pub(super) const fn widened(data_type: DataType) -> DataType {
     match data_type {
         DataType::Int32 => Int64,
@@ -27,7 +27,7 @@ pub(super) const fn widened(data_type: DataType) -> DataType {
     }
 }
 
-/// How a function is called with arguments of these types; `None` if it does not take them.
+/// Resolves a function's signature for these argument types; `None` if it does not accept them.
 pub(super) fn of(function: Function, given: &[Type]) -> Option<Signature> {
     use Function as F;
     let fixed = |takes: &[DataType], gives| exactly(given, takes, gives);
@@ -78,7 +78,7 @@ pub(super) fn of(function: Function, given: &[Type]) -> Option<Signature> {
     }
 }
 
-/// The one type that single values of all these types can be given.
+/// The scalar type that all of these types coerce to.
 fn common<'a>(given: impl Iterator<Item = &'a Type>) -> Option<Type> {
     given
         .flatten()
@@ -110,7 +110,7 @@ fn checked(given: &[Type], takes: Vec<Type>, gives: Type) -> Option<Signature> {
     (given.len() == takes.len() && all_fit).then_some(Signature { takes, gives })
 }
 
-/// From the argument `first` on there are pairs of what is asked and a result, and a last result.
+/// Starting at argument `first`, there are condition-result pairs, then a default result.
 fn cases(given: &[Type], first: usize, asked: Type) -> Option<Signature> {
     let is_result =
         |place: &usize| *place == given.len() - 1 || (*place >= first && (place - first) % 2 == 1);
@@ -119,7 +119,7 @@ fn cases(given: &[Type], first: usize, asked: Type) -> Option<Signature> {
     checked(given, takes.collect(), gives)
 }
 
-/// Floats and moments have too many written forms to become texts.
+/// Floats and timestamps cannot be cast to strings, because their formatting is ambiguous.
 fn cast(function: Function, given: &[Type]) -> Option<Signature> {
     match (function, given[0]) {
         (Function::ToText, None | Some(Bool | Int64 | Text)) => as_given(given, Text),

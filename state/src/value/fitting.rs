@@ -1,4 +1,4 @@
-//! Values as another type: where nothing may be lost, and as a column stores them.
+//! Type coercion: lossless conversion, and conversion to a column's storage type.
 
 use super::list::List;
 use super::vector::Vector;
@@ -24,7 +24,7 @@ impl Value {
         }
     }
 
-    /// The value as `wanted`, if nothing is lost. A number that a model has read (see [`Self::as_input`]) gets its type back.
+    /// Converts to `wanted` if lossless. This restores the type of a model input (see [`Self::as_input`]).
     pub fn as_type(&self, wanted: DataType) -> Option<Self> {
         let value = self.widened(wanted);
         if value.data_type().is_none_or(|found| found == wanted) {
@@ -50,8 +50,8 @@ impl Value {
         }
     }
 
-    /// The value as a column of this type stores it; `None` if the column cannot hold it. Numbers are rounded to the floats of the
-    /// column, as everywhere in this field, and never cut to integers. Both zeros are one.
+    /// Converts to a column's storage type; `None` if the column cannot hold the value. Numbers are rounded to the column's float
+    /// type, as is conventional, but never truncated to integers. -0.0 is normalized.
     #[inline]
     pub fn stored_as(&self, wanted: DataType) -> Option<Self> {
         match (self, wanted) {
@@ -60,11 +60,11 @@ impl Value {
         }
     }
 
-    /// [`Self::stored_as`] for all but the most frequent case.
+    /// The slow path of [`Self::stored_as`].
     fn converted(&self, wanted: DataType) -> Option<Self> {
         #[allow(
             clippy::cast_precision_loss,
-            reason = "large integers are rounded, as said above"
+            reason = "large integers are rounded, as documented"
         )]
         let stored = match (self, wanted) {
             (Self::Int64(number), DataType::Float64) => Self::Float64(*number as f64),
@@ -99,8 +99,8 @@ impl Value {
     }
 }
 
-/// The nearest 32-bit float, if the number is not beyond all of them.
-#[allow(clippy::cast_possible_truncation, reason = "the nearest float is wanted")]
+/// The nearest 32-bit float, if the number is in range.
+#[allow(clippy::cast_possible_truncation, reason = "rounding to the nearest float is intended")]
 fn single(number: f64) -> Option<f32> {
     Some(number as f32 + 0.0).filter(|single| single.is_finite())
 }

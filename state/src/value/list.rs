@@ -5,16 +5,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{Content, DataType, Value};
 
-/// The bytes of a value that is a number, and of the length of any other.
+/// The encoded size of a number, and of a length prefix.
 const BITS_BYTES: usize = 8;
 const LENGTH_BYTES: usize = 4;
 
-/// The type of a list's values: any type of single values.
+/// A list's element type: any scalar type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Element(u8);
 
 impl Element {
-    /// Lists of this type; `None` if there are none.
+    /// Returns `None` if this type cannot be a list element.
     pub const fn new(data_type: DataType) -> Option<Self> {
         match data_type {
             DataType::Vector(_) | DataType::List(_) => None,
@@ -28,8 +28,8 @@ impl Element {
     }
 }
 
-/// Any number of values of one type, none of them null: the number of the type, then the values one after the other, numbers in eight
-/// little-endian bytes, texts and bytes after their length in four.
+/// A list of non-null values of one type. Encoded as the type tag followed by the values: numbers as eight little-endian bytes,
+/// strings and bytes with a four-byte length prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Encode, Decode)]
 #[cbor(transparent)]
 pub struct List(#[n(0)] Box<[u8]>);
@@ -53,7 +53,7 @@ impl List {
         Some(Self(bytes.into()))
     }
 
-    /// The list with these [`Self::as_bytes`].
+    /// Decodes the output of [`Self::as_bytes`].
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (number, mut rest) = bytes.split_first()?;
         DataType::numbered(*number)?;
@@ -63,7 +63,7 @@ impl List {
         Some(Self(bytes.into()))
     }
 
-    /// Its type and values in one.
+    /// Its encoded type and values.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -86,7 +86,7 @@ fn add(bytes: &mut Vec<u8>, content: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Takes the next value of the type with this number off the bytes.
+/// Decodes the next value with this type tag, and advances `rest`.
 fn next(number: u8, rest: &mut &[u8]) -> Option<Value> {
     let data_type = DataType::numbered(number)?;
     if matches!(data_type, DataType::String | DataType::Bytes) {

@@ -1,4 +1,4 @@
-//! What holds for every type of a column.
+//! Properties of every column type.
 
 use super::*;
 

@@ -1,11 +1,11 @@
-//! A vector of 32-bit floats, as embeddings are, and how alike two of them are.
+//! Vectors of 32-bit floats, such as embeddings, and their similarity metrics.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-/// The most numbers of a vector.
+/// Maximum vector dimension.
 pub const DIMENSION_MAX: u16 = 16_384;
-/// The bytes of a number.
+/// The size of one component, in bytes.
 const NUMBER_BYTES: usize = size_of::<f32>();
 
 /// Between one and [`DIMENSION_MAX`] finite numbers, each in four little-endian bytes.
@@ -18,48 +18,48 @@ impl Vector {
     pub fn new(numbers: &[f32]) -> Option<Self> {
         let is_fine = (1..=usize::from(DIMENSION_MAX)).contains(&numbers.len())
             && numbers.iter().all(|number| number.is_finite());
-        // Both zeros are one, so that equal vectors have equal bytes.
+        // Normalize -0.0, so that equal vectors have equal bytes.
         let bytes = numbers.iter().flat_map(|number| (number + 0.0).to_le_bytes());
         is_fine.then(|| Self(bytes.collect()))
     }
 
-    /// The vector with these [`Self::as_bytes`].
+    /// Decodes the output of [`Self::as_bytes`].
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let dimension = bytes.len() / NUMBER_BYTES;
         let is_whole = bytes.len().is_multiple_of(NUMBER_BYTES);
         (is_whole && (1..=usize::from(DIMENSION_MAX)).contains(&dimension)).then(|| Self(bytes.into()))
     }
 
-    /// Its numbers, one after the other.
+    /// Its encoded components.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// How many numbers it has.
+    /// The number of components.
     pub fn dimension(&self) -> u16 {
         u16::try_from(self.0.len() / NUMBER_BYTES).unwrap_or(u16::MAX)
     }
 
-    /// Its numbers.
+    /// Its components.
     pub fn numbers(&self) -> impl ExactSizeIterator<Item = f32> + '_ {
         let (numbers, _) = self.0.as_chunks::<NUMBER_BYTES>();
         numbers.iter().map(|number| f32::from_le_bytes(*number))
     }
 }
 
-/// How near two vectors are.
+/// A vector similarity metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Similarity {
     /// The cosine of the angle between them; 0 if one of them is all zeros.
     Cosine,
-    /// The sum of the products.
+    /// The dot product.
     DotProduct,
-    /// The distance: less is nearer.
+    /// Euclidean distance: smaller is closer.
     Euclidean,
 }
 
 impl Similarity {
-    /// The similarity of two vectors of one dimension, summed up in 64 bits.
+    /// The similarity of two vectors of equal dimension, accumulated in `f64`.
     pub fn of(self, one: &Vector, other: &Vector) -> f64 {
         let product = |one: f64, other: f64| one * other;
         match self {
@@ -75,7 +75,7 @@ impl Similarity {
         }
     }
 
-    /// A number that is larger the nearer two vectors with this similarity are.
+    /// Converts a similarity to a score where higher means closer.
     pub const fn nearness(self, similarity: f64) -> f64 {
         match self {
             Self::Cosine | Self::DotProduct => similarity,
@@ -84,7 +84,7 @@ impl Similarity {
     }
 }
 
-/// Sums that are kept side by side, so that a processor adds up several at once.
+/// Independent accumulators, so that the CPU can add several in parallel.
 const LANES: usize = 8;
 
 fn sum(one: &Vector, other: &Vector, term: impl Fn(f64, f64) -> f64) -> f64 {

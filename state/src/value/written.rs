@@ -1,4 +1,4 @@
-//! How types are written: in definitions and messages for people, and in records.
+//! Type encodings: text for definitions and messages, and CBOR for records.
 
 use std::fmt;
 use std::str::FromStr;
@@ -29,9 +29,9 @@ impl fmt::Display for DataType {
     }
 }
 
-/// A text that names no type.
+/// An unknown type name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no type: there are {known}, vector(DIMENSION) such as vector(384), and list(TYPE) such as list(string)", known = known())]
+#[error("`{0}` is not a type: expected one of {known}, vector(DIMENSION) such as vector(384), or list(TYPE) such as list(string)", known = known())]
 pub struct UnknownType(String);
 
 fn known() -> String {
@@ -56,7 +56,7 @@ impl FromStr for DataType {
     }
 }
 
-/// A type of single values is its place among them. Others are a pair: their own place, and what else belongs to them.
+/// A scalar type is encoded as its index. Other types are a pair of index and type parameter.
 impl<C> Encode<C> for DataType {
     fn encode<W: Write>(&self, to: &mut Encoder<W>, _: &mut C) -> Result<(), encode::Error<W::Error>> {
         let place = self.number() - 1;
@@ -82,7 +82,7 @@ impl<'b, C> Decode<'b, C> for DataType {
             (true, LIST) => Self::numbered(from.u8()?).and_then(Element::new).map(Self::List),
             (true, _) => None,
         };
-        found.ok_or_else(|| decode::Error::message(format!("there is no type with the number {number}")))
+        found.ok_or_else(|| decode::Error::message(format!("unknown type tag {number}")))
     }
 }
 

@@ -1,6 +1,7 @@
-//! Conditions of a window: only the rows that meet them are counted.
+//! Window filters: only rows that match are aggregated.
 //!
-//! In definitions they are a text, `channel = 'online' and amount > 10`: comparisons of a column with a constant, joined by `and`.
+//! Definitions give them as a string, such as `channel = 'online' and amount > 10`: column-to-constant comparisons joined by
+//! `and`.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::value::{DataType, Value};
 
-/// The comparisons of one aggregate at most.
+/// Maximum number of comparisons per aggregate.
 pub const CONDITIONS_MAX: usize = 16;
 
 /// How a value is compared with a constant.
@@ -38,7 +39,7 @@ pub enum Comparison {
 }
 
 impl Comparison {
-    /// All comparisons as they are written. One that begins like another comes before it.
+    /// The operator tokens. Longer ones come before their prefixes.
     const WRITTEN: [(&str, Self); 6] = [
         ("!=", Self::NotEqual),
         ("<=", Self::AtMost),
@@ -60,7 +61,7 @@ impl Comparison {
     }
 }
 
-/// A comparison of a column with a constant. A null meets none.
+/// A comparison of a column with a constant. Null never matches.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct Condition {
     /// The column.
@@ -69,13 +70,13 @@ pub struct Condition {
     /// The comparison.
     #[n(1)]
     pub comparison: Comparison,
-    /// What the column's value is compared with.
+    /// The constant operand.
     #[n(2)]
     pub constant: Value,
 }
 
 impl Condition {
-    /// Refuses a constant that values of the column's type cannot be compared with.
+    /// Rejects a constant that is not comparable with the column's type.
     pub(crate) fn check(&self, data_type: DataType) -> Result<(), String> {
         let compared = match data_type {
             DataType::Int32 => DataType::Int64,
@@ -93,13 +94,13 @@ impl Condition {
         ))
     }
 
-    /// Whether a value of the column meets it.
+    /// Whether a column value matches.
     pub(crate) fn holds(&self, value: &Value) -> bool {
         let order = match (value, &self.constant) {
             (Value::Bool(value), Value::Bool(constant)) => Some(value.cmp(constant)),
             (Value::Int64(value), Value::Int64(constant)) => Some(value.cmp(constant)),
             (Value::Float64(value), Value::Float64(constant)) => value.partial_cmp(constant),
-            // The view was only taken with a constant that is exact as a float.
+            // Validation accepts only constants that are exact as floats.
             #[allow(clippy::cast_precision_loss)]
             (Value::Float64(value), Value::Int64(constant)) => value.partial_cmp(&(*constant as f64)),
             (Value::Int32(value), Value::Int64(constant)) => Some(i64::from(*value).cmp(constant)),
@@ -124,13 +125,13 @@ impl fmt::Display for Condition {
     }
 }
 
-/// Conditions as they are written in definitions; no text for none.
+/// Formats conditions in definition syntax; empty if there are none.
 pub fn to_text(conditions: &[Condition]) -> String {
     let each: Vec<String> = conditions.iter().map(ToString::to_string).collect();
     each.join(" and ")
 }
 
-/// The conditions of a text; none for an empty one.
+/// Parses conditions; an empty string has none.
 pub fn from_text(text: &str) -> Result<Vec<Condition>, String> {
     let mut conditions = Vec::new();
     let mut rest = text.trim();
@@ -147,7 +148,7 @@ pub fn from_text(text: &str) -> Result<Vec<Condition>, String> {
     Ok(conditions)
 }
 
-/// Reads one comparison, and returns what follows it.
+/// Parses one comparison, and returns the remaining input.
 fn comparison(text: &str) -> Result<(Condition, &str), String> {
     let end = text.find(|c: char| !(c.is_ascii_alphanumeric() || matches!(c, '_' | '-')));
     let (column, rest) = text.split_at(end.unwrap_or(text.len()));
@@ -167,9 +168,9 @@ fn comparison(text: &str) -> Result<(Condition, &str), String> {
     Ok((condition, rest))
 }
 
-/// Reads a text in single quotes, in which two of them stand for one, a number, `true` or `false`.
+/// Parses a single-quoted string (with `''` as an escaped quote), a number, `true` or `false`.
 fn constant(text: &str) -> Result<(Value, &str), String> {
-    let wanted = "a text in single quotes, a number, true or false";
+    let wanted = "a string in single quotes, a number, true or false";
     if let Some(quoted) = text.strip_prefix('\'') {
         let mut content = String::new();
         let mut rest = quoted;
@@ -203,16 +204,16 @@ fn constant(text: &str) -> Result<(Value, &str), String> {
 
 fn unclear(text: &str, wanted: &str) -> String {
     match text.is_empty() {
-        true => format!("it ends where {wanted} should follow"),
+        true => format!("unexpected end of input: expected {wanted}"),
         false => format!("`{text}` does not begin with {wanted}"),
     }
 }
 
-/// A constant as it is written in definitions.
+/// Formats a constant in definition syntax.
 fn written(constant: &Value) -> String {
     match constant {
         Value::String(text) => format!("'{}'", text.replace('\'', "''")),
-        // A whole number stays a float.
+        // Keep the decimal point, so that it parses back as a float.
         Value::Float64(number) => format!("{number:?}"),
         other => other.to_string(),
     }
@@ -238,22 +239,22 @@ mod tests {
     #[test]
     fn what_is_no_condition_is_refused_with_what_should_stand_there() {
         for (text, reason) in [
-            ("amount", "it ends where =, !=, <, <=, > or >= should follow"),
+            ("amount", "unexpected end of input: expected =, !=, <, <=, > or >="),
             ("= 1", "`= 1` does not begin with a column"),
             ("amount > 1 or x = 2", "`or x = 2` does not begin with `and`"),
             (
                 "amount > ten",
-                "`ten` does not begin with a text in single quotes, a number, true or false",
+                "`ten` does not begin with a string in single quotes, a number, true or false",
             ),
             (
                 "amount > inf",
-                "`inf` does not begin with a text in single quotes, a number, true or false",
+                "`inf` does not begin with a string in single quotes, a number, true or false",
             ),
             (
                 "channel = 'online",
                 "a single quote is missing at the end of 'online",
             ),
-            ("amount > 1 and ", "it ends where a column should follow"),
+            ("amount > 1 and ", "unexpected end of input: expected a column"),
         ] {
             assert_eq!(from_text(text), Err(reason.to_owned()), "{text}");
         }

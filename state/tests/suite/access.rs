@@ -1,4 +1,4 @@
-//! Who may do what, and what is refused of roles, bindings and tokens.
+//! Authorization decisions, and validation of roles, bindings and tokens.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ fn principal(method: Method, name: &str, groups: &[&str], role: Option<&str>) ->
 }
 
 fn decide(world: &World, who: &Principal, action: Action, object: &str) -> (bool, String) {
-    let rules = Rules::read(&world.map).expect("memory can be read");
+    let rules = Rules::read(&world.map).expect("in-memory reads cannot fail");
     let object: Object = object.parse().expect("the tests name known kinds");
     let verdict = rules.decide(who, action, &object);
     (verdict.is_allowed(), verdict.to_string())
@@ -46,13 +46,13 @@ fn a_decision_names_the_role_that_allows_it_or_those_that_would() {
         told,
         (
             true,
-            "role `asks` allows it, which binding `team` gives".to_owned()
+            "role `asks` allows it, through binding `team`".to_owned()
         )
     );
     let told = decide(&world, &ada, Action::Predict, "deployment/prices");
     let needs = "its roles do not allow it: `asks`; these would: `admin`, `engineer`, `scientist`, `service`";
     assert_eq!(told, (false, needs.to_owned()));
-    // Whoever may predict may see the deployment, and do nothing else with it.
+    // Permission to predict implies `describe`, and nothing else.
     assert!(decide(&world, &ada, Action::Describe, "deployment/fraud-live").0);
     assert!(!decide(&world, &ada, Action::Alter, "deployment/fraud-live").0);
 
@@ -149,7 +149,7 @@ fn somebody_is_held_to_the_limits_of_a_role_unless_another_one_has_none() {
     ];
     let ada = principal(Method::Jwt, "ada", &[], None);
     let of = |world: &World, who: &Principal| {
-        let rules = Rules::read(&world.map).expect("memory can be read");
+        let rules = Rules::read(&world.map).expect("in-memory reads cannot fail");
         rules.limits(who)
     };
     let second = AccessCommand::PutBinding(binding("more", "viewer"));
@@ -237,7 +237,7 @@ fn a_token_needs_an_end_a_name_and_a_secret_of_its_own() {
     }
 }
 
-/// The token of this name.
+/// The token with this name.
 fn stored(world: &World, name: &str) -> Option<ApiToken> {
     match world.get(&Key::Token(name.to_owned())) {
         Some(Record::Token(token)) => Some(*token),
@@ -270,7 +270,7 @@ fn a_token_ends_when_it_is_revoked_used_up_or_over_and_is_listed_for_a_month() {
     );
     assert_eq!(stored(&world, "app").and_then(|token| token.used_at), Some(START));
 
-    // The revoked ones go before the one that has expired.
+    // Revoked and spent tokens are deleted before the expired one.
     for (days, left) in [(29, 3), (31, 1), (33, 0)] {
         for _ in 0..4 {
             let request = world.request(Command::Observe(Vec::new()));

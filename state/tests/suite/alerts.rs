@@ -1,4 +1,4 @@
-//! Alert rules and their alerts: each is raised once, keeps its id, and goes when its receivers know of its end.
+//! Alert rules and alerts. An alert fires once, keeps its id, and is deleted after its resolution is reported.
 
 use proptest::prelude::*;
 
@@ -41,7 +41,7 @@ fn forget(subject: &str) -> Command {
     Command::Alert(AlertCommand::Forget("slow".to_owned(), subject.to_owned()))
 }
 
-/// Any change of a rule or of its alerts.
+/// An arbitrary change to a rule or its alerts.
 pub(crate) fn changes() -> impl Strategy<Value = Command> {
     let subject = prop::sample::select(vec!["fraud", "fraud-2"]);
     let remove = Command::Alert(AlertCommand::Remove("slow".to_owned()));
@@ -85,7 +85,7 @@ fn an_alert_keeps_its_id_until_it_is_forgotten_and_gets_another_one_then() {
         assert_eq!(
             ids(&world),
             first,
-            "it goes on, and its receivers have not heard of an end"
+            "the alert continues, since its resolution was never reported"
         );
     }
     for command in [end("fraud"), forget("fraud")] {

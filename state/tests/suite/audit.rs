@@ -1,4 +1,4 @@
-//! The audit trail: what is in it, that changes of it are noticed, and how long it is kept.
+//! The audit log: contents, tamper detection and retention.
 
 use covey_state::access::{Action, Method, Object, ObjectKind};
 use covey_state::audit::{AuditRecord, COUNTED_MICROS, Checked, Outcome, SealedRecord, verify};
@@ -10,7 +10,7 @@ use crate::generated::access::{observed, origin};
 use crate::samples;
 use crate::world::{START, World};
 
-/// Carries out a command that belongs into the trail.
+/// Applies an audited command.
 fn tell(world: &mut World, at: Timestamp, command: Command) {
     let request = Request {
         at,
@@ -20,7 +20,7 @@ fn tell(world: &mut World, at: Timestamp, command: Command) {
     world
         .carry_out(&request)
         .outcome
-        .expect("the story has no refusals");
+        .expect("the scenario has no rejections");
     let found = violations(&world.map);
     assert!(found.is_empty(), "{found:?}");
 }
@@ -88,7 +88,7 @@ fn a_request_that_is_refused_or_repeated_or_has_no_origin_leaves_no_record() {
     };
     assert_eq!(told(&mut world, samples::create_model()), (false, 5));
     assert_eq!(told(&mut world, samples::create_version()), (true, 6));
-    world.ask(samples::create_version()).expect("the model is there");
+    world.ask(samples::create_version()).expect("the model exists");
     assert_eq!(trail(&world).len(), 6);
 }
 
@@ -98,13 +98,13 @@ fn the_first_record_that_was_changed_or_is_missing_is_named() {
     let checked = |change: Change| {
         let mut map = world.map.clone();
         map.apply(change);
-        verify(&map).expect("memory can be read").1
+        verify(&map).expect("in-memory reads cannot fail").1
     };
     let broken = |checked| match checked {
         Checked::Broken { number, .. } => Some(number),
         Checked::Whole => None,
     };
-    assert_eq!(broken(verify(&world.map).expect("memory can be read").1), None);
+    assert_eq!(broken(verify(&world.map).expect("in-memory reads cannot fail").1), None);
     for (number, sealed) in trail(&world) {
         let key = || Key::Audit(number);
         let mut renamed = sealed.clone();
@@ -168,7 +168,7 @@ fn records_go_by_days_after_their_time_and_the_rest_can_still_be_checked() {
     let oldest = &records[0];
     assert!(
         oldest.0 > 5,
-        "what is older than two days and its day is gone: {}",
+        "days beyond the two-day retention are deleted: {}",
         oldest.0
     );
     let kept = START.plus_micros(5 * DAY - 2 * DAY);
@@ -176,7 +176,7 @@ fn records_go_by_days_after_their_time_and_the_rest_can_still_be_checked() {
         records.iter().any(|(_, sealed)| sealed.record.at == kept),
         "two days are kept"
     );
-    let (book, checked) = verify(&world.map).expect("memory can be read");
+    let (book, checked) = verify(&world.map).expect("in-memory reads cannot fail");
     assert_eq!((book.first, book.next, checked), (oldest.0, 11, Checked::Whole));
 }
 

@@ -1,6 +1,6 @@
 //! The difference between a trace and its golden file.
 
-/// The lines that differ, without those that both texts have in common at the beginning and at the end.
+/// The lines that differ, after stripping the common prefix and suffix.
 pub(crate) fn differences(golden: &str, trace: &str) -> String {
     let (old, new): (Vec<&str>, Vec<&str>) = (golden.lines().collect(), trace.lines().collect());
     let begin = old.iter().zip(&new).take_while(|(old, new)| old == new).count();

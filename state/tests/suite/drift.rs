@@ -1,4 +1,4 @@
-//! Drift records and their limits: ids that stay taken, windows that are deleted, restarts of a node.
+//! Drift records and their limits: reserved ids, window eviction and node restarts.
 
 use covey_state::answer::Answer;
 use covey_state::id::NodeId;
@@ -42,7 +42,7 @@ fn a_prediction_that_comes_again_after_its_label_is_not_labelled_again() {
     };
     let mut world = World::after([predicted(1, prediction(START)), labels()]);
     let later = START.plus_micros(2 * HOUR);
-    world.ask(predicted(2, prediction(later))).expect("it is counted");
+    world.ask(predicted(2, prediction(later))).expect("the flush is accepted");
     assert_eq!(
         world.ask(labels()),
         Ok(Answer::Labels {
@@ -95,7 +95,7 @@ fn the_oldest_windows_are_forgotten_with_their_verdicts_and_the_newest_stay() {
     for number in 0..=WINDOWS_KEPT_MAX / step {
         world
             .ask(flush(number + 2, number * step + 1..(number + 1) * step + 1))
-            .expect("it is counted");
+            .expect("the flush is accepted");
     }
     let kept = |key: fn(String, Timestamp, VersionId) -> Key, hour| {
         world
@@ -131,7 +131,7 @@ fn a_flush_of_an_earlier_life_of_a_node_that_comes_late_is_not_counted() {
     let world = World::after([flush(1, 1), flush(2, 1), flush(1, 2), flush(2, 2)]);
     let window = Key::DriftWindow("fraud-live".to_owned(), START, samples::version_id(1));
     let Some(Record::DriftWindow(window)) = world.get(&window) else {
-        panic!("the window is there");
+        panic!("the window is missing");
     };
     assert_eq!(window.counts.rows, 3);
 }

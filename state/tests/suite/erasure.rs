@@ -1,4 +1,4 @@
-//! Erasing an entity: nothing of it stays, and nothing else goes.
+//! Erasure removes all of an entity's data, and nothing else.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ fn deployment() -> String {
     "fraud-live".to_owned()
 }
 
-/// The keys that hold anything, without the bookkeeping of requests.
+/// The stored keys, excluding request bookkeeping.
 fn held(world: &World) -> BTreeSet<Key> {
     let keys = world.map.entries().map(|(key, _)| key.clone());
     keys.filter(|key| !is_envelope(key)).collect()
@@ -34,7 +34,7 @@ fn erase(world: &mut World, erasure: Erasure) -> u64 {
             };
             assert_eq!(
                 clock.erased, world.index,
-                "replicas learn that their files have to follow"
+                "the clock tells replicas to purge their files"
             );
             erased
         }
@@ -59,21 +59,21 @@ fn a_view_holds_nothing_of_an_erased_entity_and_all_of_the_others() {
     let mut expected = World::after(samples::catalog());
     let mut world = expected.clone();
     for world in [&mut expected, &mut world] {
-        // Its neighbours in the order of keys.
-        world.ask(samples::push(payments("c1"))).expect("rows go in");
-        world.ask(samples::push(payments("c3"))).expect("rows go in");
+        // Its neighbors in key order.
+        world.ask(samples::push(payments("c1"))).expect("the push succeeds");
+        world.ask(samples::push(payments("c3"))).expect("the push succeeds");
     }
-    world.ask(samples::push(payments("c2"))).expect("rows go in");
+    world.ask(samples::push(payments("c2"))).expect("the push succeeds");
     assert!(
         held(&world).len() > held(&expected).len() + 80,
         "history and tiles"
     );
     assert_eq!(erase(&mut world, of("c2")), 1);
     assert_eq!(held(&world), held(&expected));
-    assert_eq!(erase(&mut world, of("c2")), 0, "it can be repeated");
+    assert_eq!(erase(&mut world, of("c2")), 0, "erasure is idempotent");
     world
         .ask(samples::push(payments("c2")))
-        .expect("it may come back");
+        .expect("an erased entity can be pushed again");
     assert_eq!(violations(&world.map), []);
 }
 
@@ -84,7 +84,7 @@ fn only_the_refused_rows_that_are_named_go() {
     bad.values[0] = Value::Null;
     world
         .ask(samples::push(vec![bad.clone(), bad]))
-        .expect("it is answered");
+        .expect("the push succeeds");
     let index = world.index;
     let letters = Erasure::DeadLetters {
         view: samples::VIEW,
@@ -195,7 +195,7 @@ fn a_batch_prediction_lets_go_of_its_files_when_it_has_ended_and_a_training_has_
     assert_eq!(named(&world), 1);
     assert_eq!(erase(&mut world, erasure("scores")), 1);
     assert_eq!(named(&world), 0);
-    assert_eq!(erase(&mut world, erasure("scores")), 0, "it can be repeated");
+    assert_eq!(erase(&mut world, erasure("scores")), 0, "erasure is idempotent");
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn every_record_that_names_a_file_is_found_by_a_scan_for_such_records() {
             let is_found = files::places()
                 .iter()
                 .any(|place| std::mem::discriminant(place) == std::mem::discriminant(key));
-            assert!(found.is_empty() || is_found, "{key:?} is not looked at");
+            assert!(found.is_empty() || is_found, "{key:?} is not scanned");
             named.extend(found.into_iter().map(|file| file.name.clone()));
         }
         named
@@ -249,6 +249,6 @@ fn every_record_that_names_a_file_is_found_by_a_scan_for_such_records() {
     erase(&mut world, erasure);
     assert!(
         !named(&world).contains("part.parquet"),
-        "what is to go is not kept for its manifest"
+        "an erased manifest does not keep its file alive"
     );
 }

@@ -1,4 +1,4 @@
-//! Events that are reported again, corrected, moved in time and deleted. The simplest model checks them: a list of all versions.
+//! Duplicated, corrected, moved and deleted events, checked against a reference model that lists all versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +66,7 @@ struct Telling {
     payment: i64,
     /// Microseconds before the start.
     ago: i64,
-    /// How much later than its event time the row was made, if it says so.
+    /// The delay from event time to created time, if the row has one.
     late: Option<i64>,
     amount: i64,
     deleted: bool,
@@ -249,19 +249,19 @@ proptest! {
         }
         let card = EntityKey::text("c1");
         let wanted: Vec<usize> = (0..installed.definition.aggregates.len()).collect();
-        let plan = WindowPlan::new(&world.map, &installed, &wanted, &[]).expect("memory can be read");
-        // Each reader goes from moment to moment and keeps the tiles that it has computed.
+        let plan = WindowPlan::new(&world.map, &installed, &wanted, &[]).expect("in-memory reads cannot fail");
+        // Each reader is reused across read times and caches its computed tiles.
         let mut readers: BTreeMap<Option<u64>, Windows<'_>> = BTreeMap::new();
         for (ahead, through) in reads {
             let at = START.plus_micros(ahead - 2 * DAY);
             let as_of = AsOf { moment: Moment::Before(at), through };
             let counting = account.as_of(at, through);
-            let found = latest_row(&world.map, &card, &installed, as_of).expect("memory can be read");
+            let found = latest_row(&world.map, &card, &installed, as_of).expect("in-memory reads cannot fail");
             let amount = found.map(|row| row.values[1].clone());
             prop_assert_eq!(amount, counting.last().map(|version| Value::Int64(version.amount)));
             let reader = readers.entry(through);
             let reader = reader.or_insert_with(|| Windows::new(&world.map, &card, &plan, through).keeping());
-            let values = reader.at(&plan.cover(as_of.moment)).expect("memory can be read");
+            let values = reader.at(&plan.cover(as_of.moment)).expect("in-memory reads cannot fail");
             for (value, aggregate) in values.iter().zip(&installed.definition.aggregates) {
                 let expected = expected(&counting, aggregate.function, aggregate.span(at).tail);
                 prop_assert_eq!(value, &expected, "{} as of {:?}", aggregate.name(), as_of);

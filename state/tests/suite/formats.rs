@@ -1,4 +1,4 @@
-//! Bytes of one value of each kind that is stored, as releases have written them. Every later release has to read them.
+//! One encoded value of each stored kind, as written by past releases. Every later release must read them.
 //!
 //! `tests/golden/formats.txt` has a line for each: what it is, its kind, its format, the bytes. A line is never changed. A
 //! new kind gets its lines with `UPDATE_GOLDEN=1 cargo test --workspace formats`.
@@ -18,7 +18,7 @@ use crate::world::World;
 
 const FILE: &str = "tests/golden/formats.txt";
 
-/// What is stored, its kind and its format, with the bytes.
+/// Maps (category, kind, format) to the encoded bytes.
 type Lines = BTreeMap<[String; 3], String>;
 
 /// The name of an enum's variant.
@@ -28,7 +28,7 @@ fn kind(value: &impl Debug) -> String {
     name.unwrap_or_default().to_owned()
 }
 
-/// The name of a command; of a change of rights or of runs, that of the change, too.
+/// A command's name, including the subcommand for access and tracking commands.
 fn command_kind(command: &Command) -> String {
     match command {
         Command::Access(change) => format!("Access.{}", kind(change)),
@@ -83,7 +83,7 @@ fn written_now() -> Lines {
                 "record",
                 kind(record),
                 "numbered",
-                minicbor::to_vec(record).expect("likewise"),
+                minicbor::to_vec(record).expect("records can be encoded"),
             );
         }
     }
@@ -93,33 +93,33 @@ fn written_now() -> Lines {
 fn parse(text: &str) -> Lines {
     let line = |line: &str| {
         let [what, kind, format, bytes] = line.split(' ').collect::<Vec<_>>()[..] else {
-            panic!("`{line}` has not four parts");
+            panic!("`{line}` does not have four parts");
         };
         ([what, kind, format].map(str::to_owned), bytes.to_owned())
     };
     text.lines().map(line).collect()
 }
 
-/// Reads a value and writes it again.
+/// Decodes and re-encodes a value.
 fn again(what: &str, format: &str, bytes: &[u8]) -> Vec<u8> {
     match (what, format) {
         ("entry", _) => Request::decode(bytes)
-            .expect("an entry is read for ever")
+            .expect("old entries stay readable")
             .encode(),
         ("outcome", version) => {
-            let outcome = decode_outcome(bytes).expect("an outcome is read for ever");
+            let outcome = decode_outcome(bytes).expect("old outcomes stay readable");
             encode_outcome(
                 &outcome,
                 ClusterVersion::new(version.parse().expect("a version is a number")),
             )
         }
         ("record", "positional") => {
-            let record: Record = postcard::from_bytes(bytes).expect("a record is read for ever");
-            postcard::to_stdvec(&record).expect("likewise")
+            let record: Record = postcard::from_bytes(bytes).expect("old records stay readable");
+            postcard::to_stdvec(&record).expect("records can be encoded")
         }
         ("record", "numbered") => {
-            let record: Record = minicbor::decode(bytes).expect("a record is read for ever");
-            minicbor::to_vec(&record).expect("likewise")
+            let record: Record = minicbor::decode(bytes).expect("old records stay readable");
+            minicbor::to_vec(&record).expect("records can be encoded")
         }
         other => panic!("{other:?} is not stored"),
     }
@@ -147,7 +147,7 @@ fn what_a_release_has_stored_is_read_and_means_the_same() {
         assert_eq!(again, *written, "{what} {kind}, format {format}");
     }
     let missing: Vec<_> = now.keys().filter(|place| !stored.contains_key(*place)).collect();
-    assert!(missing.is_empty(), "no bytes are kept of {missing:?}");
+    assert!(missing.is_empty(), "no golden bytes for {missing:?}");
 }
 
 #[test]

@@ -70,7 +70,7 @@ pub(crate) fn log(length: usize) -> impl Strategy<Value = Vec<Request>> {
                         by: "ada".to_owned(),
                         command: known_at(version, *command),
                         version,
-                        // Half of the requests belong into the audit trail.
+                        // Half of the requests are audited.
                         origin: (version >= ClusterVersion::V2 && requests.len().is_multiple_of(2))
                             .then(|| access::origin(1 + requests.len() as i64 % 3)),
                     }
@@ -180,7 +180,7 @@ fn topology() -> impl Strategy<Value = Command> {
     );
     prop_oneof![
         1 => Just(samples::init()),
-        // A fence would keep the rest of a log from being tried.
+        // Setting a fence would block the rest of the log.
         1 => prop_oneof![
             (1u32..4).prop_map(Command::SetReplicationFactor),
             Just(Command::Fence(false)),
@@ -212,7 +212,7 @@ fn topology() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// The view as declared, views that may succeed it, and views that may not.
+/// The declared view, and compatible and incompatible successors.
 fn shapes() -> impl Strategy<Value = covey_state::catalog::FeatureView> {
     (0usize..5).prop_map(|shape| {
         let mut view = samples::payments();
@@ -356,7 +356,7 @@ fn drift() -> impl Strategy<Value = Command> {
     let labels = prop::collection::vec((0u8..8).prop_map(|id| (format!("q{id}"), 1.0)), 0..5);
     prop_oneof![
         3 => (source, 1u64..6, deltas, predictions, served).prop_map(move |(source, sequence, windows, predictions, served)| {
-            // A node keeps its predictions in one of the two ways.
+            // A node logs predictions in only one of the two formats.
             let predictions = if served.is_some() { Vec::new() } else { predictions };
             Command::FlushDrift { deployment: deployment(), source, sequence, windows, predictions, served }
         }),

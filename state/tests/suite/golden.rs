@@ -1,7 +1,7 @@
-//! Whole stories as traces: each command, its answer, and the changes of the map.
+//! Golden traces of whole scenarios: each command, its response, and its changes to the map.
 //!
-//! Each story is compared with its file under `tests/golden`. After a change that is wanted, write the files again with
-//! `UPDATE_GOLDEN=1 cargo test -p covey-state golden` and read the difference before it is committed.
+//! Each trace is compared with its file under `tests/golden`. After an intended change, regenerate the files with
+//! `UPDATE_GOLDEN=1 cargo test -p covey-state golden` and review the diff before committing.
 
 mod access;
 mod jobs;
@@ -24,17 +24,17 @@ use crate::difference::differences;
 use crate::samples;
 use crate::world::{START, World, is_envelope};
 
-/// A story that is being recorded: the world and the trace so far.
+/// A scenario being recorded: its state and the trace so far.
 #[derive(Default)]
 struct Story {
     world: World,
     trace: String,
-    /// Where the requests come from, if they belong into the audit trail.
+    /// The requests' origin, if they are audited.
     origin: Option<Origin>,
 }
 
 impl Story {
-    /// Carries out a command under a heading, and records the result.
+    /// Applies a command under a heading, and records the result.
     fn tell(mut self, heading: &str, command: Command) -> Self {
         let mut request = self.world.request(command);
         request.origin = self.origin.clone();
@@ -59,7 +59,7 @@ impl Story {
         self
     }
 
-    /// Carries out commands without recording them.
+    /// Applies commands without recording them.
     fn after(commands: impl IntoIterator<Item = Command>) -> Self {
         Self {
             world: World::after(commands),
@@ -67,7 +67,7 @@ impl Story {
         }
     }
 
-    /// Compares the trace with the file of this name.
+    /// Compares the trace with the golden file with this name.
     #[track_caller]
     fn ends_as(self, name: &str) {
         let path = Path::new("tests/golden").join(format!("{name}.txt"));
@@ -77,11 +77,11 @@ impl Story {
             std::fs::write(&path, &self.trace).expect("the golden directory can be written");
         }
         #[allow(clippy::disallowed_methods)]
-        let golden = std::fs::read_to_string(&path).expect("the story has been written down");
+        let golden = std::fs::read_to_string(&path).expect("the golden file exists");
         let differences = differences(&golden, &self.trace);
         assert!(
             differences.is_empty(),
-            "{name} goes differently (- as written, + as it goes now):\n{differences}"
+            "{name} differs from its golden file (- expected, + actual):\n{differences}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Expiry: refused rows, finished jobs and runs, silent producers, and rows of a view with a retention.
+//! Expiry of dead letters, finished jobs and runs, idle producers, and rows in a view with a retention.
 
 use covey_state::answer::Answer;
 use covey_state::due::{DEAD_LETTERS_KEPT_MICROS, FINISHED_WORK_KEPT_MICROS};
@@ -11,7 +11,7 @@ use covey_state::{Command, Key, Record, Request, Timestamp, Value};
 use crate::samples;
 use crate::world::{START, World};
 
-/// Moves the group's clock, and applies a few entries so that expired records are deleted.
+/// Advances the group's clock, and applies a few entries so that expired records are deleted.
 fn wait_until(world: &mut World, at: Timestamp) {
     for _ in 0..4 {
         let request = Request {
@@ -55,7 +55,7 @@ fn refused_rows_go_after_a_month_and_a_finished_job_after_a_year() {
     ]);
     let mut world = World::after(commands);
     match world.get(&Key::Job("job-1".to_owned())) {
-        Some(Record::Job(job)) => assert!(job.checkpoint.is_empty(), "nobody goes on from there"),
+        Some(Record::Job(job)) => assert!(job.checkpoint.is_empty(), "a finished job is never resumed"),
         other => panic!("{other:?}"),
     }
     let letters = |key: &Key| matches!(key, Key::DeadLetter(..));

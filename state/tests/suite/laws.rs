@@ -1,4 +1,4 @@
-//! The laws of the state machine, for all logs.
+//! Properties of the state machine that hold for all logs.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use covey_state::{Change, Decision, Key, MemoryState, Record, Rejection, Request
 use crate::generated;
 use crate::world::World;
 
-/// The bytes of a snapshot. They distinguish values that `==` does not, such as refused rows that hold NaN.
+/// The bytes of a snapshot. They distinguish values that `==` does not, such as rejected rows that hold NaN.
 fn snapshot(map: &MemoryState) -> Vec<u8> {
     let entries = map.entries().map(|(key, record)| {
         let record = minicbor::to_vec(record).expect("records can be written");
@@ -40,9 +40,9 @@ proptest! {
         for request in &log {
             let position = world.next_position();
             let decoded = Request::decode(&request.encode()).expect("what was encoded can be decoded");
-            prop_assert_eq!(Request::time_of(&request.encode()).expect("likewise"), request.at);
+            prop_assert_eq!(Request::time_of(&request.encode()).expect("the timestamp can be decoded"), request.at);
             let restored = restore(&snapshot(&world.map));
-            let elsewhere = plan(&restored, position, &decoded).expect("memory can be read");
+            let elsewhere = plan(&restored, position, &decoded).expect("in-memory reads cannot fail");
             prop_assert_eq!(bytes(&elsewhere), bytes(&world.carry_out(request)));
         }
     }
@@ -52,13 +52,13 @@ proptest! {
         let mut world = World::default();
         for request in &log {
             let first = world.carry_out(request);
-            let again = plan(&world.map, world.next_position(), request).expect("memory can be read");
+            let again = plan(&world.map, world.next_position(), request).expect("in-memory reads cannot fail");
             prop_assert_eq!(&again.outcome, &first.outcome);
             prop_assert_eq!(&again.changes, &Vec::new());
         }
         for request in &log {
-            let late = plan(&world.map, world.next_position(), request).expect("memory can be read");
-            prop_assert_eq!(&late.changes, &Vec::new(), "{} was carried out twice", request.id);
+            let late = plan(&world.map, world.next_position(), request).expect("in-memory reads cannot fail");
+            prop_assert_eq!(&late.changes, &Vec::new(), "{} was applied twice", request.id);
         }
     }
 

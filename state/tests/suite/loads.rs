@@ -1,4 +1,4 @@
-//! Bulk loads: one entry replaces all rows, and what it has replaced goes without a trace.
+//! Bulk loads: one entry replaces all rows, and the old rows are fully deleted.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ fn name() -> String {
     samples::payments().name
 }
 
-/// Any step of a load.
+/// An arbitrary load command.
 pub(crate) fn steps() -> impl Strategy<Value = Command> {
     let id = || (2..5_u32).prop_map(ViewId::new);
     let step = prop_oneof![

@@ -1,8 +1,8 @@
-//! The tests of the state machine as its users see it: requests in, answers and a map out.
+//! Black-box tests of the state machine: requests in, responses and a map out.
 //!
-//! `laws`, `windows`, `drift` and `placement` state what holds for all inputs, `refusals` the answer to each bad input, `access`
-//! and `audit` who may do what and who has done what, and `golden` shows whole stories as readable traces. `formats` holds bytes of
-//! earlier releases, which have to stay readable.
+//! `laws`, `windows`, `drift` and `placement` test properties over all inputs, `refusals` the response to each invalid input, and
+//! `access` and `audit` authorization and auditing. `golden` records whole scenarios as readable traces. `formats` holds bytes
+//! from earlier releases, which must stay readable.
 
 mod access;
 mod alerts;

@@ -1,4 +1,4 @@
-//! What a mirror relies on: commands name their files, and a fence stops writes without a trace.
+//! Guarantees that mirrors rely on: commands list their files, and a fence rejects writes without recording them.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ fn a_write_that_the_fence_refuses_is_new_to_the_cluster_that_takes_over() {
     assert!(refused.outcome.unwrap_err().to_string().contains("is fenced"));
     assert_eq!(refused.changes, []);
     assert!(world.ask(Command::RegisterNode(samples::node(2))).is_ok());
-    let lifted = without_fence(&world.map).expect("memory can be read");
+    let lifted = without_fence(&world.map).expect("in-memory reads cannot fail");
     world.map.apply(lifted.expect("it is fenced"));
     assert!(world.carry_out(&write).outcome.is_ok());
 }

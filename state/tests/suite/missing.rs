@@ -18,7 +18,7 @@ fn row((card, second, amount): &Fact) -> IncomingRow {
     samples::payment(&format!("c{card}"), *second, f64::from(*amount))
 }
 
-/// Sends the facts from position `from` on, some per command. Equal rows are numbered over all facts, as a client does.
+/// Sends the facts starting at `from`, in batches. Like a client, it numbers identical rows across all facts.
 fn send(world: &mut World, facts: &[Fact], from: usize, per_command: usize) -> (u32, u32) {
     let mut copies: BTreeMap<Fact, u32> = BTreeMap::new();
     let numbered: Vec<(IncomingRow, u32)> = facts

@@ -1,4 +1,4 @@
-//! The wanted properties of a placement, over clusters that grow, drain, lose nodes and change their policies.
+//! Placement properties, over clusters that grow, drain, lose nodes and change their policies.
 
 mod accepted;
 mod clusters;
@@ -73,7 +73,7 @@ proptest! {
         for problem in &history {
             before = place(problem, &before);
         }
-        let mut problem = history.last().expect("a history has moments").clone();
+        let mut problem = history.last().expect("a history is not empty").clone();
         for (demand, (bytes, load)) in problem.groups.values_mut().zip(changes) {
             let was = demand.weight;
             demand.weight = Weight { bytes: was.bytes / 1_000 * bytes, load: was.load * load / 1_000 };

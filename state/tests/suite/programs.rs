@@ -1,4 +1,4 @@
-//! Jobs that run a program: who has one, what is refused, and what its token may do.
+//! Custom jobs: leases, validation and job token permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +70,7 @@ fn a_program_goes_to_another_node_only_when_its_own_is_silent_and_its_log_outliv
         metrics: BTreeMap::new(),
         output: Vec::new(),
     };
-    world.ask(finish).expect("a program makes no version");
+    world.ask(finish).expect("a custom job needs no version");
     let Some(Record::Job(job)) = world.get(&Key::Job(id())) else {
         panic!("the job is gone")
     };

@@ -1,4 +1,4 @@
-//! A protected alias moves only by the word of two people.
+//! A protected alias needs two people to move.
 
 use covey_state::access::{Action, Method, Object, ObjectKind};
 use covey_state::audit::Origin;
@@ -13,7 +13,7 @@ pub(crate) fn step(step: ProtectionStep) -> Command {
     Command::Protect(ProtectionCommand { model, alias, step })
 }
 
-/// Whether a command of this person is carried out.
+/// Whether a command from this user succeeds.
 fn says(world: &mut World, who: &str, command: Command) -> bool {
     let origin = Origin {
         method: Method::Token,

@@ -1,4 +1,4 @@
-//! The answers to bad input. Each refusal names the field and the value, and changes nothing but the record of the answer.
+//! Responses to invalid input. Each rejection names the field and value, and changes only the response cache.
 
 mod certificates;
 mod control;

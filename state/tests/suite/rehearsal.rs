@@ -1,4 +1,4 @@
-//! A dry run gets the answers of the real one.
+//! A dry run returns the same responses as a real one.
 
 use covey_state::Position;
 use covey_state::rehearsal::Rehearsal;
@@ -19,7 +19,7 @@ proptest! {
         let next = still.next_position();
         let mut rehearsal = Rehearsal::new(&still.map, Position { index: next.index - 1, ..next });
         for request in after {
-            let answer = rehearsal.ask(request).expect("memory can be read");
+            let answer = rehearsal.ask(request).expect("in-memory reads cannot fail");
             prop_assert_eq!(answer, moving.carry_out(request).outcome);
         }
     }

@@ -1,4 +1,4 @@
-//! The replication factor changes, as far as the nodes and the namespaces allow it.
+//! Replication factor changes, as constrained by nodes and namespaces.
 
 use covey_state::namespace::Policy;
 use covey_state::{Command, Key, Record};

@@ -1,4 +1,4 @@
-//! Rollouts from their beginning to their end: by evidence, by people, and by what the deployment is to serve.
+//! The rollout lifecycle, driven by evidence, manual actions and target changes.
 
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::rollout::{
@@ -10,7 +10,7 @@ use covey_state::{Command, Key, Record};
 use crate::samples;
 use crate::world::World;
 
-/// A shadow for two seconds, then a canary until somebody promotes it.
+/// A shadow for two seconds, then a canary until manual promotion.
 pub(crate) fn plan() -> Rollout {
     let step = |share, hold_micros| Step { share, hold_micros };
     Rollout {
@@ -83,14 +83,14 @@ fn begun() -> World {
     World::after([samples::init(), rolled(|_| {}), aim(1), aim(2), judge(1, None, 0)])
 }
 
-/// Goes on until the shadow is over.
+/// Advances until the shadow step ends.
 fn past_the_shadow(world: &mut World) {
     while progress(world)
         .current
         .as_ref()
         .is_some_and(|current| current.step == Some(0))
     {
-        world.ask(judge(1, Some(0), 0)).expect("it is the present step");
+        world.ask(judge(1, Some(0), 0)).expect("it is the current step");
     }
 }
 
@@ -99,8 +99,8 @@ fn a_good_version_goes_through_all_steps_and_then_answers_everything() {
     let mut world = begun();
     assert_eq!(record(&world).served().target, Target::Version(1));
     past_the_shadow(&mut world);
-    world.ask(judge(1, Some(1), 0)).expect("it is the present step");
-    let current = progress(&world).current.expect("the canary waits for somebody");
+    world.ask(judge(1, Some(1), 0)).expect("it is the current step");
+    let current = progress(&world).current.expect("the canary awaits manual promotion");
     assert_eq!((current.version, current.step), (2, Some(1)));
     world.ask(steer(Order::Promote)).expect("it is the last step");
     let progress = progress(&world);
@@ -121,12 +121,12 @@ fn a_good_version_goes_through_all_steps_and_then_answers_everything() {
 #[test]
 fn a_bad_version_goes_back_and_is_not_tried_again_unless_somebody_asks() {
     let mut world = begun();
-    world.ask(judge(1, Some(0), 1)).expect("it is the present step");
+    world.ask(judge(1, Some(0), 1)).expect("it is the current step");
     let after = progress(&world);
     assert_eq!((after.stable, &after.current, after.refused), (1, &None, Some(2)));
     assert!(after.history[2].reason.contains("failed 1 of 10"), "{after:?}");
     world.ask(aim(2)).expect("the alias is still there");
-    assert_eq!(progress(&world), after, "nothing begins");
+    assert_eq!(progress(&world), after, "no rollout starts");
     world.ask(steer(Order::Retry)).expect("it was rolled back");
     world.ask(aim(2)).expect("the alias is still there");
     assert_eq!(
@@ -168,10 +168,10 @@ fn a_version_that_is_no_longer_wanted_gives_way() {
 #[test]
 fn people_pause_and_abort_what_is_going_on_and_nothing_else() {
     let mut world = begun();
-    world.ask(steer(Order::Pause)).expect("it is going on");
-    world.ask(judge(1, Some(0), 10)).expect("it is the present step");
+    world.ask(steer(Order::Pause)).expect("the rollout is active");
+    world.ask(judge(1, Some(0), 10)).expect("it is the current step");
     assert!(progress(&world).current.expect("it is paused").is_paused);
-    world.ask(steer(Order::Abort)).expect("it is going on");
+    world.ask(steer(Order::Abort)).expect("the rollout is active");
     let told = "deployment `fraud-live` is served by version 1 alone: there is no rollout to move";
     assert_eq!(world.refusal(steer(Order::Promote)), told);
 }
@@ -181,17 +181,17 @@ fn a_declaration_with_another_model_or_without_a_rollout_ends_it() {
     let mut world = begun();
     world
         .ask(rolled(|deployment| deployment.replicas = 3))
-        .expect("it is sound");
-    assert!(progress(&world).current.is_some(), "it goes on");
+        .expect("it is valid");
+    assert!(progress(&world).current.is_some(), "the rollout continues");
     world
         .ask(rolled(|deployment| deployment.model = "other".to_owned()))
-        .expect("it is sound");
+        .expect("it is valid");
     assert_eq!(record(&world).progress, None);
     let told = "model of deployment `fraud-live` has changed: expected fraud, found other";
     assert_eq!(world.refusal(aim(2)), told);
     world
         .ask(Command::PutDeployment(samples::deployment(1)))
-        .expect("it is sound");
+        .expect("it is valid");
     assert!(world.refusal(aim(2)).contains("without a rollout"));
 }
 

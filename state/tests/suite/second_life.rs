@@ -1,4 +1,4 @@
-//! A cluster that begins again from a backup.
+//! Restoring a cluster from a backup.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ fn a_restored_cluster_has_one_new_node_that_holds_every_group_and_none_of_the_fo
     let two_more = [2, 3].map(|number| Command::RegisterNode(samples::node(number)));
     let mut world = World::after([samples::init()].into_iter().chain(two_more));
     let before = placement(&world, 1);
-    let again = begin_again(&world.map, 99, &samples::node(9)).expect("memory can be read");
+    let again = begin_again(&world.map, 99, &samples::node(9)).expect("in-memory reads cannot fail");
     let again = again.expect("there is a cluster");
     assert_eq!((again.node, again.cluster.id), (NodeId::new(4), 99));
     assert_eq!(again.groups, [0, 1, 2].map(GroupId::new));
@@ -43,19 +43,19 @@ fn a_restored_cluster_has_one_new_node_that_holds_every_group_and_none_of_the_fo
         let node = world.get(&Key::Node(NodeId::new(number))).map(Node::try_from);
         assert_eq!(node.expect("it is known").expect("a node").state, state);
     }
-    // The next node to join gets an id that nobody had.
+    // The next node to join gets an unused id.
     world
         .ask(Command::RegisterNode(samples::node(10)))
         .expect("it is free");
     let cluster = world.get(&Key::Cluster).map(Cluster::try_from);
-    assert_eq!(cluster.expect("it is there").expect("a cluster").next_node, 6);
+    assert_eq!(cluster.expect("it exists").expect("a cluster").next_node, 6);
 }
 
 #[test]
 fn a_group_without_a_cluster_cannot_begin_one() {
     let nothing = MemoryState::default();
     assert_eq!(
-        begin_again(&nothing, 1, &samples::node(1)).expect("memory can be read"),
+        begin_again(&nothing, 1, &samples::node(1)).expect("in-memory reads cannot fail"),
         None
     );
 }

@@ -1,4 +1,4 @@
-//! The record of served predictions: their features, labels that arrive first, and the expiry of both.
+//! The prediction log: features, early labels and expiry.
 
 use covey_state::answer::Answer;
 use covey_state::id::NodeId;
@@ -59,7 +59,7 @@ fn served(sequence: u64, ids: impl IntoIterator<Item = u8>) -> Command {
     }
 }
 
-/// Carries out a command at the group's time, or a little later.
+/// Applies a command at the group's time, or a little later.
 fn ask(world: &mut World, command: Command) -> Result<Answer, Rejection> {
     let request = world.request(command);
     let now = match world.get(&Key::Clock) {
@@ -113,7 +113,7 @@ fn a_label_finds_its_prediction_whichever_comes_first_and_once() {
     let mut world = World::default();
     assert_eq!(label(&mut world, &["q1", "q2", "q1"]), [0, 2, 2, 1]);
     assert_eq!(label(&mut world, &["q2"]), [0, 0, 0, 1]);
-    ask(&mut world, served(1, [1, 3])).expect("it is counted");
+    ask(&mut world, served(1, [1, 3])).expect("the flush is accepted");
     assert_eq!(label(&mut world, &["q1", "q3"]), [1, 0, 0, 1]);
     assert_eq!(count(&world, |key| matches!(key, Key::Outcome(..))), 2);
     assert_eq!(count(&world, |key| matches!(key, Key::EarlyLabel(..))), 1);
@@ -125,29 +125,29 @@ fn a_label_without_prediction_waits_for_a_day_and_goes() {
     let mut world = World::default();
     label(&mut world, &["q1", "q2"]);
     wait_until(&mut world, START.plus_micros(DAY));
-    ask(&mut world, served(1, [1])).expect("it is counted");
+    ask(&mut world, served(1, [1])).expect("the flush is accepted");
     assert_eq!(label(&mut world, &["q1"]), [0, 0, 0, 1]);
     wait_until(&mut world, START.plus_micros(2 * DAY));
     assert_eq!(count(&world, |key| matches!(key, Key::EarlyLabel(..))), 0);
-    assert_eq!(label(&mut world, &["q2"]), [0, 1, 1, 0], "it has been forgotten");
+    assert_eq!(label(&mut world, &["q2"]), [0, 1, 1, 0], "it has expired");
 }
 
 #[test]
 fn the_record_goes_after_its_time_with_everything_under_its_ids() {
     let mut world = World::default();
-    ask(&mut world, served(1, 0..4)).expect("it is counted");
+    ask(&mut world, served(1, 0..4)).expect("the flush is accepted");
     wait_until(&mut world, START.plus_micros(200 * DAY));
     assert_eq!(
         label(&mut world, &["q1"]),
         [1, 0, 0, 0],
         "chargebacks take months"
     );
-    ask(&mut world, served(2, 3..6)).expect("it is counted");
+    ask(&mut world, served(2, 3..6)).expect("the flush is accepted");
     let kept = |world: &World| {
         let predictions = count(world, |key| matches!(key, Key::Prediction(..)));
         (predictions, count(world, |key| matches!(key, Key::Served(..))))
     };
-    assert_eq!(kept(&world), (6, 2), "an id stands for its first prediction");
+    assert_eq!(kept(&world), (6, 2), "an id belongs to its first prediction");
     wait_until(&mut world, START.plus_micros(RECORD_KEPT_MICROS + HOUR));
     assert_eq!(kept(&world), (2, 1));
     wait_until(&mut world, START.plus_micros(RECORD_KEPT_MICROS + 201 * DAY));
@@ -180,8 +180,8 @@ fn predictions_of_an_earlier_release_are_still_labelled() {
         predictions: vec![prediction],
         served: None,
     };
-    ask(&mut world, early).expect("it is counted");
-    ask(&mut world, served(2, [1, 2])).expect("it is counted");
+    ask(&mut world, early).expect("the flush is accepted");
+    ask(&mut world, served(2, [1, 2])).expect("the flush is accepted");
     assert_eq!(label(&mut world, &["q1", "q2"]), [2, 0, 0, 0]);
     let place = Key::Prediction(self::deployment(), "q1".to_owned());
     assert_eq!(
@@ -239,9 +239,9 @@ fn an_alert_stays_only_as_long_as_the_whole_window_has_drifted() {
     assert!(holds(&world, Key::DriftOpen) && holds(&world, Key::DriftReport));
     let refusal = world.refusal(verdict(5, Some(true), true));
     assert_eq!(refusal, "alert is invalid: the window is not over yet");
-    ask(&mut world, verdict(5, None, true)).expect("it is over");
+    ask(&mut world, verdict(5, None, true)).expect("the window has ended");
     assert!(!holds(&world, Key::DriftOpen) && holds(&world, Key::Alert));
-    ask(&mut world, flush(2)).expect("it is counted");
-    ask(&mut world, verdict(10, None, false)).expect("it is over");
+    ask(&mut world, flush(2)).expect("the flush is accepted");
+    ask(&mut world, verdict(10, None, false)).expect("the window has ended");
     assert!(!holds(&world, Key::Alert) && holds(&world, Key::DriftReport));
 }

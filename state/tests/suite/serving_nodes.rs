@@ -1,4 +1,4 @@
-//! Nodes that only serve follow the catalog, and count for nothing that has to do with data.
+//! Serving-only nodes follow the catalog, and are excluded from all data placement.
 
 use covey_state::topology::{NodeSpec, NodeState, Placement};
 use covey_state::{Command, GroupId, NodeId};

@@ -1,4 +1,4 @@
-//! Sources: of two readers only one gets on, and one that is declared anew begins anew.
+//! Sources: only one of two concurrent readers makes progress, and a recreated source starts over.
 
 use proptest::prelude::*;
 
@@ -41,7 +41,7 @@ fn remove(name: &str) -> Command {
     Command::Source(SourceCommand::Remove(name.to_owned()))
 }
 
-/// Any change of a source.
+/// An arbitrary source command.
 pub(crate) fn changes() -> impl Strategy<Value = Command> {
     prop_oneof![
         Just(put("lake", "/lake")),

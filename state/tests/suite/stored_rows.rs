@@ -1,4 +1,4 @@
-//! The count of each sender's rows: what is in it, and for how long.
+//! Per-caller stored row counts and their expiry.
 
 use covey_state::access::Method;
 use covey_state::audit::Origin;
@@ -11,7 +11,7 @@ use crate::generated::access::origin;
 use crate::samples::{self, payment};
 use crate::world::{START, World};
 
-/// A group with the view of payments, which keeps its rows for so long.
+/// A group with the payments view and the given retention.
 fn world(retention_micros: Option<i64>) -> World {
     let view = FeatureView {
         retention_micros,
@@ -20,14 +20,14 @@ fn world(retention_micros: Option<i64>) -> World {
     World::after([Command::InstallSchema(samples::installed(view, 1))])
 }
 
-/// Pushes rows for `ada`, whose name was proved in this way, and repeats the request.
+/// Pushes rows as `ada`, authenticated by `method`, then retries the request.
 fn push(world: &mut World, method: Method, rows: Vec<IncomingRow>) {
     let request = Request {
         origin: Some(Origin { method, ..origin(2) }),
         ..world.request(samples::push(rows))
     };
     for _ in 0..2 {
-        world.carry_out(&request).outcome.expect("the view is there");
+        world.carry_out(&request).outcome.expect("the view exists");
     }
 }
 
@@ -70,7 +70,7 @@ fn rows_count_as_long_as_their_view_keeps_them_and_refused_ones_as_long_as_dead_
         [("token:ada", day(31), 1), ("token:ada", day(101), 1)]
     );
     for (now, left) in [(30, 2), (31, 1), (100, 1), (101, 0)] {
-        // Each entry deletes only a few of the things that are due.
+        // Each entry runs only a few due deletions.
         for _ in 0..3 {
             let request = Request {
                 at: day(now),

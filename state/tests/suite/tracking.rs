@@ -1,4 +1,4 @@
-//! Runs as searches find them, and as they go.
+//! Run search, pagination and deletion.
 
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -18,7 +18,7 @@ use crate::generated::tracking::spec;
 use crate::samples;
 use crate::world::{START, World, is_envelope};
 
-/// A change of a run.
+/// A change to a run.
 pub(crate) fn change(run: &str, change: RunChange) -> Command {
     Command::Track(TrackingCommand::ChangeRun(run.to_owned(), change))
 }
@@ -35,7 +35,7 @@ pub(crate) fn point(metric: &str, value: f64, step: i64) -> Point {
     }
 }
 
-/// A cluster with these runs in the experiment that is always there.
+/// A cluster with these runs in the default experiment.
 pub(crate) fn world_with_runs(ids: &[&str]) -> World {
     let runs = ids
         .iter()
@@ -43,7 +43,7 @@ pub(crate) fn world_with_runs(ids: &[&str]) -> World {
     World::after([samples::init()].into_iter().chain(runs))
 }
 
-/// A run as the tests of searches make it: when it started, and perhaps a metric and a tag.
+/// A run fixture for search tests: start time, and an optional metric and tag.
 type Made = (i64, Option<i8>, Option<u8>);
 
 fn world_of(runs: &[Made]) -> World {
@@ -72,7 +72,7 @@ fn world_of(runs: &[Made]) -> World {
     )
 }
 
-/// The ids of a whole answer, read page by page.
+/// The ids of all results, read page by page.
 fn ids(world: &World, search: &Search, page: usize) -> Vec<String> {
     let mut found: Vec<Place> = Vec::new();
     loop {
@@ -83,7 +83,7 @@ fn ids(world: &World, search: &Search, page: usize) -> Vec<String> {
             &[(0, Lifecycle::Active)],
             (after.as_ref(), page),
         );
-        let more = more.expect("memory can be read");
+        let more = more.expect("in-memory reads cannot fail");
         if more.is_empty() {
             return found.into_iter().map(|place| place.run).collect();
         }
@@ -139,7 +139,7 @@ proptest! {
     }
 }
 
-/// Runs of which each is a little newer than the one before, with values from 0 to 99 that come in no order.
+/// Runs with increasing start times and shuffled metric values from 0 to 99.
 fn many_runs(count: usize) -> World {
     let made = |number: usize| (number as i64, Some((number * 37 % 100) as i8), None);
     world_of(&(0..count).map(made).collect::<Vec<_>>())
@@ -168,7 +168,7 @@ fn the_best_runs_are_found_among_many_with_equal_values() {
     }
 }
 
-/// Counts the records that are read of a map.
+/// Counts the records read from a map.
 struct Counted<'a>(&'a MemoryState, Cell<usize>);
 
 impl StateReader for Counted<'_> {
@@ -208,7 +208,7 @@ fn a_search_reads_little_more_when_there_are_ten_times_as_many_runs() {
             let counted = Counted(&world.map, Cell::new(0));
             let page = (None, 20);
             let found = find(&counted, &search, &[(0, Lifecycle::Active)], page);
-            assert_eq!(found.expect("memory can be read").len(), 20);
+            assert_eq!(found.expect("in-memory reads cannot fail").len(), 20);
             counted.1.get()
         });
         assert!(many < 4 * few, "{few} records, then {many}: {search:?}");
@@ -270,7 +270,7 @@ fn history_goes_on_after_the_last_point_of_a_page() {
     world
         .ask(change("r1", RunChange::Log(batch)))
         .expect("good points");
-    let page = |after, limit| history(&world.map, ("r1", "loss"), after, limit).expect("memory can be read");
+    let page = |after, limit| history(&world.map, ("r1", "loss"), after, limit).expect("in-memory reads cannot fail");
     assert_eq!(page(None, 2), points[..2]);
     assert_eq!(page(Some(points[1].place()), 10), points[2..]);
     assert_eq!(page(Some(points[4].place()), 10), []);
@@ -284,7 +284,7 @@ fn a_folder_lists_what_is_directly_in_it() {
         world.ask(change("r1", put)).expect("good paths");
     }
     let list = |folder: &str| {
-        let entries = files(&world.map, "r1", folder).expect("memory can be read");
+        let entries = files(&world.map, "r1", folder).expect("in-memory reads cannot fail");
         let entry = |entry: covey_state::tracking::FileEntry| (entry.path, entry.bytes.is_some());
         entries.into_iter().map(entry).collect::<Vec<_>>()
     };
@@ -307,12 +307,12 @@ fn experiments_with_runs_are_listed_whether_they_exist_or_not() {
         run("r3", 7),
         run("r4", 9),
     ]);
-    let found = |kind| inhabited(&world.map, kind).expect("memory can be read");
+    let found = |kind| inhabited(&world.map, kind).expect("in-memory reads cannot fail");
     assert_eq!(found(RunKind::Run), [0, 7, 9]);
     assert_eq!(found(RunKind::Model), []);
 }
 
-/// Carries out a command so many days after the beginning.
+/// Applies a command `day` days after the start.
 fn on_day(world: &mut World, day: i64, command: Command) -> Result<Answer, Rejection> {
     let at = START.plus_micros(day * DAY);
     let request = world.request(command);
@@ -340,19 +340,19 @@ fn a_deleted_run_can_be_restored_for_a_while_and_then_goes_with_all_its_parts() 
             .ask(change(run, RunChange::Delete))
             .expect("a run can be deleted");
     }
-    on_day(&mut world, 20, change("r2", RunChange::Restore)).expect("it is in time");
+    on_day(&mut world, 20, change("r2", RunChange::Restore)).expect("within the restore window");
     let late = DELETED_KEPT_MICROS / DAY + 1;
     let refused =
-        on_day(&mut world, late, change("r1", RunChange::Restore)).expect_err("some of its parts go now");
+        on_day(&mut world, late, change("r1", RunChange::Restore)).expect_err("the purge has started");
     assert_eq!(
         refused.to_string(),
         "run `r1` is deleted for good: make a new one"
     );
     for day in late + 1..late + 5 {
-        on_day(&mut world, day, Command::Observe(Vec::new())).expect("any entry takes some parts away");
+        on_day(&mut world, day, Command::Observe(Vec::new())).expect("any entry purges some parts");
     }
-    assert_eq!(content(&world.map, "r1").expect("memory can be read"), None);
-    assert!(content(&world.map, "r2").expect("memory can be read").is_some());
+    assert_eq!(content(&world.map, "r1").expect("in-memory reads cannot fail"), None);
+    assert!(content(&world.map, "r2").expect("in-memory reads cannot fail").is_some());
     let left = world
         .map
         .entries()

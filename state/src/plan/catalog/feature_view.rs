@@ -1,4 +1,4 @@
-//! Checks of one feature view: that it makes sense by itself, and that it may follow the version before it.
+//! Feature view validation, including compatibility with the previous version.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +15,10 @@ use crate::window::{
     Aggregate, DAY, Function, LISTED_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX, WINDOW_MICROS_MIN, window_text,
 };
 
-/// The longest time to live and the largest future tolerance: a hundred years.
+/// Maximum TTL and future tolerance: 100 years.
 const LIFETIME_MICROS_MAX: i64 = 36_500 * DAY;
 
-/// Whether the view makes sense by itself.
+/// Validates the view in isolation.
 pub(super) fn check(view: &FeatureView, join_keys: &[JoinKey]) -> Result<(), Rejection> {
     check_text("description", &view.description)?;
     ensure(!view.columns.is_empty(), "columns", || {
@@ -69,7 +69,7 @@ pub(super) fn check(view: &FeatureView, join_keys: &[JoinKey]) -> Result<(), Rej
     )
 }
 
-/// Whether the event key names columns that can tell events apart.
+/// Checks that the event key's columns can identify an event.
 fn check_event_key(view: &FeatureView) -> Result<(), Rejection> {
     for (position, name) in view.event_key.iter().enumerate() {
         let field = format!("event_key[{position}]");
@@ -94,7 +94,7 @@ fn check_event_key(view: &FeatureView) -> Result<(), Rejection> {
     })
 }
 
-/// Whether rows are kept long enough for every read as of now.
+/// Checks that retention covers every read as of now.
 fn check_retention(view: &FeatureView, retention: i64) -> Result<(), Rejection> {
     let Some(reach) = view.reach_micros() else {
         let reason = "a view whose rows are current for ever keeps them for ever; declare a `ttl` too";
@@ -113,7 +113,7 @@ fn check_retention(view: &FeatureView, retention: i64) -> Result<(), Rejection> 
     )
 }
 
-/// Whether `next` may follow `known`: rows and tiles that exist must keep their meaning.
+/// Checks that `next` is compatible with `known`: existing rows and tiles must keep their meaning.
 pub(super) fn check_succession(known: &FeatureView, next: &FeatureView) -> Result<(), Rejection> {
     ensure(known.entity == next.entity, "entity", || {
         format!(
@@ -174,7 +174,7 @@ fn check_is_new(names: &mut BTreeSet<String>, field: &str, name: String) -> Resu
     Ok(())
 }
 
-/// Whether any number is within the bounds.
+/// Checks that the bounds admit at least one value.
 fn check_bounds(field: &str, column: &Column) -> Result<(), Rejection> {
     let (mut least, mut largest) = (f64::NEG_INFINITY, f64::INFINITY);
     for rule in &column.rules {
@@ -253,7 +253,7 @@ fn check_aggregate(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Re
     check_window(field, aggregate)
 }
 
-/// Whether a quantile, and nothing else, says which one it is.
+/// Checks that the quantile parameter is set for quantile aggregates only.
 fn check_share(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
     let (function, share) = (aggregate.function, aggregate.quantile_permille);
     match function {
@@ -266,7 +266,7 @@ fn check_share(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
     }
 }
 
-/// Whether a window that yields a list, and no other, says how many values that has.
+/// Checks that the count parameter is set for list aggregates only.
 fn check_count(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
     let (function, count) = (aggregate.function, aggregate.count);
     match function.yields_list() {
@@ -297,7 +297,7 @@ fn check_conditions(field: &str, view: &FeatureView, aggregate: &Aggregate) -> R
     Ok(())
 }
 
-/// Whether the window is as long, and begins as finely, as tiles and rows allow.
+/// Checks that tiles and rows can support the window's length and step.
 fn check_window(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
     let (window, hop) = (aggregate.window_micros, aggregate.hop().micros());
     let shortest = aggregate.step_micros.unwrap_or(WINDOW_MICROS_MIN);

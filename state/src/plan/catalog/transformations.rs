@@ -1,7 +1,7 @@
-//! Decides the transformations of feature services.
+//! Validates the transformations of feature services.
 //!
-//! Invariants: the types of every declared transformation fit the newest schemas; whatever a name was ever computed from stays noted,
-//! because training sets and records of predictions keep its values, and may have to hide them.
+//! Invariants: every transformation type-checks against the newest schemas; lineage is never deleted, because training sets and
+//! prediction logs retain derived values and may have to mask them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -17,7 +17,7 @@ use crate::value::DataType;
 /// The types of features by their names in vectors.
 type Types = BTreeMap<String, DataType>;
 
-/// Checks the transformations of a service whose other features are in order, and notes what they are computed from.
+/// Validates the transformations of an otherwise valid service, and records their lineage.
 pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result<(), Stop> {
     let declared = &service.transformations;
     if declared.is_empty() {
@@ -57,7 +57,7 @@ pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result
     Ok(())
 }
 
-/// Refuses the next version of a view if a transformation could not be computed from it.
+/// Rejects a new view version that would break a transformation.
 pub(super) fn check_they_still_fit(draft: &Draft<'_>, next: &FeatureView) -> Result<(), Stop> {
     let mut services = Vec::new();
     draft.scan(&Key::Service(String::new()), &mut |_, record| {
@@ -84,7 +84,7 @@ pub(super) fn check_they_still_fit(draft: &Draft<'_>, next: &FeatureView) -> Res
     Ok(())
 }
 
-/// The features that a service reads or is given, and the names of its join keys; with `next` in the place of the view of its name.
+/// A service's input feature types and join key names, with `next` replacing the view of the same name.
 fn given(
     draft: &Draft<'_>,
     service: &FeatureService,

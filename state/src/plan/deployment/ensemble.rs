@@ -1,11 +1,11 @@
-//! Checks of the models that answer together, as far as the declaration alone tells.
+//! Static validation of ensemble declarations.
 
 use crate::ensemble::{Case, Choice, Ensemble, Fallback, MEMBERS_MAX, Member, Step, Weighted};
 use crate::plan::deployment::check_target;
 use crate::plan::field::{check_finite, check_name, check_text, ensure, invalid, within};
 use crate::rejection::Rejection;
 
-/// Whether an ensemble around the model `own` makes sense.
+/// Validates an ensemble whose primary model is `own`.
 pub(super) fn check(own: &Member, ensemble: &Ensemble) -> Result<(), Rejection> {
     let members = ensemble.members();
     let others = members.len() + usize::from(ensemble.fallback_member().is_some());

@@ -1,4 +1,4 @@
-//! Decides the moves of rollouts. What has to hold is in [`crate::rollout`].
+//! Handles rollout transitions. See [`crate::rollout`] for the invariants.
 
 use crate::answer::Answer;
 use crate::deployment::{Deployment, DeploymentRecord, Target};
@@ -12,7 +12,7 @@ use crate::rollout::{
     Stage, Verdict, WHOLE, judge,
 };
 
-/// Moves the rollout of a deployment on. Answers the number of the last rollout.
+/// Advances a deployment's rollout. Returns the number of the latest rollout.
 pub(in crate::plan) fn roll(draft: &mut Draft<'_>, name: &str, change: &RolloutChange) -> Decided {
     let place = Key::Deployment(name.to_owned());
     let mut record: DeploymentRecord = draft.need(&place, "deployment", name)?;
@@ -52,7 +52,7 @@ pub(in crate::plan) fn roll(draft: &mut Draft<'_>, name: &str, change: &RolloutC
     Ok(Answer::Number(number))
 }
 
-/// What is left of the rollouts of a deployment when it is declared anew: everything, unless it has another model or goes without.
+/// The rollout state preserved when a deployment is redeclared: all of it, unless the model changes or the rollout is removed.
 pub(super) fn carried(known: &DeploymentRecord, spec: &Deployment) -> Option<Progress> {
     if spec.rollout.is_none() || spec.model != known.spec.model {
         return None;
@@ -67,7 +67,7 @@ pub(super) fn carried(known: &DeploymentRecord, spec: &Deployment) -> Option<Pro
     }
 }
 
-/// Whether a declared rollout makes sense.
+/// Validates a rollout declaration.
 pub(super) fn check(spec: &Deployment, plan: &Rollout) -> Result<(), Rejection> {
     let others = spec.ensemble.iter().flat_map(|ensemble| ensemble.members());
     ensure(others.count() == 0, "rollout", || {
@@ -107,7 +107,7 @@ pub(super) fn check(spec: &Deployment, plan: &Rollout) -> Result<(), Rejection> 
     )
 }
 
-/// The versions of a deployment while they are being changed.
+/// An in-progress update to a deployment's rollout state.
 struct Rolling<'a> {
     progress: Progress,
     at: Timestamp,
@@ -115,7 +115,7 @@ struct Rolling<'a> {
 }
 
 impl Rolling<'_> {
-    /// The target means this version now.
+    /// Records that the target now resolves to `version`.
     fn aim(&mut self, plan: Rollout, version: u64) {
         if self.progress.is_settled_on(version) {
             return;
@@ -143,7 +143,7 @@ impl Rolling<'_> {
         self.note(Stage::Loading, "it is wanted now", &Evidence::default());
     }
 
-    /// Follows the evidence, if it is of the present step.
+    /// Acts on the evidence, if it is for the current step.
     fn judge(
         &mut self,
         name: &str,
@@ -168,7 +168,7 @@ impl Rolling<'_> {
         Ok(())
     }
 
-    /// Does what somebody wants.
+    /// Applies a manual action.
     fn steer(
         &mut self,
         name: &str,
@@ -247,7 +247,7 @@ impl Rolling<'_> {
         }
     }
 
-    /// Writes a move into the history.
+    /// Appends a transition to the history.
     fn note(&mut self, to: Stage, reason: &str, evidence: &Evidence) {
         let version = self
             .progress

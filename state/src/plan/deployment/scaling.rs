@@ -1,4 +1,4 @@
-//! Decides how many replicas a deployment has whose number follows its load. How many the load needs, [`crate::scaling`] says.
+//! Applies autoscaling decisions. [`crate::scaling`] computes the replica count.
 
 use crate::answer::Answer;
 use crate::deployment::DeploymentRecord;
@@ -9,7 +9,7 @@ use crate::plan::field::{check_text, conflict, ensure, wrong_state};
 use crate::rejection::Rejection;
 use crate::scaling::{Aim, CHANGES_KEPT_MAX, ScaledAt, Scaling, ScalingChange};
 
-/// Sets the number of replicas, if it is still the one that the change replaces.
+/// Sets the replica count, if it still has the expected value.
 pub(in crate::plan) fn scale(draft: &mut Draft<'_>, name: &str, change: &ScalingChange) -> Decided {
     let place = Key::Deployment(name.to_owned());
     let mut record: DeploymentRecord = draft.need(&place, "deployment", name)?;
@@ -44,7 +44,7 @@ pub(in crate::plan) fn scale(draft: &mut Draft<'_>, name: &str, change: &Scaling
     Ok(Answer::Number(revision))
 }
 
-/// Whether declared limits make sense.
+/// Validates an autoscaling policy.
 pub(super) fn check(scaling: &Scaling) -> Result<(), Rejection> {
     ensure((1..=REPLICAS_MAX).contains(&scaling.max), "scaling.max", || {
         format!("{} is not a number from 1 to {REPLICAS_MAX}", scaling.max)

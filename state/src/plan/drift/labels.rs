@@ -1,6 +1,6 @@
 //! Joins labels to predictions, whichever of the two arrives first.
 //!
-//! A prediction reaches the log some seconds after it was answered, and later when nodes or networks are down. A label that
+//! A prediction reaches the log some seconds after it was served, and later when nodes or networks are down. A label that
 //! arrives before its prediction is kept for at least a day.
 //!
 //! Invariants: a prediction gets one label, the first that arrives; the number of waiting labels is limited, and they expire. At
@@ -21,17 +21,17 @@ use crate::rejection::Rejection;
 use crate::served::{EARLY_LABELS_SPAN_MICROS, EarlyLabel, EarlyLabels, JoinedLabel, ServedPrediction};
 use crate::version::ClusterVersion;
 
-/// The most labels of one command.
+/// Maximum number of labels per command.
 pub const LABELS_MAX: usize = 10_000;
-/// The most outcomes that are kept of a deployment.
+/// Maximum number of outcomes retained per deployment.
 pub const OUTCOMES_KEPT_MAX: u64 = 2_000_000;
-/// The most labels of a deployment that may come early within a day.
+/// Maximum number of early labels per deployment per day.
 pub const EARLY_LABELS_MAX: u64 = 1_000_000;
 
-/// Early labels by the id of their prediction, each with the start of the span of time in which it arrived.
+/// Early labels by prediction id, each with the start of its arrival bucket.
 pub(super) type Early = BTreeMap<String, (Timestamp, EarlyLabel)>;
 
-/// The labels of one command, sorted by what happens to them.
+/// A command's labels, grouped by outcome.
 #[derive(Default)]
 struct Sorted<'a> {
     outcomes: Vec<(Key, Outcome)>,
@@ -40,7 +40,7 @@ struct Sorted<'a> {
     repeated: u64,
 }
 
-/// Joins labels to predictions; those whose prediction is not there yet wait for it.
+/// Joins labels to predictions, and buffers those whose prediction has not arrived.
 pub(in crate::plan) fn record_labels(
     draft: &mut Draft<'_>,
     deployment: &str,
@@ -160,7 +160,7 @@ pub(super) fn early<'a>(
     (deployment, book): (&str, &DriftBook),
     ids: impl Iterator<Item = &'a String> + Clone,
 ) -> Result<Early, Stop> {
-    // Labels of older spans have expired; this very entry may delete them.
+    // Labels in older buckets have expired; this same entry may delete them.
     let newest = draft.now.floor_to(EARLY_LABELS_SPAN_MICROS);
     let oldest = newest.plus_micros(-EARLY_LABELS_SPAN_MICROS);
     let Some(last) = book.early_labels.filter(|early| early.span >= oldest) else {

@@ -13,11 +13,11 @@ use crate::plan::draft::{Draft, Stop};
 use crate::plan::field::TEXT_BYTES_MAX;
 use crate::record::Record;
 
-/// The most predictions that are kept of a deployment, with or without a label.
+/// Maximum number of predictions retained per deployment, labeled or not.
 pub const PREDICTIONS_KEPT_MAX: u64 = 1_000_000;
 
-/// Stores the predictions whose ids are not taken yet. A prediction that no label could be joined to is skipped and not refused,
-/// so that the counters of the same flush still count.
+/// Stores predictions with unused ids. One that could never be joined to a label is skipped rather than rejected, so that the
+/// flush's counters are still applied.
 pub(super) fn put(
     draft: &mut Draft<'_>,
     deployment: &str,

@@ -1,4 +1,4 @@
-//! Stores the record of served predictions, with their features and labels.
+//! Stores the prediction log, with features and labels.
 //!
 //! Invariants: an id belongs to the first prediction that arrived under it, for as long as that is kept; the predictions of one
 //! flush expire together.
@@ -17,13 +17,13 @@ use crate::rejection::Rejection;
 use crate::served::{EarlyLabel, JoinedLabel, ServedBatch, ServedPrediction, ServedRows};
 use crate::window::{DAY, HOUR, window_text};
 
-/// The most days of event time in one flush: the number of scheduled deletions that one entry carries out, so that deletion keeps
-/// up with arrival.
+/// Maximum days of event time per flush. Equals the number of scheduled deletions per entry, so that expiry keeps up with
+/// ingestion.
 pub const SERVED_DAYS_MAX: usize = 4;
-/// The longest time that the record can be kept for, in microseconds.
+/// Maximum prediction log retention, in microseconds.
 const KEPT_MICROS_MAX: i64 = 36_500 * DAY;
 
-/// Refuses a time that the record cannot be kept for.
+/// Rejects an out-of-range retention.
 pub(in crate::plan) fn check_kept(field: &str, micros: i64) -> Result<(), Rejection> {
     ensure((HOUR..=KEPT_MICROS_MAX).contains(&micros), field, || {
         format!(
@@ -45,8 +45,8 @@ fn check(batch: &ServedBatch) -> Result<(), Rejection> {
     })
 }
 
-/// Stores the predictions whose ids are not taken yet, and joins the labels that waited for them. A prediction that no label
-/// could be joined to is skipped and not refused, so that the counters of the same flush still count.
+/// Stores predictions with unused ids, and joins their early labels. One that could never be joined to a label is skipped rather
+/// than rejected, so that the flush's counters are still applied.
 pub(super) fn put(
     draft: &mut Draft<'_>,
     deployment: &str,

@@ -1,18 +1,18 @@
-//! Checks what a batch prediction is to do.
+//! Validates batch prediction jobs.
 
 use crate::job::{BatchPrediction, JobSpec, RowTime};
 use crate::plan::field::{check_name, check_text, ensure, within};
 use crate::plan::registry::check_artifact;
 use crate::rejection::Rejection;
 
-/// The most parts of the file of a batch prediction.
+/// Maximum number of parts in the input file.
 pub const FILE_PARTS_MAX: usize = 16;
-/// The most parts of its result, which has the same rows with more columns.
+/// Maximum number of parts in the result, which has the same rows with more columns.
 pub(super) const RESULT_PARTS_MAX: usize = 64;
-/// The most pieces of a batch prediction. The record of the job names the finished ones.
+/// Maximum number of chunks per batch prediction. The job record lists the finished ones.
 pub const PIECES_MAX: u64 = 20_000;
 
-/// Whether the rows, the model and the pieces of a batch prediction make sense.
+/// Validates a batch prediction's input, model and chunking.
 pub(super) fn check(spec: &JobSpec, batch: &BatchPrediction) -> Result<(), Rejection> {
     check_name("model", &spec.model)?;
     if !spec.dataset.is_empty() {

@@ -1,6 +1,6 @@
-//! Checks the program of a job.
+//! Validates custom jobs.
 //!
-//! Invariant: no name of an image, a variable or a file that passes can be taken for an option, or leads out of the job's folder.
+//! Invariant: no accepted image, variable or file name can be mistaken for a flag or escape the job's directory.
 
 use crate::job::JobSpec;
 use crate::plan::field::{check_name, ensure, quoted, within};
@@ -11,7 +11,7 @@ use crate::program::{
 use crate::rejection::Rejection;
 use crate::window::{SECOND, window_text};
 
-/// The longest name of an image, a variable or a file, in bytes.
+/// Maximum length of an image, variable or file name, in bytes.
 const WORD_BYTES_MAX: usize = 255;
 
 pub(super) fn check(spec: &JobSpec, program: &Program) -> Result<(), Rejection> {
@@ -35,7 +35,7 @@ pub(in crate::plan) fn check_program(program: &Program) -> Result<(), Rejection>
 fn check_start(program: &Program) -> Result<(), Rejection> {
     if let Some(image) = &program.image {
         let starts_well = image.starts_with(|first: char| first.is_ascii_alphanumeric());
-        // Podman reads images from paths of the machine, too.
+        // Podman also accepts local paths as images.
         let is_path = image.contains(":/") || image.contains("..");
         return ensure(
             starts_well && is_word(image, "._-/:@") && !is_path,
@@ -108,7 +108,7 @@ fn check_resources(resources: Resources) -> Result<(), Rejection> {
     )
 }
 
-/// Whether a text is short and has nothing but letters, digits and these signs.
+/// Whether a string is short and contains only letters, digits and `signs`.
 fn is_word(text: &str, signs: &str) -> bool {
     let fits = |c: char| c.is_ascii_alphanumeric() || signs.contains(c);
     (1..=WORD_BYTES_MAX).contains(&text.len()) && text.chars().all(fits)

@@ -1,4 +1,4 @@
-//! Answers as a group at cluster version 1 remembers them: each has a second record that indexes it by age, and every new request
+//! The response cache of cluster version 1. Each response has a second record that indexes it by age, and every new request
 //! deletes two old ones.
 
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub(super) fn remember(draft: &mut Draft<'_>, id: &RequestId, outcome: &Outcome)
     Ok(())
 }
 
-/// Deletes at most `limit` old answers in a group that has left version 1; returns whether there may be more.
+/// Deletes at most `limit` old responses after an upgrade from version 1; returns whether there may be more.
 pub(in crate::plan) fn forget(
     draft: &mut Draft<'_>,
     producers: &mut Producers,
@@ -51,10 +51,10 @@ pub(in crate::plan) fn forget(
     Ok(deleted == limit)
 }
 
-/// Producers with the sequence numbers of their answers.
+/// Producers with the sequence numbers of their responses.
 type Numbered = Vec<(String, u64)>;
 
-/// Deletes at most `limit` answers that are older than the retention. Returns those of producers, and the number of all.
+/// Deletes at most `limit` expired responses. Returns their producer sequence numbers and the total count.
 fn delete(draft: &mut Draft<'_>, limit: usize) -> Result<(Numbered, usize), Fault> {
     let horizon = draft.now.plus_micros(-RETENTION_MICROS);
     let mut old: Vec<(Timestamp, RequestId)> = Vec::new();

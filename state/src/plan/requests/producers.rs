@@ -1,6 +1,6 @@
-//! Producers that number their requests, and the number up to which their answers have been deleted.
+//! Producer sequence numbers, and the floor up to which cached responses have expired.
 //!
-//! Invariant: a number whose answer has been deleted is at or below the floor, so its request is refused.
+//! Invariant: a sequence number whose response has expired is at or below the floor, so its request is rejected.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use crate::record::{Record, WrongKind};
 use crate::request::{Producer, RETENTION_MICROS};
 use crate::state_reader::{Fault, StateReader};
 
-/// The number up to which the answers to a producer have been deleted at `now`, if any have.
+/// The sequence number up to which a producer's responses have expired at `now`, if any.
 pub(super) fn floor(view: &dyn StateReader, producer: &str, now: Timestamp) -> Result<Option<u64>, Fault> {
     let known = view.get(&Key::ProducerFloor(producer.to_owned()))?;
     let known = known.map(|record| read(record, now)).transpose()?;
     Ok(known.and_then(|producer| producer.floor))
 }
 
-/// Reads the record of a producer. The floor covers all answers that are deleted by `now`.
+/// Decodes a producer's record, advancing the floor past all responses expired by `now`.
 fn read(record: Record, now: Timestamp) -> Result<Producer, Fault> {
     let mut producer = match record {
         Record::Producer(producer) => producer,
@@ -54,7 +54,7 @@ impl Producers {
         }
     }
 
-    /// The record of a producer. The deletion of a new one is scheduled.
+    /// Loads a producer's record, scheduling expiry if it is new.
     fn of(&mut self, draft: &mut Draft<'_>, name: &str) -> Result<&mut Producer, Fault> {
         if !self.known.contains_key(name) {
             let record = draft.view().get(&Key::ProducerFloor(name.to_owned()))?;
@@ -72,10 +72,10 @@ impl Producers {
         Ok(self
             .known
             .get_mut(name)
-            .expect("it is there or was just put there"))
+            .expect("inserted above if missing"))
     }
 
-    /// A request of this number was answered now.
+    /// Records a response to this sequence number.
     pub(super) fn answered(&mut self, draft: &mut Draft<'_>, name: &str, sequence: u64) -> Result<(), Fault> {
         let (now, span) = (self.now, answers_span(self.now));
         let producer = self.of(draft, name)?;
@@ -87,7 +87,7 @@ impl Producers {
         Ok(())
     }
 
-    /// The answer to a request of this number has been deleted.
+    /// Records that the response to this sequence number was deleted.
     pub(super) fn forgotten(
         &mut self,
         draft: &mut Draft<'_>,
@@ -99,7 +99,7 @@ impl Producers {
         Ok(())
     }
 
-    /// Deletes a producer that has been silent for [`PRODUCERS_KEPT_MICROS`]; otherwise schedules the next check.
+    /// Deletes a producer that has been idle for [`PRODUCERS_KEPT_MICROS`]; otherwise schedules the next check.
     pub(in crate::plan) fn forget_if_silent(
         &mut self,
         draft: &mut Draft<'_>,

@@ -1,4 +1,4 @@
-//! Checks of one row against its view's schema. A refusal names the column and the value.
+//! Validates a row against its view's schema. Errors name the column and the value.
 
 use crate::catalog::{Column, FeatureView, InstalledView, JoinKey, Rule};
 use crate::entity::{EntityKey, KeyPart};
@@ -10,11 +10,11 @@ use crate::value::{DataType, Value};
 use crate::version::ClusterVersion;
 use crate::window::Function;
 
-/// The longest text of a join key, in bytes.
+/// Maximum length of a string join key, in bytes.
 pub const KEY_BYTES_MAX: usize = 1_024;
-/// The longest text, list or vector, in bytes.
+/// Maximum size of a string, list or vector, in bytes.
 pub const VALUE_BYTES_MAX: usize = 65_536;
-/// The longest text of a value that windows put into lists, in bytes.
+/// Maximum length of a string used in list aggregates, in bytes.
 const LISTED_BYTES_MAX: usize = 1_024;
 /// The largest magnitude of a number in an aggregated column: a log cannot hold enough of them for their sum to overflow.
 pub const AGGREGATED_MAGNITUDE_MAX: f64 = 1e290;
@@ -29,23 +29,23 @@ pub(super) struct Checker<'a> {
     /// The earliest event time that is accepted, if the view has a retention.
     earliest: Option<Timestamp>,
     now: Timestamp,
-    /// For each column what its windows can take.
+    /// Per-column limits imposed by its aggregates.
     limits: Vec<Limits>,
 }
 
-/// What the windows over a column can take.
+/// The limits that aggregates impose on a column's values.
 #[derive(Clone, Copy)]
 struct Limits {
     /// The largest magnitude of a number, if one is needed.
     magnitude: Option<f64>,
-    /// The longest text, in bytes.
+    /// Maximum string length, in bytes.
     bytes: usize,
     /// The largest magnitude of a float that needs no other check; negative if the column has rules or another type.
     unchecked: f64,
 }
 
 impl<'a> Checker<'a> {
-    /// Checks against `schema`, with the aggregates of `head`, when the group's clock says `now`.
+    /// Checks against `schema`, with the aggregates of `head`, at group time `now`.
     pub(super) fn new(
         schema: &'a InstalledView,
         head: &FeatureView,
@@ -70,7 +70,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// The row's entity and values as they are stored, or why the row is refused.
+    /// The row's entity and values as they are stored, or why the row is rejected.
     ///
     /// A deletion has to name its event; its other columns are not checked.
     pub(super) fn check(
@@ -125,7 +125,7 @@ impl<'a> Checker<'a> {
             if let Value::Float64(number) = value
                 && number.abs() <= limits.unchecked
             {
-                // Adding zero makes both zeros one, as `Value::stored_as` does.
+                // Adding zero normalizes -0.0, as `Value::stored_as` does.
                 values.push(Value::Float64(number + 0.0));
                 continue;
             }

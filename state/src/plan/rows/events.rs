@@ -1,7 +1,7 @@
-//! Rows of a view with an event key: a row about a known event replaces its earlier version, and a deletion removes the event.
+//! Handles rows in a view with an event key: a row replaces its event's earlier version, and a deletion removes the event.
 //!
-//! The version of an event that is in force is stored in history, the others beside it (see [`crate::event`]). The rows of a
-//! command are processed event by event; then every key is written once.
+//! An event's current version is stored in history, and the others separately (see [`crate::event`]). Rows are processed event by
+//! event, then each key is written once.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,20 +20,20 @@ use crate::record::Record;
 use crate::row::{Row, RowVersion};
 use crate::state_reader::{Fault, StateReader};
 
-/// What a command changes besides the rows that it adds to history.
+/// A command's changes other than the rows it adds to history.
 #[derive(Default)]
 pub(super) struct Settled {
-    /// The row versions that the command has put out of force, by their entity's position in the batch.
+    /// The row versions that the command has superseded, by their entity's position in the batch.
     pub(super) removed: BTreeMap<usize, BTreeSet<RowVersion>>,
-    /// Event times of replaced versions: a tile that covers one cannot answer a read from before the replacement.
+    /// Event times of replaced versions: a tile that covers one cannot serve a read from before the replacement.
     pub(super) changed: Vec<(usize, Timestamp, Replacement)>,
     /// Rows that repeat a known version.
     pub(super) present: u32,
-    /// Rows that are accepted and do not come into force: deletions, and versions that are older than the one in force.
+    /// Accepted rows that do not become current: deletions, and versions older than the current one.
     pub(super) beside: u32,
 }
 
-/// Visits the rows of an entity's history that stay in force, newest first from event time `newest` on.
+/// Visits an entity's history rows that remain current, newest first, starting at event time `newest`.
 pub(super) fn left(
     view: &dyn StateReader,
     (entity, schema): (&EntityKey, &InstalledView),
@@ -53,20 +53,20 @@ pub(super) fn left(
     })
 }
 
-/// An event that rows of the command report.
+/// An event that the command updates.
 struct Told {
     entity: usize,
     key: Key,
     event: Event,
     /// The version that history holds.
     was_in_force: Option<RowVersion>,
-    /// The rows of its versions that are stored.
+    /// Its stored rows.
     stored: Vec<Row>,
-    /// The rows that are new.
+    /// Its new rows.
     new: Vec<Row>,
 }
 
-/// Keeps in the batch only the rows that are in force after the command, and writes all other versions and the events themselves.
+/// Keeps in the batch only the rows that are current after the command, and writes all other versions and the events themselves.
 pub(super) fn settle(
     draft: &mut Draft<'_>,
     schema: &InstalledView,
@@ -105,7 +105,7 @@ pub(super) fn settle(
 
 type Events = BTreeMap<(usize, EntityKey), Told>;
 
-/// The events that the batch reports, as they are stored.
+/// Loads the stored state of the batch's events.
 fn known(draft: &Draft<'_>, view: ViewId, batch: &Batch, positions: &[usize]) -> Result<Events, Stop> {
     let event = |good: &GoodRow| {
         (
@@ -136,7 +136,7 @@ fn known(draft: &Draft<'_>, view: ViewId, batch: &Batch, positions: &[usize]) ->
     Ok(known)
 }
 
-/// Where the rows of an event's versions are stored.
+/// The keys of an event's stored rows.
 fn row_keys(entity: &EntityKey, view: ViewId, event: &Event) -> Vec<Key> {
     let in_force = event.in_force().map(|version| version.row);
     let told = event.versions().iter().filter(|version| !version.deleted);
@@ -171,7 +171,7 @@ impl Told {
         if is_known {
             return false;
         }
-        // A row without a created time of its own counts as made no earlier than the version that it corrects.
+        // A row without its own created time is treated as no older than the version it corrects.
         if let (false, Some(known)) = (says_when_made, in_force) {
             row.created_time = row.created_time.max(known.row.created_time);
         }
@@ -183,7 +183,7 @@ impl Told {
         true
     }
 
-    /// Writes the event and its rows, except the new row that is in force, which stays in the batch. Returns the replacement if
+    /// Writes the event and its rows, except the new current row, which stays in the batch. Returns the replacement if
     /// the event has more than one version.
     fn write(
         self,
@@ -192,7 +192,7 @@ impl Told {
         settled: &mut Settled,
     ) -> Option<Replacement> {
         let (place, entity) = (self.entity, batch.entities[self.entity].clone());
-        let in_force = self.event.in_force().expect("it has just been told").row;
+        let in_force = self.event.in_force().expect("a version was just added").row;
         let version = |row: &Row| {
             self.event
                 .versions()

@@ -1,4 +1,4 @@
-//! The tiles that a command's rows fall into: each is read once, counts its rows, and is written once.
+//! Updates the tiles that a command's rows fall into, reading and writing each once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
@@ -22,7 +22,7 @@ use crate::window::Hop;
 struct Touched(BTreeMap<(usize, Hop, Timestamp), usize>);
 
 impl Touched {
-    /// The number of the tile that covers a moment. A tile that was not touched before gets the next number.
+    /// The number of the tile that covers `at`. A tile that was not touched before gets the next number.
     fn number(&mut self, entity: usize, hop: Hop, at: Timestamp) -> usize {
         let next = self.0.len();
         *self
@@ -32,7 +32,7 @@ impl Touched {
     }
 }
 
-/// Adds the batch's rows to the tiles of `head`, the newest schema of the view, and removes the rows that are no longer in force.
+/// Adds the batch's rows to the tiles of `head`, the newest schema of the view, and removes superseded rows.
 pub(super) fn put(
     draft: &mut Draft<'_>,
     head: &InstalledView,
@@ -64,7 +64,7 @@ pub(super) fn put(
         let mut tile = complete(draft, (head, key), stored, &layout)?;
         tile.known = match draft.version {
             ClusterVersion::V1 => None,
-            // A tile from cluster version 1 does not say when its rows became known; all of them are known by now.
+            // Tiles from cluster version 1 do not record when their rows became known; all are known by now.
             _ => Some(tile.known.unwrap_or(draft.now)),
         };
         tiles.push(tile);
@@ -118,8 +118,8 @@ fn without(
     Ok(tile)
 }
 
-/// The tile at `key` with all that the newest schema needs. A tile that was stored under an earlier schema version, with less in it, is
-/// computed again from history.
+/// The tile at `key` with everything the newest schema needs. An incomplete tile from an earlier schema version is rebuilt from
+/// history.
 fn complete(
     draft: &Draft<'_>,
     (head, key): (&InstalledView, &Key),

@@ -1,4 +1,4 @@
-//! A run that is being changed. Its head and its places in the index are written once, at the end.
+//! Buffers changes to a run. Its head and index entries are written once, at the end.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use crate::plan::draft::Draft;
 use crate::record::Record;
 use crate::tracking::{Indexed, Run, RunPart};
 
-/// A change of a run that is being decided.
+/// An in-progress update to a run.
 pub(super) struct Edit<'d, 'a> {
     pub(super) draft: &'d mut Draft<'a>,
     pub(super) run: Run,
-    /// What searches find it by, with whether they still do.
+    /// Index entries to add (`true`) or remove (`false`).
     index: BTreeMap<Indexed, bool>,
 }
 
@@ -26,7 +26,7 @@ impl<'d, 'a> Edit<'d, 'a> {
         Key::Run(self.run.id.clone(), part)
     }
 
-    /// Stores one of its parts; `before` is what was there.
+    /// Stores one of its parts; `before` is the previous value.
     pub(super) fn put<T: Into<Record>>(&mut self, part: RunPart, before: Option<T>, now: T) {
         if let Some(before) = before {
             self.mark(Indexed::of_part(&part, &before.into()), false);
@@ -37,14 +37,14 @@ impl<'d, 'a> Edit<'d, 'a> {
         self.draft.put(key, now);
     }
 
-    /// Takes one of its parts away, which was this one.
+    /// Removes a part; `before` is its current value.
     pub(super) fn take(&mut self, part: RunPart, before: &Record) {
         self.mark(Indexed::of_part(&part, before), false);
         let key = self.key(part);
         self.draft.delete(key);
     }
 
-    /// Notes whether searches find it by what its head says now. What is noted later counts.
+    /// Adds or removes the index entries for the current head. The last call wins.
     pub(super) fn mark_head(&mut self, is_found: bool) {
         self.mark(Indexed::of_head(&self.run), is_found);
     }
@@ -54,7 +54,7 @@ impl<'d, 'a> Edit<'d, 'a> {
             .extend(indexed.into_iter().map(|indexed| (indexed, is_found)));
     }
 
-    /// Writes its head and the changes of the index.
+    /// Writes its head and the index changes.
     pub(super) fn store(mut self) {
         self.store_index();
         self.run.updated_at = self.draft.now;
@@ -69,7 +69,7 @@ impl<'d, 'a> Edit<'d, 'a> {
         self.draft.delete(Key::Run(self.run.id, RunPart::Head));
     }
 
-    /// Writes only the changes of the index.
+    /// Writes only the index changes.
     pub(super) fn store_index(&mut self) {
         for (indexed, is_found) in std::mem::take(&mut self.index) {
             let key = Key::RunIndex(self.run.kind, self.run.experiment, indexed, self.run.id.clone());

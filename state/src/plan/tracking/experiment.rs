@@ -1,4 +1,4 @@
-//! Decides experiments, which live in the control group.
+//! Handles experiments, which live in the control group.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -16,12 +16,12 @@ use crate::tracking::{
     DELETED_KEPT_MICROS, EXPERIMENT_TAGS_MAX, EXPERIMENTS_MAX, Experiment, ExperimentChange,
 };
 
-/// What a refusal calls an experiment.
+/// The object kind used in rejections.
 const KIND: &str = "experiment";
-/// The longest place of files outside the cluster, as in MLflow.
+/// Maximum length of an external artifact location, as in MLflow.
 const LOCATION_CHARS_MAX: usize = 2048;
 
-/// Makes an experiment.
+/// Creates an experiment.
 pub(super) fn create(
     draft: &mut Draft<'_>,
     name: &str,
@@ -130,7 +130,7 @@ fn restore(now: Timestamp, experiment: &mut Experiment) -> Result<(), Rejection>
     Ok(())
 }
 
-/// Refuses to restore what is being deleted for good.
+/// Rejects restoring an object that is being permanently deleted.
 pub(super) fn check_restorable(
     (kind, name): (&str, &str),
     deleted_at: Option<Timestamp>,

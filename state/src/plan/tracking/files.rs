@@ -1,4 +1,4 @@
-//! Decides the files of a run. A path that is a file is no folder, and the other way round.
+//! Handles a run's files. A path is either a file or a directory, never both.
 
 use std::ops::ControlFlow;
 
@@ -40,7 +40,7 @@ impl Edit<'_, '_> {
         Ok(())
     }
 
-    /// Takes away the file at a path, or everything in a folder.
+    /// Removes the file at a path, or a directory recursively.
     pub(super) fn remove_file(&mut self, path: &str) -> Result<(), Stop> {
         let place = Key::RunFile(self.run.id.clone(), path.to_owned());
         let gone = match self.draft.view().get(&place)? {
@@ -59,7 +59,7 @@ impl Edit<'_, '_> {
         Ok(())
     }
 
-    /// The keys of all files in a folder and below it.
+    /// The keys of all files under a directory.
     fn files_in(&self, folder: &str) -> Result<Vec<Key>, Stop> {
         let start = format!("{folder}/");
         let mut found = Vec::new();
@@ -77,7 +77,7 @@ impl Edit<'_, '_> {
     }
 }
 
-/// Whether a path leads from a run's top to a file, and cannot lead out of a folder that it is written to.
+/// Checks that a path is relative to the run's root and cannot escape a destination directory.
 fn check_path(path: &str) -> Result<(), Rejection> {
     let is_name = |name: &str| {
         !matches!(name, "" | "." | "..") && !name.contains(|c: char| c == '\\' || c.is_control())

@@ -1,4 +1,4 @@
-//! Deletes experiments and runs for good whose time to be restored is over.
+//! Permanently deletes experiments and runs whose restore window has passed.
 
 use std::ops::ControlFlow;
 
@@ -10,10 +10,10 @@ use crate::plan::tracking::edit::Edit;
 use crate::state_reader::Fault;
 use crate::tracking::{Experiment, Run, RunPart};
 
-/// The most parts of a run that one entry deletes.
+/// Maximum number of run parts deleted per entry.
 const PARTS_PER_REQUEST: usize = 500;
 
-/// Deletes an experiment that has been deleted since `since`. Its runs follow: see `node/src/tracking/sweep.rs`.
+/// Purges an experiment that was soft-deleted at `since`. Its runs follow: see `node/src/tracking/sweep.rs`.
 pub(in crate::plan) fn forget_experiment(
     draft: &mut Draft<'_>,
     id: u64,
@@ -27,7 +27,7 @@ pub(in crate::plan) fn forget_experiment(
     Ok(())
 }
 
-/// Deletes a run that has been deleted since `since`, some of its parts with each entry.
+/// Purges a run that was soft-deleted at `since`, a batch of parts per entry.
 pub(in crate::plan) fn forget_run(draft: &mut Draft<'_>, id: String, since: Timestamp) -> Result<(), Fault> {
     let run: Option<Run> = draft.get(&Key::Run(id.clone(), RunPart::Head))?;
     let Some(run) = run.filter(|run| run.deleted_at == Some(since)) else {

@@ -1,4 +1,4 @@
-//! Decides what links a run to datasets and models.
+//! Links a run to datasets and models.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::tracking::{
 };
 
 impl Edit<'_, '_> {
-    /// Adds links. One that is there already stays as it is.
+    /// Adds links, leaving existing ones unchanged.
     pub(super) fn link(&mut self, links: &Links) -> Result<(), Stop> {
         let count = links.datasets.len() + links.read.len() + links.written.len();
         within(count, BATCH_MAX, "datasets and models in one request")?;

@@ -1,4 +1,4 @@
-//! Decides what a run logs: parameters, tags and points of metrics.
+//! Logs a run's parameters, tags and metric points.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::tracking::{
 };
 
 impl Edit<'_, '_> {
-    /// Adds a batch: all of it, or nothing.
+    /// Adds a batch atomically.
     pub(super) fn log(&mut self, batch: &Batch) -> Result<(), Stop> {
         let count = batch.params.len() + batch.tags.len() + batch.points.len();
         within(count, BATCH_MAX, "parameters, tags and points in one batch")?;
@@ -82,7 +82,7 @@ impl Edit<'_, '_> {
             .map(|name| self.key(RunPart::Metric((*name).clone())));
         let shown: Vec<Option<Point>> = self.draft.get_many(&keys.collect::<Vec<_>>())?;
         let shown: BTreeMap<&String, Option<Point>> = names.into_iter().zip(shown).collect();
-        // One that is newer than the newest of its metric cannot be there yet.
+        // A point newer than its metric's latest cannot be a duplicate.
         let is_newer = |point: &Point| {
             shown[&point.metric]
                 .as_ref()
@@ -107,7 +107,7 @@ impl Edit<'_, '_> {
         Ok(())
     }
 
-    /// Of each metric, the run shows the newest point; `shown` are those that it shows now.
+    /// Updates each metric's latest point; `shown` holds the current ones.
     fn show_newest<'p>(
         &mut self,
         newest: &BTreeMap<&'p String, &Point>,
@@ -145,7 +145,7 @@ fn written_once(name: &str, known: &str, value: &str) -> Rejection {
     wrong_state("parameter", name, format!("`{}` already", quoted(known)), hint)
 }
 
-/// Refuses more than `limit` parts of a run.
+/// Rejects more than `limit` parts of a run.
 pub(super) fn within_total(count: u64, limit: u64, what: &str) -> Result<(), Rejection> {
     match count <= limit {
         true => Ok(()),

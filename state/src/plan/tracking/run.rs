@@ -1,4 +1,4 @@
-//! Decides runs as a whole.
+//! Handles the run lifecycle.
 
 use crate::answer::Answer;
 use crate::due::Due;
@@ -13,10 +13,10 @@ use crate::tracking::{
     DELETED_KEPT_MICROS, NAME_CHARS_MAX, Run, RunChange, RunCounts, RunPart, RunSpec, RunStatus, RunUpdate,
 };
 
-/// What a refusal calls a run.
+/// The object kind used in rejections.
 const KIND: &str = "run";
 
-/// Makes a run. One that is there already stays as it is.
+/// Creates a run, leaving an existing one unchanged.
 pub(super) fn create(draft: &mut Draft<'_>, spec: &RunSpec) -> Decided {
     check_id(&spec.id)?;
     check_title("name", &spec.name)?;
@@ -113,7 +113,7 @@ impl Edit<'_, '_> {
     }
 }
 
-/// Whether a text can be the id of a run: it also is a part of paths.
+/// Validates a run id, which is also used in paths.
 fn check_id(id: &str) -> Result<(), Rejection> {
     let fits = id
         .chars()

@@ -1,4 +1,4 @@
-//! Reads clauses and columns from tokens.
+//! Parses clauses and columns from tokens.
 
 use super::token::{Span, Token, tokens};
 use super::vocabulary::{Entity, Kind, Vocabulary};
@@ -23,7 +23,7 @@ impl<'t> Parser<'t> {
         })
     }
 
-    /// Clauses up to the end.
+    /// Parses clauses until the end of input.
     pub(super) fn filter(mut self) -> Result<Vec<(Name, Test)>, String> {
         let mut clauses = Vec::new();
         while !self.is_at_end() {
@@ -42,7 +42,7 @@ impl<'t> Parser<'t> {
         Ok(clauses)
     }
 
-    /// A name and its direction, and nothing after it.
+    /// Parses a name and sort direction, followed by the end of input.
     pub(super) fn column(mut self) -> Result<(Name, bool), String> {
         let (name, _) = self.name()?;
         if name.entity == Entity::Dataset {
@@ -146,7 +146,7 @@ impl<'t> Parser<'t> {
         Err(self.wrong(&self.no_comparator(name, known)))
     }
 
-    /// The text after the next token.
+    /// Skips the next token and parses a string.
     fn value(&mut self, name: &Name) -> Result<String, String> {
         self.next += 1;
         let Some(Token::Text(text)) = self.peek().cloned() else {
@@ -161,7 +161,7 @@ impl<'t> Parser<'t> {
         Ok(text)
     }
 
-    /// Texts in parentheses, at least one.
+    /// Parses a non-empty, parenthesized list of strings.
     fn list(&mut self) -> Result<Vec<String>, String> {
         let mut texts = Vec::new();
         let mut expected = Token::Open;
@@ -209,13 +209,13 @@ impl<'t> Parser<'t> {
         is_next
     }
 
-    /// The next token as it was written; empty at the end.
+    /// The next token's source text; empty at the end.
     fn piece(&self) -> &str {
         let token = self.tokens.get(self.next);
         token.map_or("", |((from, to), _)| &self.text[*from..*to])
     }
 
-    /// The refusal of the next token.
+    /// An error at the next token.
     fn wrong(&self, reason: &str) -> String {
         let token = self.tokens.get(self.next);
         located(
@@ -226,7 +226,7 @@ impl<'t> Parser<'t> {
     }
 }
 
-/// A reason with its place, counted in characters from 1.
+/// Appends the 1-based character position to a message.
 fn located(text: &str, at: usize, reason: &str) -> String {
     format!("{reason} (at character {})", text[..at].chars().count() + 1)
 }

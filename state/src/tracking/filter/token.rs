@@ -1,22 +1,22 @@
-//! Cuts a filter into words, names, texts, numbers and signs.
+//! Tokenizes a filter into words, names, strings, numbers and operators.
 
 use std::iter::Peekable;
 use std::str::CharIndices;
 
 use crate::tracking::Comparison;
 
-/// A piece of a filter.
+/// A filter token.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token {
     /// A bare word without a dot: an attribute or a keyword.
     Word(String),
     /// An entity, if one is given, and a key.
     Name(Option<String>, String),
-    /// A text in single or double quotes.
+    /// A string in single or double quotes.
     Text(String),
     /// A number.
     Number(f64),
-    /// A sign between a name and a value.
+    /// A comparison operator.
     Comparison(Comparison),
     /// `(`
     Open,
@@ -26,10 +26,10 @@ pub(super) enum Token {
     Comma,
 }
 
-/// The place of a token: the number of bytes before it, and before what follows it.
+/// A token's start and end byte offsets.
 pub(super) type Span = (usize, usize);
 
-/// The tokens of a text with their places; or where it cannot be cut, and why.
+/// Returns the tokens with their spans, or the offset and reason of the first error.
 pub(super) fn tokens(text: &str) -> Result<Vec<(Span, Token)>, (usize, String)> {
     let mut cutter = Cutter {
         text,
@@ -91,7 +91,7 @@ impl Cutter<'_> {
         }
     }
 
-    /// What is between two equal quotes. Two of them together are one inside.
+    /// Reads a quoted string. A doubled quote is an escaped quote.
     fn quoted(&mut self) -> Result<String, String> {
         let Some((_, quote)) = self.left.next() else {
             return Ok(String::new());
@@ -154,7 +154,7 @@ impl Cutter<'_> {
         taken
     }
 
-    /// The number of bytes before the rest.
+    /// The current byte offset.
     fn place(&mut self) -> usize {
         self.left.peek().map_or(self.text.len(), |(at, _)| *at)
     }

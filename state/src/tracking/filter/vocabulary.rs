@@ -1,35 +1,35 @@
-//! The names that filters and orders may have, for each kind of thing that is searched.
+//! The names allowed in filters and order-by clauses, for each searchable kind.
 
-/// What a name is the name of.
+/// The entity type of a name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Entity {
     /// A metric: a number.
     Metric,
-    /// A parameter: a text.
+    /// A parameter: a string.
     Param,
-    /// A tag: a text.
+    /// A tag: a string.
     Tag,
-    /// Something that each of them has.
+    /// A built-in attribute.
     Attribute,
-    /// Something of a dataset: a text.
+    /// A dataset field: a string.
     Dataset,
 }
 
-/// What the values of an attribute are.
+/// An attribute's value type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// Numbers.
     Number,
-    /// Texts.
+    /// Strings.
     Text,
 }
 
-/// The names for one kind of thing.
+/// The names for one searchable kind.
 #[derive(Debug)]
 pub struct Vocabulary {
-    /// What its names can be about.
+    /// The allowed entity types.
     pub entities: &'static [Entity],
-    /// The attributes: as people write them, as they are meant, and what their values are.
+    /// The attributes, as (alias, canonical name, value type).
     pub attributes: &'static [(&'static str, &'static str, Kind)],
 }
 
@@ -103,7 +103,7 @@ pub const VERSIONS: Vocabulary = Vocabulary {
 };
 
 impl Entity {
-    /// Its names, the usual one first.
+    /// Its names, canonical name first.
     const fn names(self) -> &'static [&'static str] {
         match self {
             Self::Metric => &["metric", "metrics"],
@@ -114,7 +114,7 @@ impl Entity {
         }
     }
 
-    /// Its name in refusals.
+    /// Its name in error messages.
     pub(super) const fn name(self) -> &'static str {
         self.names()[0]
     }
@@ -131,7 +131,7 @@ impl Vocabulary {
         })
     }
 
-    /// The key that this one stands for, and what its values are.
+    /// Resolves a key to its canonical name and value type.
     pub(super) fn resolve(&self, entity: Entity, key: &str) -> Result<(String, Kind), String> {
         match entity {
             Entity::Metric => Ok((key.to_owned(), Kind::Number)),

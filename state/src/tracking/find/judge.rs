@@ -1,4 +1,4 @@
-//! Judges runs by the conditions of a search, and finds their places in its order.
+//! Evaluates search conditions on runs, and computes their sort keys.
 
 use std::cmp::Reverse;
 use std::ops::ControlFlow;
@@ -11,7 +11,7 @@ use crate::tracking::{
     Attribute, Column, DatasetField, DatasetInput, MetricValue, Place, Rank, Run, RunPart, Search, Test,
 };
 
-/// Judges the runs of a group. It reads only the parts that the search is about.
+/// Matches a group's runs, reading only the parts that the search needs.
 pub(super) struct Judge<'a> {
     view: &'a dyn StateReader,
     search: &'a Search,
@@ -19,19 +19,19 @@ pub(super) struct Judge<'a> {
     needs_datasets: bool,
 }
 
-/// What is known of a run for a search.
+/// The run data loaded for a search.
 struct Facts<'a> {
     run: &'a Run,
     parts: &'a [Option<Record>],
     datasets: Vec<DatasetInput>,
 }
 
-/// What a run has in a column.
+/// A run's value for a column.
 enum Found<'a> {
     Nothing,
     Number(f64),
     Text(&'a str),
-    /// The texts of its datasets.
+    /// One string per dataset.
     Any(Vec<&'a str>),
 }
 
@@ -54,7 +54,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The places of those of the runs that are in this scope and meet all conditions, each with whether it is deleted.
+    /// The sort keys of the runs that are in scope and match all conditions, each with whether it is deleted.
     pub(super) fn places(&self, scope: Scope, runs: &[String]) -> Result<Vec<(Place, bool)>, Fault> {
         let parts = || std::iter::once(&RunPart::Head).chain(&self.parts);
         let keys = runs
@@ -63,7 +63,7 @@ impl<'a> Judge<'a> {
         let records = self.view.get_many(&keys.collect::<Vec<_>>())?;
         let mut places = Vec::new();
         for of_run in records.chunks(1 + self.parts.len()) {
-            // An index entry without its run can only be seen in a group that is read page by page from elsewhere.
+            // An index entry can lack its run only when the group is read remotely, page by page.
             let Some((Some(Record::Run(run)), parts)) = of_run.split_first() else {
                 continue;
             };
@@ -161,7 +161,7 @@ fn passes(test: &Test, found: &Found<'_>) -> bool {
     }
 }
 
-/// The part of a run that has a column, if it is neither its head nor its datasets.
+/// The part of a run that stores a column, if it is neither its head nor its datasets.
 fn part_of(column: &Column) -> Option<RunPart> {
     match column {
         Column::Metric(name) => Some(RunPart::Metric(name.clone())),

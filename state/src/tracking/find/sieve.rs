@@ -1,11 +1,11 @@
-//! What is known of the conditions of a search without looking at runs.
+//! Filters out runs using index scans alone, without reading them.
 
-/// For some conditions, all runs that may meet them. It tells most of the others, not all.
+/// Hashed candidate sets for some conditions. False positives are possible.
 #[derive(Default)]
 pub(super) struct Sieve(Vec<Vec<u64>>);
 
 impl Sieve {
-    /// Notes that no other runs than these meet a condition.
+    /// Records that only these runs can match a condition.
     pub(super) fn add<'r>(&mut self, runs: impl Iterator<Item = &'r str>) {
         let mut marks: Vec<u64> = runs.map(mark).collect();
         marks.sort_unstable();
@@ -22,7 +22,7 @@ impl Sieve {
     }
 }
 
-/// A number that few runs share with another one: their FNV-1a hash.
+/// The FNV-1a hash of a run id.
 fn mark(run: &str) -> u64 {
     run.bytes().fold(0xcbf2_9ce4_8422_2325, |mark, byte| {
         (mark ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)

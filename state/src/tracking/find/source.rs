@@ -1,4 +1,4 @@
-//! Where a way gets its runs from: the index, upwards or from the largest value of a metric down.
+//! Index scans for access paths: ascending, or descending by metric value.
 
 use std::ops::{ControlFlow, Range};
 
@@ -6,22 +6,22 @@ use crate::key::Key;
 use crate::state_reader::{Fault, StateReader};
 use crate::tracking::{Indexed, MetricValue, RunKind};
 
-/// Whose runs are looked for.
+/// The run kind and experiment being searched.
 pub(super) type Scope = (RunKind, u64);
 
-/// A run as the index has it, with the value if it is listed by a metric, and otherwise NaN.
+/// A run id from the index, with its value for a metric index and NaN otherwise.
 pub(super) type Listed = (MetricValue, String);
 
-/// The runs that are still to be read.
+/// An index scan in progress.
 pub(super) enum Source {
-    /// Those of a range of the index.
+    /// An ascending range scan.
     Upwards(Keys),
-    /// Those with a metric, the largest values first.
+    /// A descending scan of a metric.
     Downwards(Largest),
 }
 
 impl Source {
-    /// Reads so many runs, and fewer only at its end; downwards, as many as are found together.
+    /// Reads `keys` runs, or fewer at the end. A descending scan returns one batch of any size.
     pub(super) fn read(
         &mut self,
         view: &dyn StateReader,
@@ -34,7 +34,7 @@ impl Source {
         }
     }
 
-    /// Whether all of it was read.
+    /// Whether the scan is complete.
     pub(super) const fn is_over(&self) -> bool {
         match self {
             Self::Upwards(range) => range.next.is_none(),
@@ -42,7 +42,7 @@ impl Source {
         }
     }
 
-    /// A value that no run which is still to be read comes before; `None` at the end.
+    /// A bound that no unread run sorts before; `None` at the end.
     pub(super) const fn next_value(&self) -> Option<MetricValue> {
         match self {
             Self::Upwards(Keys {
@@ -60,7 +60,7 @@ impl Source {
 
 /// A range of the index.
 pub(super) struct Keys {
-    /// Where it goes on; `None` at its end.
+    /// The resume position; `None` at the end.
     next: Option<(Indexed, String)>,
     end: Indexed,
 }
@@ -100,24 +100,24 @@ impl Keys {
     }
 }
 
-/// Runs that are read at once from the largest value down; all of them if there are no more than the second number.
+/// Batch size of a descending scan, and the count up to which all remaining runs are read at once.
 const LARGEST_AT_ONCE: usize = 100;
 const LARGEST_ALL: usize = 1_000;
 
-/// The runs with a metric, the largest values first. NaN is left out.
+/// Scans runs by descending metric value, excluding NaN.
 ///
-/// A store reads upwards only. So a range below the largest value is halved until few enough runs are in it. That takes some dozens of
-/// short reads, however many runs there are, and fewer for those that follow.
+/// Stores only scan forward, so this bisects the range below the largest value until it holds few enough runs. That takes a few
+/// dozen short reads regardless of the number of runs, and fewer for later batches.
 pub(super) struct Largest {
     metric: String,
-    /// The runs with a value from here on have been read.
+    /// The runs with this value or higher have been read.
     top: u64,
     /// The width of the range that is tried first.
     width: u64,
 }
 
 impl Largest {
-    /// Those with this value or a smaller one.
+    /// Starts at `value`, inclusive.
     pub(super) const fn from(metric: String, value: MetricValue) -> Self {
         let top = match value {
             MetricValue::NAN => value.bits(),
@@ -135,7 +135,7 @@ impl Largest {
         let (mut low, mut start) = (0, self.top.saturating_sub(self.width));
         while self.top > 0 {
             let most = match start {
-                // Runs with one and the same value cannot be halved.
+                // A single value cannot be bisected.
                 start if self.top - start <= 1 => usize::MAX,
                 0 => LARGEST_ALL,
                 _ => LARGEST_AT_ONCE,
@@ -143,7 +143,7 @@ impl Largest {
             let mut range = Keys::new(value(start)..value(self.top));
             let runs = range.read(view, scope, most)?;
             if range.next.is_some() {
-                // These are the smallest of too many, so those that are wanted are above them.
+                // The range holds too many runs and these are the smallest, so search above them.
                 low = runs.last().map_or(start, |(last, _)| last.bits());
             } else {
                 let width = self.top - start;

@@ -1,4 +1,4 @@
-//! One way to the runs that a search asks for.
+//! One access path for a run search.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
@@ -9,13 +9,13 @@ use super::source::{Keys, Largest, Listed, Scope, Source};
 use crate::state_reader::{Fault, StateReader};
 use crate::tracking::{Indexed, Lifecycle, MetricValue, Place, Rank};
 
-/// The most runs that one step judges, and the fewest, because a step costs something by itself.
+/// Bounds on the runs evaluated per step. The minimum amortizes a step's fixed cost.
 const RUNS_PER_STEP_MAX: usize = 100;
 const RUNS_PER_STEP_MIN: usize = 20;
-/// Keys of an index that are read in about the time in which one run is judged.
+/// The number of index keys that cost about as much as evaluating one run.
 const KEYS_PER_RUN: usize = 10;
 
-/// The part of the answer that is wanted.
+/// The requested page of results.
 #[derive(Clone, Copy)]
 pub(super) struct Page<'a> {
     pub(super) after: Option<&'a Place>,
@@ -23,28 +23,28 @@ pub(super) struct Page<'a> {
     pub(super) lifecycle: Lifecycle,
 }
 
-/// How the runs on a way are related to the answer.
+/// How a path's runs relate to the result.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Follows {
-    /// All runs that are wanted are on it, in no order, so the answer is known at its end.
+    /// Contains all matching runs in no particular order, so it must be scanned to the end.
     Nothing,
-    /// The same, and all of them may meet one of the conditions.
+    /// Likewise, and its runs are the candidates for one condition.
     Condition,
-    /// It begins with the answer.
+    /// In result order.
     Start,
-    /// It has the order of the metric by which the answer is sorted first. Runs without that metric, or with NaN, are missing.
+    /// Ordered by the primary sort metric. Omits runs without that metric or with NaN.
     Metric {
         /// Whether the largest values come first.
         descending: bool,
     },
 }
 
-/// A way, and how far it has been gone.
+/// An access path and its progress.
 pub(super) struct Way {
     scope: Scope,
     follows: Follows,
     source: Source,
-    /// Runs that were read and are still to be judged, in their order.
+    /// Runs read but not yet evaluated, in order.
     runs: VecDeque<Listed>,
     found: BTreeSet<Place>,
 }
@@ -60,17 +60,17 @@ impl Way {
         }
     }
 
-    /// Through a range of the index with every run.
+    /// Scans an index range that contains every run.
     pub(super) fn through_all(scope: Scope, range: Range<Indexed>) -> Self {
         Self::new(scope, Follows::Nothing, Source::Upwards(Keys::new(range)))
     }
 
-    /// Through a range of the index with every run that may meet one of the conditions.
+    /// Scans the index range of one condition's candidates.
     pub(super) fn through(scope: Scope, range: Range<Indexed>) -> Self {
         Self::new(scope, Follows::Condition, Source::Upwards(Keys::new(range)))
     }
 
-    /// Through these runs, none of which need exist.
+    /// Looks up these run ids, which need not exist.
     pub(super) fn through_these(scope: Scope, runs: &[String]) -> Self {
         let nothing = Indexed::Metric(String::new(), MetricValue::MIN);
         let runs = runs.iter().map(|run| (MetricValue::NAN, run.clone()));
@@ -80,12 +80,12 @@ impl Way {
         }
     }
 
-    /// Along a range of the index that has the order of the answer.
+    /// Scans an index range that is in result order.
     pub(super) fn along(scope: Scope, range: Range<Indexed>) -> Self {
         Self::new(scope, Follows::Start, Source::Upwards(Keys::new(range)))
     }
 
-    /// Along the values of the metric by which the answer is sorted. There is no such way when only runs without a value are left.
+    /// Scans the sort metric's index. `None` if only runs without a value remain.
     pub(super) fn along_metric(
         scope: Scope,
         (metric, descending): (&str, bool),
@@ -104,12 +104,12 @@ impl Way {
         Some(Self::new(scope, Follows::Metric { descending }, source))
     }
 
-    /// What was found on it.
+    /// The matches found.
     pub(super) fn found(self) -> BTreeSet<Place> {
         self.found
     }
 
-    /// Goes a step further, past runs that do not pass the sieve. Returns whether it has found the whole answer.
+    /// Advances one step, skipping runs that fail the prefilter. Returns whether the result is complete.
     pub(super) fn step(
         &mut self,
         view: &dyn StateReader,
@@ -148,12 +148,12 @@ impl Way {
         Ok(self.has_all(page.limit))
     }
 
-    /// Reads until there are enough runs to judge. Where a sieve lets few pass, that takes many keys.
+    /// Reads until there are enough runs to evaluate, which takes many keys if the prefilter is selective.
     fn read_on(&mut self, view: &dyn StateReader, sieve: &Sieve, at_once: usize) -> Result<(), Fault> {
         let mut keys = 0;
         while self.runs.len() < at_once && keys < at_once * KEYS_PER_RUN && !self.source.is_over() {
             let read = self.source.read(view, self.scope, at_once)?;
-            // A read costs something by itself, too.
+            // Even an empty read has a cost.
             keys += read.len().max(1);
             self.runs
                 .extend(read.into_iter().filter(|(_, run)| sieve.passes(run)));
@@ -161,7 +161,7 @@ impl Way {
         Ok(())
     }
 
-    /// Whether nothing that is still to come belongs to the answer.
+    /// Whether no remaining run can be part of the result.
     fn has_all(&self, limit: usize) -> bool {
         let is_full = self.found.len() >= limit;
         let is_over = self.source.is_over() && self.runs.is_empty();
@@ -171,7 +171,7 @@ impl Way {
             Follows::Metric { descending } => {
                 let next = self.runs.front().map(|(value, _)| *value);
                 let next = next.or_else(|| self.source.next_value());
-                // Behind this way are the runs that it lacks.
+                // Runs that this path omits sort last.
                 let next = next.map_or(Rank::Last, |value| Rank::of_number(value, descending));
                 let worst = self.found.last().and_then(|place| place.ranks.first());
                 is_full && worst.is_some_and(|worst| *worst < next)

@@ -1,4 +1,4 @@
-//! Changes of who may do what, and requests that belong into the audit trail.
+//! Generators for access control commands and audited requests.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -13,7 +13,7 @@ use covey_state::{Command, Digest, RequestId};
 
 use crate::world::START;
 
-/// What a node says of a request for a model.
+/// Audit metadata for a request on a model.
 pub(crate) fn origin(kept_days: i64) -> Origin {
     Origin {
         method: Method::Certificate,
@@ -38,7 +38,7 @@ pub(crate) fn role(name: &str) -> Role {
     }
 }
 
-/// Gives a role to a user and a group.
+/// Binds a role to a user and a group.
 pub(crate) fn binding(name: &str, role: &str) -> RoleBinding {
     RoleBinding {
         name: name.to_owned(),
@@ -47,7 +47,7 @@ pub(crate) fn binding(name: &str, role: &str) -> RoleBinding {
     }
 }
 
-/// A token whose secret follows from its name, good for some hours from the start of the story.
+/// A token with a secret derived from its name, valid for `hours` from the start of the scenario.
 pub(crate) fn token(name: &str, role: &str, hours: i64) -> TokenSpec {
     TokenSpec {
         name: name.to_owned(),

@@ -1,4 +1,4 @@
-//! Commands that start runs of a pipeline and move them on.
+//! Commands that start and advance pipeline runs.
 
 use covey_state::Command;
 use covey_state::pipeline::Stage;

@@ -1,4 +1,4 @@
-//! Deployments with rollouts, and what moves these: sound evidence and bad, of the present step and of others, and people.
+//! Deployments with rollouts, and their inputs: good, bad and stale evidence, and manual actions.
 
 use proptest::prelude::*;
 use proptest::sample::select;

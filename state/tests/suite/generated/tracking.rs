@@ -1,4 +1,4 @@
-//! Experiments and runs with few names, so that commands meet what others have made.
+//! Experiments and runs drawn from few names, so that commands interact.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use proptest::sample::select;
 
 use crate::samples;
 
-/// A command to experiments, runs or notes.
+/// A command for experiments, runs or notes.
 pub(crate) fn tracking() -> impl Strategy<Value = Command> {
     let experiment = prop_oneof![
         Just(ExperimentChange::Rename("owls".to_owned())),

@@ -1,4 +1,4 @@
-//! The stories of a role with its tokens, and of the audit trail.
+//! Scenarios for roles, tokens and the audit log.
 
 use covey_state::Command;
 use covey_state::access::{AccessCommand, AccessSettings};

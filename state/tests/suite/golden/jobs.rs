@@ -1,4 +1,4 @@
-//! The stories of a training job and of a batch prediction.
+//! Scenarios for a training job and a batch prediction.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A run from its start to its end for good.
+//! A run's lifecycle, from creation to deletion.
 
 use std::collections::BTreeMap;
 

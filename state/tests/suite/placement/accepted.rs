@@ -1,4 +1,4 @@
-//! What the planner wants, the control group accepts: a placement that is refused would be planned and refused again and again.
+//! The control group accepts every planned placement. A rejected one would be replanned and rejected forever.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +53,7 @@ fn control(problem: &Problem, before: &Placements) -> World {
     world
 }
 
-/// Every group on the first node, as a cluster begins.
+/// Every group on the first node, as in a new cluster.
 fn begun(problem: &Problem) -> Placements {
     let alone = Placement {
         revision: 1,
@@ -69,7 +69,7 @@ fn begun(problem: &Problem) -> Placements {
         .collect()
 }
 
-/// Plans and has the control group decide every change; returns what was refused.
+/// Plans, submits every change to the control group, and returns the rejections.
 fn refused(problem: &Problem, before: &Placements) -> (Placements, Vec<String>) {
     let after = place(problem, before);
     let mut world = control(problem, before);

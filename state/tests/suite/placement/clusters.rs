@@ -1,4 +1,4 @@
-//! Generated clusters: nodes in regions and zones, groups with policies and weights, over some moments.
+//! Generated clusters: nodes in regions and zones, groups with policies and weights, over time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ pub(crate) fn node(id: u64, state: NodeState, region: u8, zone: u8) -> Node {
     }
 }
 
-/// A cluster of active nodes in one zone, with groups that weigh nothing.
+/// A cluster of active nodes in one zone, with zero-weight groups.
 pub(crate) fn plain(nodes: u64, groups: u64) -> Problem {
     Problem {
         nodes: (1..=nodes).map(|id| node(id, NodeState::Active, 0, 0)).collect(),
@@ -55,7 +55,7 @@ pub(crate) fn state() -> impl Strategy<Value = NodeState> {
     ]
 }
 
-/// A cluster's nodes at one moment, and which of them are silent and dead; the first is always active and heard.
+/// A snapshot of a cluster's nodes, with the unresponsive and dead sets. The first node is always active and responsive.
 fn nodes(labels: u8) -> impl Strategy<Value = (Vec<Node>, BTreeSet<NodeId>, BTreeSet<NodeId>)> {
     let health = prop_oneof![8 => Just(0), 1 => Just(1), 1 => Just(2)];
     prop::collection::vec((state(), health, 0..labels, 0..labels), 1..10).prop_map(|nodes| {
@@ -84,7 +84,7 @@ fn policy(labels: u8) -> impl Strategy<Value = Policy> {
     ]
 }
 
-/// Weights from nothing over equal ones to a few groups that have nearly everything.
+/// Weights ranging from zero, through uniform, to heavily skewed.
 fn weights() -> impl Strategy<Value = Vec<Weight>> {
     let bytes = prop_oneof![3 => Just(0), 2 => 0u64..(1 << 28), 1 => (1u64 << 30)..(1 << 36)];
     let load = prop_oneof![3 => Just(0), 2 => 0u64..500, 1 => 1_000u64..100_000];
@@ -95,7 +95,7 @@ fn weights() -> impl Strategy<Value = Vec<Weight>> {
     ]
 }
 
-/// A cluster over time: data groups and voters, and its nodes, policies and weights at one moment after another.
+/// A cluster over time: fixed group count and replication factor, with successive snapshots of nodes, policies and weights.
 pub(crate) fn history() -> impl Strategy<Value = Vec<Problem>> {
     let groups = (0u32..6).prop_map(|power| 1u64 << power);
     let factor = (0u32..4).prop_map(|half| 2 * half + 1);
@@ -104,7 +104,7 @@ pub(crate) fn history() -> impl Strategy<Value = Vec<Problem>> {
     (groups, factor, moments).prop_map(|(groups, replication_factor, moments)| {
         let problem = |((nodes, silent, dead), policy, weights): (_, Policy, Vec<Weight>)| {
             let demand = |(group, weight): (u64, Weight)| {
-                // Half of the data groups are at home, the other half and the control group are not.
+                // Half of the data groups have a home region; the rest and the control group do not.
                 let policy = if group % 2 == 1 {
                     policy.clone()
                 } else {

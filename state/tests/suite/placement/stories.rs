@@ -1,4 +1,4 @@
-//! Placements of single, hand-made clusters.
+//! Placement scenarios for specific clusters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,8 +58,8 @@ fn a_home_that_survives_a_region_has_two_voters_and_leads() {
     let two_two_one = [(vec![2, 2, 1], vec![0; 3]), (vec![2, 1, 2], vec![0; 3])];
     assert!(shapes.is_subset(&BTreeSet::from(two_two_one)), "{shapes:?}");
     for (group, placement) in placed.iter().filter(|(group, _)| **group != GroupId::CONTROL) {
-        let leader = placement.preferred_leader.expect("somebody leads");
-        assert!(leader.get() <= 3, "{group} is led by {leader}, away from home");
+        let leader = placement.preferred_leader.expect("the group has a leader");
+        assert!(leader.get() <= 3, "{group} is led by {leader}, outside the home region");
     }
 }
 
@@ -164,7 +164,7 @@ fn the_dead_are_replaced_only_where_others_can_take_over_and_come_back_to_their_
     for (group, placement) in place(&problem, &before) {
         assert_eq!(
             placement.voters, before[&group].voters,
-            "there is nobody to take over {group}"
+            "no node can take over {group}"
         );
     }
     problem.nodes.push(node(4, NodeState::Active, 0, 0));
@@ -207,7 +207,7 @@ fn two_heavy_groups_do_not_share_a_node_for_long() {
         .find(|(group, placed)| group.get() > 1 && placed.voters == shared);
     let (twin, _) = twin.expect("nine groups on four nodes: one node has two of them");
     for group in [GroupId::new(1), *twin] {
-        problem.groups.get_mut(&group).expect("it is there").weight = Weight {
+        problem.groups.get_mut(&group).expect("it exists").weight = Weight {
             bytes: 8 << 30,
             load: 0,
         };
@@ -273,11 +273,11 @@ fn a_chosen_leader_that_was_silent_or_drained_for_a_while_leads_again() {
         let meanwhile = place(&without, &placed);
         let others_lead =
             |placed: &Placement| placed.preferred_leader.is_some() && placed.preferred_leader != Some(chosen);
-        assert!(meanwhile.values().all(others_lead), "somebody leads meanwhile");
+        assert!(meanwhile.values().all(others_lead), "another node leads meanwhile");
         assert_eq!(place(&without, &meanwhile), meanwhile);
         for (group, placement) in place(&problem, &meanwhile) {
             let led = (placement.preferred_leader, placement.pins.leader);
-            assert_eq!(led, (Some(chosen), true), "{group} has forgotten its leader");
+            assert_eq!(led, (Some(chosen), true), "{group} lost its pinned leader");
         }
     }
 }

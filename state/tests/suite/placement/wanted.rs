@@ -1,4 +1,4 @@
-//! The wanted properties of a placement, one by one, checked without the planner's own arithmetic where that is possible.
+//! The required placement properties, checked independently of the planner's arithmetic where possible.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +13,10 @@ use super::clusters::Placements;
 
 type Checked = Result<(), TestCaseError>;
 
-/// The cost of a replica of a group without bytes and load.
+/// The cost of an empty, idle replica.
 pub(crate) const BASE: u64 = 1_000;
 
-/// Every wanted property of one step.
+/// Checks every property for one planning step.
 pub(crate) fn all(problem: &Problem, before: &Placements, after: &Placements) -> Checked {
     prop_assert_eq!(after.len(), problem.groups.len());
     voters_are_as_many_as_there_can_be(problem, before, after)?;
@@ -226,7 +226,7 @@ fn a_home_is_kept_where_it_can_be(problem: &Problem, after: &Placements) -> Chec
                     prop_assert_eq!(
                         placed.get(home.as_str()),
                         Some(&count),
-                        "{} is not at home",
+                        "{} is not in its home region",
                         group
                     );
                     prop_assert_eq!(zones.len(), count, "{} shares a zone", group);
@@ -235,7 +235,7 @@ fn a_home_is_kept_where_it_can_be(problem: &Problem, after: &Placements) -> Chec
             Policy::SurviveRegion { home } if placement.voters.len() == 5 => {
                 let full = counts.values().filter(|count| **count >= 2).count();
                 if full >= 3 && counts.get(home.as_str()).is_some_and(|count| *count >= 2) {
-                    prop_assert_eq!(placed.get(home.as_str()), Some(&2), "{} is not at home", group);
+                    prop_assert_eq!(placed.get(home.as_str()), Some(&2), "{} is not in its home region", group);
                     prop_assert!(
                         placed.len() >= 3 && placed.values().all(|count| *count <= 2),
                         "{placed:?}"
@@ -274,7 +274,7 @@ fn every_region_has_a_member_of_a_group_with_a_home(problem: &Problem, after: &P
         );
         prop_assert!(
             voting.is_disjoint(&distinct),
-            "{} has a learner beside a voter",
+            "{} has a learner in a region with a voter",
             group
         );
         for node in nodes(problem, &open) {
@@ -321,7 +321,7 @@ fn leaders_are_open_voters_at_home_and_even(problem: &Problem, after: &Placement
         let eligible = eligible(group, placement);
         match placement.preferred_leader {
             Some(leader) => {
-                prop_assert!(eligible.contains(&leader), "{} is to be led by {}", group, leader);
+                prop_assert!(eligible.contains(&leader), "{} prefers ineligible leader {}", group, leader);
                 *led.entry(leader).or_default() += costs[group];
             }
             None => prop_assert!(eligible.is_empty(), "{} has no leader", group),

@@ -364,17 +364,17 @@ fn what_a_monitor_needs_cannot_be_taken_away() {
     );
     world
         .ask(Command::PutDeployment(samples::deployment(1)))
-        .expect("it is sound");
+        .expect("it is valid");
     assert_eq!(
         world.refusal(Command::PutMonitor(samples::monitor())),
         "pipeline `retrain` does not exist"
     );
     world
         .ask(Command::PutPipeline(samples::pipeline()))
-        .expect("it is sound");
+        .expect("it is valid");
     world
         .ask(Command::PutMonitor(samples::monitor()))
-        .expect("everything is there");
+        .expect("its dependencies exist");
     assert_eq!(
         world.refusal(Command::Remove(Removable::Deployment, "fraud-live".to_owned())),
         "deployment `fraud-live` is watched by monitor `fraud-drift`: remove the monitor first"

@@ -184,7 +184,7 @@ fn a_step_adds_to_as_much_of_the_checkpoint_as_there_is() {
     };
     assert_eq!(world.ask(grow(2, 1, &[7, 8])), Ok(Answer::Done));
     let Some(Record::Job(job)) = world.get(&Key::Job("job-1".to_owned())) else {
-        panic!("the job is there")
+        panic!("the job is missing")
     };
     assert_eq!(job.checkpoint, [1, 7, 8]);
     assert_eq!(

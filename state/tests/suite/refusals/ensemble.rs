@@ -1,4 +1,4 @@
-//! Ensembles that make no sense, and what becomes of those that do.
+//! Validation and storage of ensembles.
 
 use covey_state::deployment::{Deployment, DeploymentRecord, Target};
 use covey_state::ensemble::{Case, Choice, Ensemble, Fallback, MEMBERS_MAX, Member, Step, Weighted};
@@ -81,7 +81,7 @@ fn an_ensemble_that_makes_no_sense_is_refused_by_its_field() {
         let refusal = world.refusal(declare(change));
         assert!(refusal.starts_with(expected), "{refusal}");
     }
-    world.ask(declare(|_| {})).expect("unchanged it makes sense");
+    world.ask(declare(|_| {})).expect("the unmodified ensemble is valid");
 }
 
 #[test]
@@ -121,20 +121,20 @@ fn an_ensemble_waits_for_the_cluster_version_and_is_kept_whole() {
     };
     let told = early
         .check_version()
-        .expect_err("earlier releases do not know it");
+        .expect_err("earlier releases do not support it");
     assert!(told.to_string().contains("covey upgrade finalize"), "{told}");
-    world.ask(command).expect("it makes sense");
+    world.ask(command).expect("it is valid");
     let kept = world.get(&Key::Deployment(deployment.name.clone()));
     let Some(Record::Deployment(record)) = kept else {
         panic!("{kept:?}");
     };
     assert_eq!(record.spec, deployment);
     let bytes = minicbor::to_vec(&record).expect("records can be written");
-    let again: DeploymentRecord = minicbor::decode(&bytes).expect("and read again");
+    let again: DeploymentRecord = minicbor::decode(&bytes).expect("records can be decoded");
     assert_eq!(again, *record);
     assert!(deployment.follows("risk", "champion") && deployment.follows("fraud", "champion"));
     assert!(
         !deployment.follows("fraud_nz", "champion"),
-        "that one is a version for ever"
+        "that member is pinned to a version"
     );
 }

@@ -1,4 +1,4 @@
-//! Repeats, late requests and expired answers.
+//! Retries, late requests and expired responses.
 
 use covey_state::answer::Answer;
 use covey_state::clock::GroupClock;
@@ -29,7 +29,7 @@ fn numbered(sequence: u64, seconds: i64) -> Request {
     }
 }
 
-/// The same request from a node that understands only cluster version 1.
+/// The same request from a node that supports only cluster version 1.
 fn early(request: Request) -> Request {
     Request {
         version: ClusterVersion::V1,
@@ -60,7 +60,7 @@ fn an_unknown_request_from_before_the_retention_is_too_old() {
     world
         .carry_out(&unique(2, day + 10, samples::create_version()))
         .outcome
-        .expect("the model is there");
+        .expect("the model exists");
     let told = world.carry_out(&unique(3, 9, samples::create_version())).outcome;
     assert_eq!(
         told.expect_err("it may be a repeat").to_string(),
@@ -83,12 +83,12 @@ fn a_producers_forgotten_sequence_is_too_old_whatever_time_it_carries() {
         let day = RETENTION_MICROS / SECOND;
         let mut ask = |sequence, seconds| world.carry_out(&version(numbered(sequence, seconds))).outcome;
         assert_eq!(ask(5, 2), Ok(Answer::Number(1)));
-        // Within a day it is a repeat. The answer is deleted with its half-day span, after the day has passed.
+        // Within a day it is a retry. After that, the response expires with its 12-hour bucket.
         assert_eq!(ask(5, day), Ok(Answer::Number(1)));
         assert_eq!(ask(6, 2 * day), Ok(Answer::Number(2)));
         for sequence in [4, 5] {
             let told = ask(sequence, 2 * day + 1);
-            assert!(told.is_err(), "sequence {sequence} was carried out: {told:?}");
+            assert!(told.is_err(), "sequence {sequence} was applied: {told:?}");
         }
         assert_eq!(ask(6, 2 * day + 2), Ok(Answer::Number(2)));
         assert_eq!(ask(7, 3), Ok(Answer::Number(3)));
@@ -140,7 +140,7 @@ fn answers_from_before_the_upgrade_are_known_for_their_time_and_then_go() {
             .carry_out(&unique(2, day, samples::create_version()))
             .outcome,
         Ok(Answer::Number(1)),
-        "a repeat of a request from before"
+        "a retry of a request from before the upgrade"
     );
     // Each of the next entries deletes some.
     for number in 0..10 {
@@ -171,7 +171,7 @@ fn the_clock_never_goes_back_and_dates_what_is_made() {
     world
         .carry_out(&unique(2, 50, samples::create_version()))
         .outcome
-        .expect("the model is there");
+        .expect("the model exists");
     let clock = world.get(&Key::Clock).map(GroupClock::try_from);
     assert_eq!(clock.unwrap().unwrap().now, START.plus_micros(100 * SECOND));
     match world.get(&Key::ModelVersion("fraud".to_owned(), 1)) {

@@ -1,4 +1,4 @@
-//! Bad rows: refused one by one within a push that is carried out.
+//! Invalid rows are rejected individually within a successful push.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +14,14 @@ fn world() -> World {
     World::after([Command::InstallSchema(samples::installed(samples::payments(), 1))])
 }
 
-/// The reason why a row is refused; the dead letter has to have the same reason.
+/// Returns why a row is rejected, and checks that its dead letter has the same reason.
 fn refused(change: impl FnOnce(&mut IncomingRow)) -> String {
     let mut world = world();
     let mut row = samples::payment("c1", 0, 1.0);
     change(&mut row);
     let answer = world
         .ask(samples::push(vec![row]))
-        .expect("a push with bad rows is carried out");
+        .expect("a push with invalid rows succeeds");
     let Answer::Rows {
         accepted: 0, refused, ..
     } = answer
@@ -141,7 +141,7 @@ fn an_event_from_the_future_is_refused_beyond_the_tolerance() {
     let row = samples::payment("c1", 62, 1.0);
     let answer = world
         .ask(samples::push(vec![row]))
-        .expect("a push is carried out");
+        .expect("the push succeeds");
     assert_eq!(
         answer,
         Answer::Rows {
@@ -164,7 +164,7 @@ fn good_rows_go_in_beside_bad_ones() {
     ];
     let answer = world
         .ask(samples::push(rows))
-        .expect("a push with bad rows is carried out");
+        .expect("a push with invalid rows succeeds");
     let Answer::Rows {
         accepted, refused, ..
     } = answer
@@ -197,7 +197,7 @@ fn a_row_without_a_time_is_refused_with_what_stood_there() {
         },
         other => other,
     };
-    let answer = world.ask(push).expect("a push with bad rows is carried out");
+    let answer = world.ask(push).expect("a push with invalid rows succeeds");
     let refused = vec![RefusedRow { ordinal: 1, reason }];
     assert_eq!(
         answer,
@@ -235,7 +235,7 @@ fn floats_of_a_column_without_rules_are_checked_all_the_same() {
         numbers.map(|number| {
             let card = number.to_bits().to_string();
             let push = samples::push(vec![samples::payment(&card, 0, number)]);
-            world.ask(push).expect("a push with bad rows is carried out");
+            world.ask(push).expect("a push with invalid rows succeeds");
             match world.get(&Key::Latest(EntityKey::text(&card), samples::VIEW))? {
                 Record::Row(row) => row.values[0].as_number().map(f64::to_bits),
                 other => panic!("{other:?}"),

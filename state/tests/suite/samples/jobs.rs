@@ -1,4 +1,4 @@
-//! Jobs that the tests share: a training, and a prediction for the rows of a file.
+//! Shared job fixtures: a training job and a batch prediction.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub(crate) fn job() -> JobSpec {
     }
 }
 
-/// Five rows of a file, in pieces of two.
+/// Five rows of a file, in chunks of two.
 pub(crate) fn batch_job() -> JobSpec {
     JobSpec {
         dataset: String::new(),
