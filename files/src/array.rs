@@ -1,4 +1,4 @@
-//! Arrow arrays, such as the columns of Parquet files, as typed values, and typed values as Arrow arrays.
+//! Conversions between Arrow arrays, such as Parquet columns, and typed values.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use super::encode::EncodeError;
 use super::number::keeps_decimal;
 use super::{cell, sequence};
 
-/// Microseconds of a day.
+/// Microseconds per day.
 const DAY: i64 = 86_400_000_000;
 /// The time zone of every timestamp that is written.
 const UTC: &str = "UTC";
@@ -30,16 +30,16 @@ const UTC: &str = "UTC";
 /// A value that could not be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unread {
-    /// The value as a text.
+    /// The value as a string.
     pub text: String,
-    /// The value, what is wrong with it and what to do.
+    /// The error message, with the value and a hint.
     pub reason: String,
 }
 
 /// A value, or why it could not be read.
 pub type Cell = Result<Value, Unread>;
 
-/// The type in Covey for an Arrow type; `None` if there is none.
+/// Maps an Arrow type to a Covey type, if there is one.
 pub fn own_type(arrow: &ArrowType) -> Option<DataType> {
     match arrow {
         ArrowType::Boolean => Some(DataType::Bool),
@@ -50,7 +50,7 @@ pub fn own_type(arrow: &ArrowType) -> Option<DataType> {
         } else {
             DataType::Int64
         }),
-        // Some writers store texts as binary columns without marking them as texts.
+        // Some writers store strings as binary columns without a UTF-8 annotation.
         text if is_text(text) || is_binary(text) => Some(DataType::String),
         ArrowType::Null => Some(DataType::String),
         ArrowType::Dictionary(_, values) => own_type(values),
@@ -59,7 +59,7 @@ pub fn own_type(arrow: &ArrowType) -> Option<DataType> {
     }
 }
 
-/// The Arrow type of a column that is written.
+/// The Arrow type used to write a column.
 pub fn arrow_type(data_type: DataType) -> ArrowType {
     match data_type {
         DataType::Bool => ArrowType::Boolean,
@@ -71,18 +71,18 @@ pub fn arrow_type(data_type: DataType) -> ArrowType {
         DataType::Float32 => ArrowType::Float32,
         DataType::Bytes => ArrowType::Binary,
         DataType::Date => ArrowType::Date32,
-        // Parquet has no lists of a fixed length.
+        // Parquet has no fixed-length lists.
         DataType::Vector(_) => ArrowType::List(items(DataType::Float32)),
         DataType::List(element) => ArrowType::List(items(element.data_type())),
     }
 }
 
-/// The field that the items of a list are.
+/// The item field of a list.
 fn items(data_type: DataType) -> FieldRef {
     Arc::new(Field::new_list_field(arrow_type(data_type), false))
 }
 
-/// The type whose [`arrow_type`] this is. A vector comes back as a list of its numbers.
+/// The inverse of [`arrow_type`]. A vector maps back to a list of floats.
 pub fn written_type(arrow: &ArrowType) -> Option<DataType> {
     let single = |arrow: &ArrowType| {
         let mut types = DataType::SINGLE.into_iter();
@@ -139,13 +139,13 @@ pub fn arrow_array(name: &str, data_type: DataType, values: &[Value]) -> Result<
     })
 }
 
-/// The lower half of the bits, in which numbers of 32 bits are.
+/// Extracts the low 32 bits, where 32-bit values are stored.
 #[allow(clippy::cast_possible_truncation, reason = "the upper half is empty")]
 const fn signed(bits: u64) -> i32 {
     (bits as u32).cast_signed()
 }
 
-/// Lists and vectors, whose items have this type.
+/// Builds an array of lists or vectors with item type `of`.
 fn list_array(name: &str, of: DataType, values: &[Value]) -> Result<ArrayRef, EncodeError> {
     let (mut found, mut lengths) = (Vec::new(), Vec::with_capacity(values.len()));
     for value in values {
@@ -187,7 +187,7 @@ fn has_decimals(decimal: &ArrowType) -> bool {
     decimals(decimal) > 0
 }
 
-/// How many digits a decimal type has after the point.
+/// The scale of a decimal type.
 fn decimals(decimal: &ArrowType) -> usize {
     match decimal {
         ArrowType::Decimal32(_, scale)
@@ -205,7 +205,7 @@ pub(crate) fn is_read_as(arrow: &ArrowType, wanted: DataType) -> bool {
         || matches!((arrow, wanted), (ArrowType::FixedSizeBinary(_), DataType::Bytes))
 }
 
-/// Whether an Arrow type holds texts.
+/// Whether an Arrow type holds strings.
 pub(crate) fn is_text(arrow: &ArrowType) -> bool {
     matches!(
         arrow,
@@ -220,8 +220,7 @@ fn is_binary(arrow: &ArrowType) -> bool {
     )
 }
 
-/// The values of a column as `wanted`. Without it they keep the type that the file gives them, and one that fits no type becomes
-/// a text.
+/// Reads a column as `wanted`. If it is `None`, values keep their type from the file, and those that fit no type become strings.
 pub fn cells(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Cell>, ArrowError> {
     let cells = read(array, wanted)?;
     let as_text = |cell: Cell| cell.or_else(|unread| Ok(Value::String(unread.text)));
@@ -231,7 +230,7 @@ pub fn cells(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Cell>, A
     })
 }
 
-/// The same, with a reason for each value that fits no type.
+/// Like [`cells`], but returns an error for each value that fits no type.
 pub(crate) fn read(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Cell>, ArrowError> {
     if let Some(wanted) = wanted.filter(|wanted| sequence::holds(array.data_type(), *wanted)) {
         return sequence::of_array(array, wanted);
@@ -282,7 +281,7 @@ pub(crate) fn read(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Ce
                     Ok(text) => typed(Value::String(text.to_owned())),
                     Err(_) => Err(Unread {
                         text: "(bytes)".to_owned(),
-                        reason: "holds bytes that are no text; write it as text".to_owned(),
+                        reason: "is not valid UTF-8; write it as text".to_owned(),
                     }),
                 }
             })
@@ -291,11 +290,11 @@ pub(crate) fn read(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Ce
             .into_iter()
             .map(|cell| cell.and_then(&typed))
             .collect(),
-        other => return Err(ArrowError::CastError(format!("{other} has no counterpart"))),
+        other => return Err(ArrowError::CastError(format!("unsupported type {other}"))),
     })
 }
 
-/// A value that has a type in its file, as `wanted`.
+/// Converts a typed value from a file to `wanted`.
 #[inline]
 fn typed(value: Value, wanted: Option<DataType>) -> Cell {
     // Most values have the wanted type already and need no conversion.
@@ -317,7 +316,7 @@ fn of_text(text: String, wanted: Option<DataType>) -> Cell {
     cell::of_text(&text, wanted).map_err(|reason| Unread { text, reason })
 }
 
-/// Decimals, as floats only if these have all of their digits.
+/// Reads decimals, converting to floats only if no digits are lost.
 fn decimal_cells(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Cell>, ArrowError> {
     let (kind, options) = (array.data_type(), FormatOptions::default());
     let wanted = wanted.or(own_type(kind));
@@ -328,7 +327,7 @@ fn decimal_cells(array: &dyn Array, wanted: Option<DataType>) -> Result<Vec<Cell
             if !keeps_decimal(&text, value.as_number().unwrap_or(f64::NAN), decimals(kind)) =>
         {
             let kept = value.data_type().unwrap_or(DataType::Float64);
-            let reason = format!("has more digits than {kept} keeps; declare the column as string");
+            let reason = format!("has more digits than {kept} can hold; declare the column as string");
             Err(Unread {
                 reason: cell::about(&text, &reason),
                 text,
@@ -343,9 +342,9 @@ fn present<T>(cells: impl Iterator<Item = Option<T>>, read: impl Fn(T) -> Cell) 
     cells.map(|cell| cell.map_or(Ok(Value::Null), &read)).collect()
 }
 
-/// Times and dates as moments. Those that are too far from 1970 for microseconds are refused, and never wrapped around.
+/// Reads times and dates as timestamps. Values that overflow microseconds are rejected, never wrapped.
 fn moments(array: &dyn Array) -> Result<Vec<Cell>, ArrowError> {
-    // A date has days of 32 bits or milliseconds. A timestamp without a zone is taken as UTC, so the zone does not matter.
+    // Dates count 32-bit days or milliseconds. A timestamp without a zone is taken as UTC, so the zone does not matter.
     let (counts, unit): (ArrayRef, fn(i64) -> Option<i64>) = match array.data_type() {
         ArrowType::Date32 => (
             cast(&cast(array, &ArrowType::Int32)?, &ArrowType::Int64)?,
@@ -366,7 +365,7 @@ fn moments(array: &dyn Array) -> Result<Vec<Cell>, ArrowError> {
             text: count.to_string(),
             reason: cell::about(
                 &count.to_string(),
-                "is a time too far away to be kept; leave it empty",
+                "is out of range for a timestamp; leave it empty",
             ),
         }),
     };

@@ -1,4 +1,4 @@
-//! A batch of rows from a file: typed values, the position of each row in the file, and what could not be read.
+//! A batch of rows from a file: typed values, row positions and parse errors.
 
 use std::fmt;
 
@@ -10,14 +10,14 @@ use super::{Fault, cell};
 /// The position of a row in its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// Its number among the rows with data, from 0.
+    /// Zero-based index among the data rows.
     pub row: u64,
-    /// Its line as editors count, from 1; in a file without lines its number, from 1; 0 outside of files.
+    /// One-based line number, or row number in a format without lines. 0 if the row is not from a file.
     pub line: u64,
 }
 
 impl fmt::Display for Place {
-    /// The beginning of a message about the row.
+    /// Formats the prefix of a message about the row.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             0 => Ok(()),
@@ -33,7 +33,7 @@ pub struct BadCell {
     pub row: usize,
     /// The column.
     pub column: String,
-    /// The value, what is wrong with it and what to do.
+    /// The error message, with the value and a hint.
     pub reason: String,
 }
 
@@ -42,16 +42,16 @@ pub struct BadCell {
 pub struct BadRow {
     /// Its position in the file.
     pub place: Place,
-    /// What is wrong with it and what to do.
+    /// The error message, with a hint.
     pub reason: String,
 }
 
-/// Some rows of a file.
+/// A batch of rows from a file.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Batch {
-    /// The columns' names.
+    /// The column names.
     pub names: Vec<String>,
-    /// The columns, in the order of their names and all equally long.
+    /// The columns, in the order of `names` and of equal length.
     pub columns: Vec<Vec<Value>>,
     /// The position of each row in the file.
     pub places: Vec<Place>,
@@ -90,13 +90,13 @@ impl Batch {
         self.places.len()
     }
 
-    /// The column of that name.
+    /// Looks up a column by name.
     pub fn column(&self, name: &str) -> Option<&[Value]> {
         let position = self.names.iter().position(|known| known == name)?;
         Some(&self.columns[position])
     }
 
-    /// Removes a column and returns it, if there is one of that name.
+    /// Removes and returns the named column, if present.
     pub fn take(&mut self, name: &str) -> Option<Vec<Value>> {
         let position = self.names.iter().position(|known| known == name)?;
         self.names.remove(position);
@@ -111,7 +111,7 @@ impl Batch {
         }
     }
 
-    /// Sets a value of the row that was begun last. A value that could not be read is stored as its original text.
+    /// Sets a value of the current row. A value that could not be read is stored as its original text.
     pub(super) fn put(&mut self, name: &str, read: Result<Value, String>, text: impl FnOnce() -> String) {
         let known = self.names.iter().position(|known| known == name);
         let position = known.unwrap_or_else(|| {
@@ -147,7 +147,7 @@ impl Batch {
         });
     }
 
-    /// Marks a value as bad, for this reason.
+    /// Records an error for a cell.
     pub fn blame(&mut self, row: usize, column: &str, reason: &str) {
         let (column, reason) = (column.to_owned(), reason.to_owned());
         self.bad_cells.push(BadCell { row, column, reason });
@@ -158,7 +158,7 @@ impl Batch {
         self.bad_cells.retain(|cell| cell.column != column);
     }
 
-    /// Why a row cannot be used, if there is a reason.
+    /// The combined cell errors of a row, if any.
     pub fn trouble(&self, row: usize) -> Option<String> {
         let of_row = self.bad_cells.iter().filter(|cell| cell.row == row);
         let reasons: Vec<String> = of_row
@@ -167,7 +167,7 @@ impl Batch {
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
-    /// Keeps only some rows.
+    /// Retains the rows for which `keep` returns true.
     pub fn retain(&mut self, keep: impl Fn(usize) -> bool) {
         let kept: Vec<usize> = (0..self.rows()).filter(|row| keep(*row)).collect();
         if kept.len() == self.rows() {

@@ -1,6 +1,6 @@
-//! One cell as a typed value: by the declared type of its column, or by the form of the text if none is declared.
+//! Parses a cell as its column's declared type, or infers the type if none is declared.
 //!
-//! Invariant: a value is what the file says, exactly, or there is none and a reason. Nothing is rounded, cut or guessed.
+//! Invariant: the result is exactly the value in the file, or an error. Nothing is rounded, truncated or guessed.
 
 use covey_state::{DataType, Timestamp, Value};
 use serde_json::Value as Json;
@@ -8,10 +8,10 @@ use serde_json::Value as Json;
 use super::missing::is_missing;
 use super::{moment, number, sequence, truth};
 
-/// The most characters of a wrong value that a message shows.
+/// Maximum number of characters of an invalid value quoted in a message.
 const SHOWN_MAX: usize = 60;
 
-/// The value that a text stands for, or what is wrong with it and what to do.
+/// Parses a string. The error includes a hint.
 pub(crate) fn of_text(text: &str, wanted: Option<DataType>) -> Result<Value, String> {
     if is_missing(text, wanted) {
         return Ok(Value::Null);
@@ -32,20 +32,20 @@ pub(crate) fn of_text(text: &str, wanted: Option<DataType>) -> Result<Value, Str
     value.map_err(|reason| about(text, &reason))
 }
 
-/// The day that a moment begins.
+/// Converts a timestamp at midnight to a date.
 fn day(at: Timestamp) -> Result<Value, String> {
     let day = Value::Timestamp(at).stored_as(DataType::Date);
     day.ok_or_else(|| "has a time of day; declare the column as timestamp".to_owned())
 }
 
-/// Puts the value, shortened, in front of a reason.
+/// Prefixes `reason` with the truncated value.
 pub(super) fn about(value: &str, reason: &str) -> String {
     let shown: String = value.chars().take(SHOWN_MAX).collect();
     let more = if shown.len() < value.len() { "…" } else { "" };
     format!("`{shown}{more}` {reason}")
 }
 
-/// Derives the type from the form of the text. A number with leading zeros stays a text, because it is a code.
+/// Infers the type from the string. A number with leading zeros is a code, so it stays a string.
 fn by_looks(text: &str) -> Value {
     match text {
         "true" | "True" | "TRUE" => return Value::Bool(true),
@@ -59,7 +59,7 @@ fn by_looks(text: &str) -> Value {
         return Value::Int64(whole);
     }
     match text.parse::<f64>() {
-        // A whole number too large for an int64 stays a text, because a float would lose digits.
+        // An integer too large for int64 stays a string, because a float would lose digits.
         Ok(number) if is_number && number.is_finite() && text.contains(['.', 'e', 'E']) => {
             Value::Float64(number)
         }
@@ -67,8 +67,8 @@ fn by_looks(text: &str) -> Value {
     }
 }
 
-/// The value of a JSON value. Arrays and objects are refused, except in columns of texts or without a type: there their JSON is
-/// the text.
+/// Converts a JSON value. Arrays and objects are rejected in scalar columns, except string and untyped ones, which store their
+/// JSON text.
 pub fn of_json(json: &Json, wanted: Option<DataType>) -> Result<Value, String> {
     let value = match json {
         Json::Null => return Ok(Value::Null),
@@ -89,14 +89,14 @@ pub fn of_json(json: &Json, wanted: Option<DataType>) -> Result<Value, String> {
         Json::Array(_) | Json::Object(_) => {
             return Err(about(
                 &json.to_string(),
-                "is no single value; give each its own column",
+                "is not a scalar; give each value its own column",
             ));
         }
     };
     of_value(value, wanted)
 }
 
-/// The value in JSON: times and bytes as in a text file, and null for a number that is not finite, which JSON cannot express.
+/// Converts a value to JSON. Times and bytes use their text file form; non-finite numbers become null.
 pub fn to_json(value: &Value) -> Json {
     match value {
         Value::Null => Json::Null,
@@ -104,7 +104,7 @@ pub fn to_json(value: &Value) -> Json {
         Value::Int64(number) => (*number).into(),
         Value::Float64(number) => (*number).into(),
         Value::Int32(number) => (*number).into(),
-        // The shortest number that is this one among those of 32 bits, and not all digits of the one of 64.
+        // Use the shortest representation that round-trips as f32, not all the digits of the f64.
         Value::Float32(number) => number.to_string().parse::<f64>().map_or(Json::Null, Json::from),
         Value::Vector(vector) => vector
             .numbers()
@@ -115,8 +115,8 @@ pub fn to_json(value: &Value) -> Json {
     }
 }
 
-/// Converts a value that has a type in its file to the wanted type, if nothing is lost. A float that is not finite means that the
-/// value is missing, as in other files of numbers.
+/// Converts a typed value from a file to `wanted` if that is lossless. A non-finite float means a missing value, as is usual in
+/// numeric files.
 pub(crate) fn of_value(value: Value, wanted: Option<DataType>) -> Result<Value, String> {
     let value = match value {
         Value::Float64(number) if !number.is_finite() => Value::Null,
@@ -136,7 +136,7 @@ pub(crate) fn of_value(value: Value, wanted: Option<DataType>) -> Result<Value, 
             )),
             None => Err(about(&number.to_string(), &number::not_whole())),
         },
-        // Integers beyond 2^53 round to the nearest float, as everywhere in this field.
+        // Integers beyond 2^53 round to the nearest float, as in other ML tools.
         #[allow(clippy::cast_precision_loss)]
         (Value::Int64(number), DataType::Float64) => Ok(Value::Float64(number as f64)),
         (Value::Int64(number), DataType::String) => Ok(Value::String(number.to_string())),
@@ -153,7 +153,7 @@ pub(crate) fn of_value(value: Value, wanted: Option<DataType>) -> Result<Value, 
                 .map_or_else(|| "null".to_owned(), |found| found.to_string());
             Err(about(
                 &plain(&value),
-                &format!("is {found} in the file and the column is {wanted}; write it as {wanted}"),
+                &format!("is {found} in the file but the column is {wanted}; write it as {wanted}"),
             ))
         }
     }
@@ -182,7 +182,7 @@ mod tests {
         Value::String(text.to_owned())
     }
 
-    /// Each text with its value in a column of each type; `-` is a refusal.
+    /// Each input with its expected value per column type; `-` means rejected.
     #[test]
     fn no_form_is_misread_in_a_column_of_any_type() {
         use DataType::{Bool, Float64, Int64, String, Timestamp as Time};
@@ -220,7 +220,7 @@ mod tests {
         }
     }
 
-    /// Each text in columns of the types of cluster version 2.
+    /// Covers the types added in cluster version 2.
     #[test]
     fn short_numbers_days_bytes_and_lists_are_exact_or_refused() {
         let types = [

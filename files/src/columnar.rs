@@ -1,6 +1,6 @@
-//! Parquet files, of which only the wanted columns are read.
+//! Reads the selected columns of a Parquet file.
 //!
-//! Invariant: a column that is not wanted never prevents reading the file, whatever its type, codec or damage.
+//! Invariant: an unselected column never prevents reading the file, whatever its type or codec, and even if it is corrupt.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use super::array::{self, cells, own_type};
 use super::batch::{BadCell, Batch, Place};
 use super::heading::Wanted;
 
-/// The metadata of a file, with the types as which its columns are read: texts as views of their page, and 96-bit timestamps in
-/// microseconds, because nanoseconds end in the year 2262.
+/// Loads a file's metadata, set up to read strings as views and INT96 timestamps as microseconds, because nanoseconds overflow in
+/// the year 2262.
 pub fn head<T: ChunkReader>(file: &T) -> Result<ArrowReaderMetadata> {
     let found = ArrowReaderMetadata::load(file, ArrowReaderOptions::new())?;
     let parquet = found.parquet_schema();
@@ -52,7 +52,7 @@ pub fn head<T: ChunkReader>(file: &T) -> Result<ArrowReaderMetadata> {
         let options = ArrowReaderOptions::new().with_schema(schema);
         ArrowReaderMetadata::try_new(Arc::clone(found.metadata()), options)
     };
-    // If the reader does not support such views here, its default type for texts is used.
+    // Fall back to the default string type if the reader does not support views here.
     with(schema(true)).or_else(|_| with(schema(false)))
 }
 
@@ -63,14 +63,14 @@ fn is_any_text(arrow: &ArrowType) -> bool {
     }
 }
 
-/// A Parquet file whose rows are being read.
+/// Reads rows from a Parquet file.
 pub(super) struct Columnar {
     reader: ParquetRecordBatchReader,
-    /// The names in the file.
+    /// The column names in the file.
     pub(super) found: Vec<String>,
     /// For each column that is read, its name in the batch and its declared type.
     columns: Vec<(String, Option<DataType>)>,
-    /// How many rows there are in all.
+    /// The total number of rows.
     pub(super) rows: Option<u64>,
     done: u64,
 }
@@ -95,7 +95,7 @@ impl Columnar {
                 Some(declared) if !array::is_read_as(arrow, declared) => {
                     return Err(Fault::new(
                         format!(
-                            "column `{}` is {arrow}, which holds no value of type {declared}",
+                            "column `{}` is {arrow}, which cannot be read as {declared}",
                             found[position]
                         ),
                         format!("write it as {declared}"),

@@ -1,7 +1,7 @@
-//! Numbers equal rows within a file. With these numbers a node recognises which rows of the file it already has.
+//! Numbers duplicate rows within a file, so that a node can recognize the rows it already has.
 //!
-//! Invariant: a row is sent only after all equal rows of earlier batches have been answered, because a node may count the second
-//! of two equal rows as present only if it has the first.
+//! Invariant: a row is sent only after its duplicates in earlier batches have been acknowledged, because a node may treat the
+//! second copy as present only if it has the first.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -13,7 +13,7 @@ use covey_state::{DataType, Value};
 use crate::batch::Batch;
 use crate::sieve::{CREATED_TIME, EVENT_TIME};
 
-/// Counts the equal rows of a file by a hash of their content; 16 bytes for each distinct row.
+/// Counts duplicate rows by content hash, using 16 bytes per distinct row.
 #[derive(Debug, Default)]
 pub struct Copies {
     hasher: RandomState,
@@ -23,9 +23,9 @@ pub struct Copies {
 /// The copy numbers of a batch's rows within the whole file.
 #[derive(Debug, Default)]
 pub struct Numbered {
-    /// For each row its number among equal rows, from 1.
+    /// Each row's one-based number among its duplicates.
     pub copies: Vec<u32>,
-    /// Whether a row of the batch equals one of an earlier batch.
+    /// Whether any row duplicates a row of an earlier batch.
     pub follows: bool,
 }
 
@@ -74,7 +74,7 @@ impl Copies {
     }
 }
 
-/// Adds bytes that no other value of any column has, and none for a null.
+/// Appends an unambiguous encoding of a column's value, or nothing for null.
 fn describe(column: u64, value: &Value, to: &mut Vec<u8>) {
     let (bits, rest) = match value.content() {
         Content::Nothing => return,

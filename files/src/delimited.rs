@@ -1,7 +1,7 @@
-//! Delimited text files: CSV with commas, semicolons, tabs or bars, and the titles, totals and remarks that spreadsheets put
-//! around the rows.
+//! Delimited text files: CSV with commas, semicolons, tabs or pipes, including the titles, totals and remarks that spreadsheets
+//! add.
 //!
-//! The delimiter and the header line are those with which most of the wanted names are found.
+//! Detects the delimiter and header line by choosing those that match the most expected column names.
 
 use std::io::{Cursor, Read};
 
@@ -14,10 +14,10 @@ use super::notes::Notes;
 use super::{Fault, cell};
 
 const MARKS: [u8; 4] = [b',', b';', b'\t', b'|'];
-/// How far the header line is searched for: so many bytes and lines from the beginning.
+/// Limits on the search for the header line, from the start of the file.
 const HEAD_BYTES: u64 = 256 << 10;
 const HEAD_LINES: usize = 30;
-/// How the line of totals at the end of a report begins, in lower case.
+/// Lowercase labels that start a report's totals line.
 const TOTALS: [&str; 10] = [
     "total",
     "totals",
@@ -31,13 +31,13 @@ const TOTALS: [&str; 10] = [
     "totale",
 ];
 
-const TITLE: &str = "lines above the names of the columns passed over";
-const BLANK: &str = "blank rows passed over";
-const TOTAL: &str = "totals passed over";
-const REMARK: &str = "lines of one cell passed over";
+const TITLE: &str = "lines above the header skipped";
+const BLANK: &str = "blank rows skipped";
+const TOTAL: &str = "totals skipped";
+const REMARK: &str = "single-cell lines skipped";
 const WINDOWS: &str = "cells that are not UTF-8 read as Windows-1252";
 
-/// A file whose rows are being read.
+/// Reads rows from a delimited file.
 pub(super) struct Delimited {
     records: csv::Reader<Letters>,
     /// The column names in the file; `names` are those in the batch.
@@ -49,7 +49,7 @@ pub(super) struct Delimited {
     rows: u64,
 }
 
-/// What the beginning of a file shows.
+/// A candidate delimiter and header line.
 struct Head {
     mark: u8,
     /// The position of the header line among the records.
@@ -68,7 +68,7 @@ impl Delimited {
             .read_to_end(&mut head)
             .map_err(|error| Fault::damaged(&error))?;
         let heads = MARKS.into_iter().filter_map(|mark| look(&head, mark, wanted));
-        // Among equals the first one wins.
+        // Ties go to the first candidate.
         let best = heads.reduce(|best, next| {
             if (next.known, next.cells) > (best.known, best.cells) {
                 next
@@ -79,11 +79,11 @@ impl Delimited {
         let Some(best) = best else {
             return Err(Fault::new(
                 "the file is empty",
-                "give one with a line of names and rows below it",
+                "provide a file with a header line followed by rows",
             ));
         };
         let end = line_end(&head);
-        // The last line gets an end too, because lines are counted by their ends.
+        // Terminate the last line too, because lines are counted by their terminators.
         let all: Letters = Box::new(Cursor::new(head).chain(letters).chain(Cursor::new(vec![end])));
         let mut records = reader(all, best.mark, end);
         let mut record = ByteRecord::new();
@@ -132,18 +132,18 @@ impl Delimited {
         Ok((batch.rows() + batch.bad_rows.len() > 0).then_some(batch))
     }
 
-    /// Why the number of its cells is wrong, if it is. Spreadsheets leave out empty cells at the end.
+    /// Returns an error if the cell count is wrong. Spreadsheets omit trailing empty cells.
     fn misshapen(&self, record: &ByteRecord) -> Option<String> {
         let (cells, names) = (record.len(), self.names.len());
         if record.iter().skip(names).any(|cell| !cell.is_empty()) {
             return Some(format!(
-                "the row has {cells} cells and the line of names {names}; put cells with a `{}` in them into quotes",
+                "the row has {cells} cells but the header has {names}; quote cells that contain `{}`",
                 char::from(self.mark)
             ));
         }
         let last = record.iter().next_back().unwrap_or_default();
         (cells < names && last.contains(&b'\n')).then(|| {
-            "a quote is opened here and not closed, so that the lines below belong to it; close it".to_owned()
+            "a quote is opened here and not closed, so it includes the following lines; close it".to_owned()
         })
     }
 
@@ -200,7 +200,7 @@ fn reader(letters: Letters, mark: u8, end: u8) -> csv::Reader<Letters> {
     builder.terminator(csv::Terminator::Any(end)).from_reader(letters)
 }
 
-/// Reads the next record. Returns the line in which it begins, as editors count, or `None` at the end.
+/// Reads the next record. Returns its one-based starting line, or `None` at the end.
 fn next_record(records: &mut csv::Reader<Letters>, record: &mut ByteRecord) -> Result<Option<u64>, Fault> {
     let is_there = records
         .read_byte_record(record)
@@ -248,7 +248,7 @@ fn look(head: &[u8], mark: u8, wanted: &Wanted) -> Option<Head> {
     best
 }
 
-/// A cell without the space after the delimiter, and without the quotes that the parser does not recognise behind that space.
+/// Strips the space after the delimiter, and the quotes that the parser misses after that space.
 fn unspaced(text: &str) -> &str {
     let text = text.trim_start();
     let quoted = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));

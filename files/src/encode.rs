@@ -1,6 +1,6 @@
-//! Arrow arrays as the bytes of a Parquet file.
+//! Encodes Arrow arrays as Parquet.
 //!
-//! Invariant: the same arrays give the same bytes: fixed settings, no time, no name of a version, one writer.
+//! Invariant: output is deterministic. It uses fixed settings and one writer, and has no timestamp or version string.
 
 use std::mem;
 
@@ -14,14 +14,14 @@ use parquet::basic::{Compression, ZstdLevel};
 use parquet::errors::ParquetError;
 use parquet::file::properties::{WriterProperties, WriterPropertiesBuilder, WriterVersion};
 
-/// The writer that the file names: one text for all versions, so that the bytes stay the same.
+/// The `created_by` metadata, identical across releases to keep the output stable.
 const CREATED_BY: &str = "covey";
 
-/// Why values cannot be encoded.
+/// A Parquet encoding error.
 #[derive(Debug, thiserror::Error)]
 pub enum EncodeError {
     /// A column holds a value of another type.
-    #[error("`{column}` is {data_type} and holds {found}")]
+    #[error("`{column}` is {data_type} but contains {found}")]
     Type {
         /// The column.
         column: String,
@@ -30,7 +30,7 @@ pub enum EncodeError {
         /// The value.
         found: String,
     },
-    /// Parquet cannot hold it.
+    /// The Parquet writer failed.
     #[error(transparent)]
     Parquet(#[from] ParquetError),
     /// A file could not be read or written.
@@ -38,7 +38,7 @@ pub enum EncodeError {
     File(#[from] std::io::Error),
 }
 
-/// The settings of every file that is written.
+/// Writer properties shared by all output files.
 pub(crate) fn properties() -> Result<WriterPropertiesBuilder, ParquetError> {
     Ok(WriterProperties::builder()
         .set_created_by(CREATED_BY.to_owned())
@@ -46,11 +46,11 @@ pub(crate) fn properties() -> Result<WriterPropertiesBuilder, ParquetError> {
         .set_compression(Compression::ZSTD(ZstdLevel::try_new(3)?)))
 }
 
-/// A Parquet file while it is written, with one row group per batch.
+/// Writes a Parquet file with one row group per batch.
 pub struct DatasetWriter(ArrowWriter<Vec<u8>>);
 
 impl DatasetWriter {
-    /// A file of batches of this schema.
+    /// Creates a writer for `schema`.
     pub fn new(schema: SchemaRef) -> Result<Self, EncodeError> {
         let open = || {
             let options = ArrowWriterOptions::new()
@@ -69,13 +69,13 @@ impl DatasetWriter {
         Ok(mem::take(self.0.inner_mut()).into())
     }
 
-    /// Ends the file, and returns its last bytes.
+    /// Finishes the file and returns the remaining bytes.
     pub fn finish(self) -> Result<Bytes, EncodeError> {
         Ok(self.0.into_inner()?.into())
     }
 }
 
-/// The bytes of a whole file.
+/// Encodes batches as a complete file.
 pub fn parquet(batches: &[RecordBatch]) -> Result<Bytes, EncodeError> {
     let mut writer = DatasetWriter::new(batches[0].schema())?;
     let mut whole = Vec::new();

@@ -1,18 +1,18 @@
-//! Why a file cannot be read at all.
+//! Errors that prevent reading a file at all.
 
 use std::fmt;
 
-/// What is wrong with a file, and what to do about it.
+/// A file-level error with a hint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
     /// What is wrong.
     pub what: String,
-    /// What to do next.
+    /// How to fix it.
     pub next: String,
 }
 
 impl Fault {
-    /// A file that cannot be read for this reason.
+    /// Creates an error with a hint.
     pub fn new(what: impl Into<String>, next: impl Into<String>) -> Self {
         Self {
             what: what.into(),
@@ -20,7 +20,7 @@ impl Fault {
         }
     }
 
-    /// A file or a folder that cannot be opened.
+    /// A file or directory that cannot be opened.
     pub fn unreadable(path: &std::path::Path, error: &std::io::Error) -> Self {
         let what = format!("file `{}`: {error}", path.display());
         Self::new(
@@ -29,11 +29,11 @@ impl Fault {
         )
     }
 
-    /// A file that breaks off or is damaged.
+    /// A truncated or corrupt file.
     pub(super) fn damaged(error: &dyn std::error::Error) -> Self {
         Self::new(
             format!("the file cannot be read: {error}"),
-            "write or copy it again, and see that it opens elsewhere",
+            "write or copy it again, and check that it opens elsewhere",
         )
     }
 }

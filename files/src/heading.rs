@@ -1,7 +1,7 @@
-//! Matches the columns of a file with the wanted columns.
+//! Matches a file's columns to the selected columns.
 //!
-//! Names are compared as they are first, then without regard to case and outer spaces. Where that leaves two columns for one name,
-//! the file is refused rather than one of them guessed.
+//! Names are compared exactly first, then ignoring case and surrounding whitespace. If a name is still ambiguous, the file is
+//! rejected.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use super::Fault;
 /// Declared types by column name.
 pub type Types = BTreeMap<String, DataType>;
 
-/// What happens to columns that are not declared.
+/// How to handle undeclared columns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Others {
-    /// They are read, with a type that is derived from their values.
+    /// Read them, inferring types from their values.
     Keep,
-    /// They are not read.
+    /// Ignore them.
     LeaveOut,
 }
 
@@ -28,11 +28,11 @@ pub struct Wanted {
     pub types: Types,
     /// Pairs of a column's name in the file and its name in the batch.
     pub renames: Vec<(String, String)>,
-    /// What happens to all other columns.
+    /// How to handle all other columns.
     pub others: Others,
 }
 
-/// For each column of a file its name in the batch, or `None` if it is left out.
+/// The batch name of each file column, or `None` if it is ignored.
 pub type Names = Vec<Option<String>>;
 
 impl Wanted {
@@ -116,12 +116,12 @@ impl Wanted {
                     second + 1,
                     found[*second]
                 ),
-                "keep one of them, or give the other one another name",
+                "remove or rename one of them",
             )),
         }
     }
 
-    /// How many of the wanted names are among `found`.
+    /// Counts the expected names that occur in `found`.
     pub(super) fn count_known(&self, found: &[String]) -> usize {
         let sources = self.renames.iter().map(|(from, _)| from);
         let known = self.types.keys().chain(sources);
@@ -131,7 +131,7 @@ impl Wanted {
     }
 }
 
-/// Whether two names differ in nothing but case and outer spaces.
+/// Whether two names are equal, ignoring case and surrounding whitespace.
 fn is_alike(one: &str, other: &str) -> bool {
     one.trim().to_lowercase() == other.trim().to_lowercase()
 }
@@ -167,7 +167,7 @@ mod tests {
         assert_eq!(
             names(&["event_time"], &["event_time", "At"]).unwrap(),
             some(&[None, Some("event_time")]),
-            "what somebody has renamed is what they mean"
+            "an explicit rename takes precedence"
         );
     }
 

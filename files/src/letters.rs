@@ -1,7 +1,7 @@
-//! Text files as a stream of bytes in which delimiters and line ends are ASCII, whatever program has written them.
+//! Decodes a text file to a byte stream with ASCII delimiters and line endings.
 //!
-//! Gzip is unpacked, UTF-16 is converted to UTF-8, and a byte-order mark is removed. Each cell is then read as UTF-8 if it is
-//! valid UTF-8, else as Windows-1252, in which spreadsheets of western Europe and America save.
+//! Decompresses gzip, converts UTF-16 to UTF-8 and strips any byte order mark. Cells that are not valid UTF-8 are read as
+//! Windows-1252, the encoding of Western European and American spreadsheets.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -11,13 +11,13 @@ use encoding_rs::{Encoding, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
-/// The first bytes of a gzip file.
+/// The gzip magic bytes.
 pub(super) const GZIP: &[u8] = &[0x1f, 0x8b];
 
-/// A text file that is being read.
+/// A decoded text stream.
 pub(super) type Letters = Box<dyn Read + Send>;
 
-/// Opens a file of text.
+/// Opens a text file.
 pub(super) fn open(mut file: File) -> io::Result<Letters> {
     let mut first = Vec::new();
     file.by_ref().take(2).read_to_end(&mut first)?;
@@ -34,7 +34,7 @@ pub(super) fn open(mut file: File) -> io::Result<Letters> {
     Ok(Box::new(builder.build(unpacked)))
 }
 
-/// UTF-16 without a byte-order mark is recognised by its zeros: every second byte of ASCII letters is one.
+/// Detects UTF-16 without a byte order mark: every other byte of ASCII text is zero.
 fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
     match bytes {
         [first, 0, second, 0, ..] if *first != 0 && *second != 0 => Some(UTF_16LE),
@@ -43,7 +43,7 @@ fn unmarked_utf16(bytes: &[u8]) -> Option<&'static Encoding> {
     }
 }
 
-/// A cell as text, and whether it is UTF-8.
+/// Decodes a cell, and returns whether it was valid UTF-8.
 pub(super) fn text(bytes: &[u8]) -> (Cow<'_, str>, bool) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Cow::Borrowed(text), true),

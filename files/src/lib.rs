@@ -1,8 +1,7 @@
-//! Reads the files of rows that users bring into typed values, for both the command line and nodes.
+//! Reads tabular input files into typed values, for both the CLI and nodes.
 //!
-//! The type of a column is declared; the notation of its values is up to the file. Invariants: no value differs silently from
-//! what the file says; a value that cannot be read costs only its own row, and the error names its line; a column that is not
-//! wanted never causes an error.
+//! Column types are declared, but value formats may vary by file. Invariants: no value silently differs from the file; an invalid
+//! value affects only its own row, and the error names its line; an unselected column never causes an error.
 
 mod array;
 mod batch;

@@ -1,14 +1,14 @@
-//! The texts that stand for a missing value. Only this module decides that.
+//! The single definition of which strings mean a missing value.
 //!
-//! Numbers, times and truth values are missing where a program writes so: pandas `nan`, `NaT`, `None` and `<NA>`, R `NA`, SQL
-//! `NULL` and `\N`, spreadsheets `N/A` and `#N/A`, and all of them an empty cell.
+//! Numbers, times and booleans are missing if the cell is empty or has a tool's null marker: pandas `nan`, `NaT`, `None` and
+//! `<NA>`, R `NA`, SQL `NULL` and `\N`, or spreadsheet `N/A` and `#N/A`.
 //!
-//! In a column of texts only an empty cell and `\N` are missing: `NA` is Namibia, and `Null` and `None` are names of people.
-//! What a person has typed, such as `n/a`, `-` or `unknown`, may mean many things. It is a wrong value, and its row is refused.
+//! In a string column only an empty cell and `\N` are missing: `NA` is Namibia, and `Null` and `None` are personal names.
+//! Hand-typed markers such as `n/a`, `-` or `unknown` are ambiguous, so their rows are rejected.
 
 use covey_state::DataType;
 
-/// What programs write for a missing value, in columns that are not texts.
+/// Null markers in non-string columns.
 const WRITTEN: [&str; 13] = [
     "NA", "N/A", "#N/A", "<NA>", "NULL", "null", "Null", "\\N", "NaN", "nan", "NAN", "None", "NaT",
 ];

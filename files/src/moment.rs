@@ -1,6 +1,6 @@
-//! Moments as texts: RFC 3339, and what pandas, SQL, R, Spark and spreadsheets write when it can mean one thing only.
+//! Parses timestamps: RFC 3339 and the unambiguous formats of pandas, SQL, R, Spark and spreadsheets.
 //!
-//! Invariants: a text without a zone is UTC; a text that could mean two moments is refused, and the error says how to write it.
+//! Invariants: a timestamp without a zone is UTC; an ambiguous one is rejected, and the error says how to write it.
 
 mod calendar;
 mod count;
@@ -10,10 +10,10 @@ use covey_state::Timestamp;
 use jiff::civil::DateTime;
 use jiff::{SignedDuration, Span};
 
-/// Where moments are counted from.
+/// The Unix epoch.
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
-/// The moment that a text means, or what is wrong with it, as the rest of a sentence that begins with the text.
+/// Parses a timestamp. The error is worded to follow the quoted input in a sentence.
 pub fn of_text(text: &str) -> Result<Timestamp, String> {
     let text = text.trim();
     if let Some(counted) = count::of_text(text) {
@@ -25,10 +25,10 @@ pub fn of_text(text: &str) -> Result<Timestamp, String> {
     let since_epoch = local.duration_since(EPOCH) - SignedDuration::from_secs(seconds);
     i64::try_from(since_epoch.as_micros())
         .map(Timestamp::from_micros)
-        .map_err(|_| "is too far away".to_owned())
+        .map_err(|_| "is out of range".to_owned())
 }
 
-/// A moment in RFC 3339. Years that it cannot write, before 0 and after 9999, are given as they are.
+/// Formats a timestamp as RFC 3339. Years outside its range of 0 to 9999 are not clamped.
 pub fn to_text(micros: i64) -> String {
     if let Ok(at) = jiff::Timestamp::from_microsecond(micros) {
         return at.to_string();
@@ -40,7 +40,7 @@ pub fn to_text(micros: i64) -> String {
     }
 }
 
-/// A day, given by its number since 1970.
+/// Formats a date given as days since 1970.
 pub(super) fn day_text(days: i32) -> String {
     let day = Span::new()
         .try_days(days)
@@ -135,10 +135,10 @@ mod tests {
     #[test]
     fn a_zone_that_does_not_fit_or_leaves_two_moments_is_refused() {
         for (text, reason) in [
-            ("2025-10-26T02:30:00 Europe/Berlin", "comes twice"),
-            ("2025-03-30T02:30:00 Europe/Berlin", "is left out"),
-            ("2025-07-04T08:30:00+05:00[Europe/Berlin]", "do not fit"),
-            ("2025-07-04T08:30:00 Europe/Atlantis", "is no time zone"),
+            ("2025-10-26T02:30:00 Europe/Berlin", "occurs twice"),
+            ("2025-03-30T02:30:00 Europe/Berlin", "does not exist"),
+            ("2025-07-04T08:30:00+05:00[Europe/Berlin]", "do not match"),
+            ("2025-07-04T08:30:00 Europe/Atlantis", "is not a time zone"),
             ("2025-07-04 08:30:00 CST", "several"),
         ] {
             assert!(read(text).contains(reason), "{text}: {}", read(text));

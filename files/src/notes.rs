@@ -1,11 +1,11 @@
-//! Remarks on what was skipped in a file, summarised after it has been read.
+//! Notes about skipped input, summarized after a file has been read.
 
 use std::fmt::Write;
 
-/// The most lines that a remark names; further ones are only counted.
+/// Maximum line numbers listed per note; the rest are only counted.
 const NAMED: usize = 5;
 
-/// What was skipped, or read differently from how it is written.
+/// Input that was skipped or reinterpreted.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Notes {
     /// For each kind, in the order of first occurrence: how often it occurred, and the first lines.
@@ -13,7 +13,7 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    /// Counts one more occurrence of a kind, such as `blank rows passed over`.
+    /// Counts one more occurrence of a kind, such as `blank rows skipped`.
     pub(crate) fn add(&mut self, kind: &'static str, line: u64) {
         let known = self.kinds.iter().position(|(known, ..)| *known == kind);
         let position = known.unwrap_or_else(|| {
@@ -33,7 +33,7 @@ impl Notes {
             let mut text = format!("{kind}: {count}, line");
             for (position, line) in lines.iter().enumerate() {
                 let comma = if position > 0 { "," } else { "" };
-                write!(text, "{comma} {line}").expect("a text takes all that is written");
+                write!(text, "{comma} {line}").expect("writing to a String cannot fail");
             }
             let more = if *count > lines.len() as u64 {
                 " and others"
@@ -53,13 +53,13 @@ mod tests {
     #[test]
     fn a_few_lines_are_named_and_the_rest_is_counted() {
         let mut notes = Notes::default();
-        notes.add("title lines passed over", 1);
-        (3..10).for_each(|line| notes.add("blank rows passed over", line));
+        notes.add("title lines skipped", 1);
+        (3..10).for_each(|line| notes.add("blank rows skipped", line));
         assert_eq!(
             notes.texts(),
             [
-                "title lines passed over: 1, line 1",
-                "blank rows passed over: 7, line 3, 4, 5, 6, 7 and others"
+                "title lines skipped: 1, line 1",
+                "blank rows skipped: 7, line 3, 4, 5, 6, 7 and others"
             ]
         );
     }

@@ -1,15 +1,14 @@
-//! Numbers as people and programs write them: `1234.5`, `1,234.50`, `1.234,50`, `1 234,5`, `1'234`, `1e3`.
+//! Parses numbers in common locale formats: `1234.5`, `1,234.50`, `1.234,50`, `1 234,5`, `1'234`, `1e3`.
 //!
-//! Invariant: a text that people in two countries would read as two numbers is refused. A point alone is the decimal mark, as in
-//! every program. A comma alone before three digits may be either mark; only in a column of whole numbers it can only group
-//! digits.
+//! Invariant: a number whose value depends on the locale is rejected. A lone point is always the decimal separator. A lone comma
+//! before three digits is ambiguous, except in an integer column, where it groups digits.
 
-/// Marks that group digits and never separate decimals: spaces of all widths, apostrophes, and the underscore of Python.
+/// Separators that only ever group digits: spaces of all widths, apostrophes and Python's underscore.
 const GROUPING: [char; 8] = [
     ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}', '_', '\u{2007}',
 ];
 
-/// The whole number that a text stands for.
+/// Parses a 64-bit integer.
 pub(super) fn whole(text: &str) -> Result<i64, String> {
     let text = plain(text, true)?;
     if let Ok(number) = text.parse() {
@@ -29,65 +28,65 @@ pub(super) fn whole(text: &str) -> Result<i64, String> {
     }
 }
 
-/// Why a number that is too large is refused.
+/// The error for a number that overflows int64.
 pub(super) fn beyond() -> String {
     format!(
-        "does not fit int64, which ends at {}; declare the column as string, or as float64 if it is a quantity",
+        "does not fit int64, whose maximum is {}; declare the column as string, or as float64 if it is a quantity",
         i64::MAX
     )
 }
 
-/// Why a number with decimals is refused.
+/// The error for a number with a fractional part.
 pub(super) fn not_whole() -> String {
-    "is no whole number; round it, or declare the column as float64".to_owned()
+    "is not an integer; round it, or declare the column as float64".to_owned()
 }
 
-/// The integer that a float is, if it is one and loses nothing.
+/// Converts a float to an integer if that is lossless.
 #[allow(clippy::cast_possible_truncation)]
 pub(super) fn whole_float(number: f64) -> Option<i64> {
     let exact = number.fract() == 0.0 && number.abs() <= (1_u64 << 53) as f64;
     exact.then_some(number as i64)
 }
 
-/// The whole number of 32 bits that a text stands for.
+/// Parses a 32-bit integer.
 pub(super) fn short(text: &str) -> Result<i32, String> {
     let wide = || {
         let (least, largest) = (i32::MIN, i32::MAX);
-        format!("does not fit int32, which goes from {least} to {largest}; declare the column as int64")
+        format!("does not fit int32, which ranges from {least} to {largest}; declare the column as int64")
     };
     i32::try_from(whole(text)?).map_err(|_| wide())
 }
 
-/// The finite number that a text stands for.
+/// Parses a finite 64-bit float.
 pub(super) fn float(text: &str) -> Result<f64, String> {
     let number: f64 = plain(text, false)?.parse().map_err(|_| no_number())?;
     if number.is_finite() {
         Ok(number)
     } else {
-        Err("is beyond what float64 holds".to_owned())
+        Err("is out of range for float64".to_owned())
     }
 }
 
-/// The nearest finite number of 32 bits.
+/// Parses to the nearest finite 32-bit float.
 pub(super) fn single(text: &str) -> Result<f32, String> {
     let number: f32 = plain(text, false)?.parse().map_err(|_| no_number())?;
     if number.is_finite() {
         Ok(number)
     } else {
-        Err("is beyond what float32 holds; declare the column as float64".to_owned())
+        Err("is out of range for float32; declare the column as float64".to_owned())
     }
 }
 
-/// Whether a number, rounded to so many decimals, is the one that the text says with as many.
+/// Whether `number`, rounded to `decimals` places, reproduces `text`.
 pub(super) fn keeps_decimal(text: &str, number: f64, decimals: usize) -> bool {
     format!("{number:.decimals$}") == text
 }
 
 fn no_number() -> String {
-    "is no number; correct it, or leave it empty".to_owned()
+    "is not a number; correct it, or leave it empty".to_owned()
 }
 
-/// The same number with no mark but a decimal point.
+/// Removes grouping and normalizes the decimal separator to a point.
 fn plain(text: &str, is_whole: bool) -> Result<String, String> {
     let text = text.trim().replace('\u{2212}', "-");
     if !text.bytes().any(|byte| byte.is_ascii_digit()) {
@@ -121,7 +120,7 @@ fn plain(text: &str, is_whole: bool) -> Result<String, String> {
     }
 }
 
-/// The mark before the decimals, if there are any.
+/// Finds the decimal separator, if any.
 fn decimal_mark(text: &str, is_whole: bool) -> Result<Option<char>, String> {
     let marks: Vec<char> = text.chars().filter(|mark| !mark.is_ascii_digit()).collect();
     match marks.as_slice() {
@@ -142,7 +141,7 @@ fn decimal_mark(text: &str, is_whole: bool) -> Result<Option<char>, String> {
     }
 }
 
-/// Digits without the marks that group them: one kind of mark, and three digits after each.
+/// Removes grouping separators, which must be identical and each followed by three digits.
 fn ungrouped(text: &str) -> Result<String, String> {
     let Some(mark) = text.chars().find(|mark| !mark.is_ascii_digit()) else {
         return Ok(text.to_owned());
@@ -239,10 +238,10 @@ mod tests {
                 .unwrap_err()
                 .contains("does not fit int64")
         );
-        assert!(whole("12.5").unwrap_err().contains("no whole number"));
+        assert!(whole("12.5").unwrap_err().contains("not an integer"));
         assert!(
             whole("1.234").is_err(),
-            "it may be 1234 for some, and 1.234 is not whole"
+            "it means 1234 in some locales, and 1.234 is not an integer"
         );
     }
 }

@@ -1,6 +1,6 @@
-//! Rows as JSON objects: one per line, one after the other, or in an array, as pandas and databases write them.
+//! Reads rows from JSON objects: newline-delimited, concatenated or in an array, as pandas and databases write them.
 //!
-//! The file is split into its objects as it is read, so that a broken one costs only its own row.
+//! The file is split into objects while it is read, so a malformed object affects only its own row.
 
 use std::io::{BufReader, Read};
 
@@ -11,10 +11,10 @@ use super::heading::{Names, Wanted};
 use super::letters::{Letters, text};
 use super::{Fault, cell};
 
-/// Bytes of one object.
+/// Maximum size of one object.
 const OBJECT_BYTES_MAX: usize = 16 << 20;
 
-/// A file whose objects are being read.
+/// Reads rows from a JSON file.
 pub(super) struct Objects {
     bytes: std::io::Bytes<BufReader<Letters>>,
     line: u64,
@@ -31,14 +31,14 @@ struct Keys {
     names: Names,
 }
 
-/// A piece of the file that should be an object, and the line that it begins in.
+/// An unparsed object and its starting line.
 struct Piece {
     text: Vec<u8>,
     line: u64,
 }
 
 impl Batch {
-    /// Rows from messages that are one JSON object each, given with their places. Whatever is wrong with one costs only its own row.
+    /// Builds rows from messages of one JSON object each. An invalid message affects only its own row.
     pub fn of_messages<'a>(messages: impl Iterator<Item = (Place, &'a [u8])>, wanted: &Wanted) -> Self {
         let (mut batch, mut keys) = (Self::default(), Keys::default());
         for (place, message) in messages {
@@ -46,7 +46,7 @@ impl Batch {
                 Ok(object) => keys
                     .read(&object, wanted, place, &mut batch)
                     .map_err(|fault| fault.what),
-                Err(error) => Err(format!("it is no JSON object ({error})")),
+                Err(error) => Err(format!("it is not a JSON object ({error})")),
             };
             batch
                 .bad_rows
@@ -72,7 +72,7 @@ impl Objects {
         &self.keys.found
     }
 
-    /// The next rows, or `None` at the end. Columns are in order of first appearance; what an object leaves out is null.
+    /// The next rows, or `None` at the end. Columns are in order of first appearance; omitted keys are null.
     pub(super) fn next(&mut self, wanted: &Wanted, most: usize) -> Result<Option<Batch>, Fault> {
         let mut batch = Batch::of(self.columns.clone());
         while batch.rows() + batch.bad_rows.len() < most {
@@ -86,7 +86,7 @@ impl Objects {
                 Ok(object) => self.keys.read(&object, wanted, place, &mut batch)?,
                 Err(error) => {
                     let shown = text(&piece.text).0.into_owned();
-                    let reason = cell::about(&shown, &format!("is no JSON object ({error}); mend it"));
+                    let reason = cell::about(&shown, &format!("is not a JSON object ({error}); fix it"));
                     batch.bad_rows.push(BadRow { place, reason });
                 }
             }
@@ -95,7 +95,7 @@ impl Objects {
         Ok((batch.rows() + batch.bad_rows.len() > 0).then_some(batch))
     }
 
-    /// The next object, or whatever the file has in its place up to the end of the line.
+    /// Reads the next object, or else the rest of the line.
     fn piece(&mut self) -> Result<Option<Piece>, Fault> {
         let mut piece = Piece {
             text: Vec::new(),
@@ -122,7 +122,7 @@ impl Objects {
                 );
                 return Err(Fault::new(
                     what,
-                    "see that it is closed, and write one object per row",
+                    "check that it is closed, and write one object per row",
                 ));
             }
             match byte {
@@ -157,7 +157,7 @@ impl Keys {
     ) -> Result<(), Fault> {
         if !object.is_empty() && object.values().all(Json::is_object) {
             return Err(Fault::new(
-                "the file holds its columns one after the other, not its rows",
+                "the file is column-oriented, not row-oriented",
                 "write one object per row: in pandas with to_json(orient=\"records\", lines=True)",
             ));
         }

@@ -1,6 +1,6 @@
-//! Parquet files that are written in pieces, by several writers at once, and then joined without encoding the rows again.
+//! Parquet files written in chunks by parallel writers, then concatenated without re-encoding.
 //!
-//! Invariant: the joined file has the rows of its pieces in their order, and the types that the first piece names.
+//! Invariant: the result has the chunks' rows in order, and the schema of the first chunk.
 
 use std::mem;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use parquet::file::writer::SerializedFileWriter;
 
 use crate::encode::{EncodeError, properties};
 
-/// A piece that is being written: a Parquet file whose rows are in one row group.
+/// Writes one chunk: a Parquet file with a single row group.
 pub struct PieceWriter(ArrowWriter<Vec<u8>>);
 
 impl PieceWriter {
-    /// A piece with the columns of this schema.
+    /// Creates a writer for `schema`.
     pub fn new(schema: SchemaRef) -> Result<Self, EncodeError> {
         let options = options(&schema, None)?;
         let writer = ArrowWriter::try_new_with_options(Vec::new(), schema, options)?;
@@ -35,23 +35,23 @@ impl PieceWriter {
         Ok(self.0.write(batch)?)
     }
 
-    /// The memory that the piece takes so far, in bytes.
+    /// Current memory usage in bytes.
     pub fn memory(&self) -> usize {
         self.0.memory_size() + self.0.inner().len()
     }
 
-    /// The bytes of the piece.
+    /// Returns the encoded chunk.
     pub fn finish(self) -> Result<Bytes, EncodeError> {
         Ok(self.0.into_inner()?.into())
     }
 }
 
-/// The settings of a file that has the columns of another one, with row groups of at most this many rows.
+/// Writer options for `schema`, with at most `group_rows` rows per row group.
 pub(crate) fn options(
     schema: &Schema,
     group_rows: Option<usize>,
 ) -> Result<ArrowWriterOptions, ParquetError> {
-    // Readers find types there that Parquet itself does not have, such as durations.
+    // The Arrow schema preserves types that Parquet lacks, such as durations.
     let types = encode_arrow_schema(&plain(schema));
     let types = KeyValue::new(ARROW_SCHEMA_META_KEY.to_owned(), types);
     let properties = with(properties()?, vec![types])
@@ -62,7 +62,7 @@ pub(crate) fn options(
         .with_skip_arrow_metadata(true))
 }
 
-/// The same schema with texts of the usual type, because not every reader knows views.
+/// Replaces string views with plain strings, because not every reader supports views.
 fn plain(schema: &Schema) -> Schema {
     let field = |field: &Arc<Field>| match field.data_type() {
         ArrowType::Utf8View => Arc::new(field.as_ref().clone().with_data_type(ArrowType::Utf8)),
@@ -75,12 +75,12 @@ fn with(properties: WriterPropertiesBuilder, notes: Vec<KeyValue>) -> WriterProp
     properties.set_key_value_metadata(Some(notes))
 }
 
-/// The file that pieces are joined to.
+/// Concatenates chunks into one file.
 #[derive(Default)]
 pub struct Joined(Option<SerializedFileWriter<Vec<u8>>>);
 
 impl Joined {
-    /// Adds a piece. Returns the bytes of the file that have been produced since the last call.
+    /// Adds a chunk. Returns the bytes of the file that have been produced since the last call.
     pub fn add(&mut self, piece: &impl ChunkReader) -> Result<Bytes, EncodeError> {
         let metadata = ParquetMetaDataReader::new().parse_and_finish(piece)?;
         let of_file = metadata.file_metadata();
@@ -115,7 +115,7 @@ impl Joined {
         Ok(bytes.into())
     }
 
-    /// Ends the file, and returns its last bytes.
+    /// Finishes the file and returns the remaining bytes.
     pub fn finish(self) -> Result<Bytes, EncodeError> {
         match self.0 {
             Some(file) => Ok(file.into_inner()?.into()),
@@ -168,7 +168,7 @@ mod tests {
             piece(&[batch(1_501, 4_000)]),
         ];
         let whole = join(&pieces);
-        assert_eq!(whole, join(&pieces), "the same pieces give the same bytes");
+        assert_eq!(whole, join(&pieces), "the same chunks give the same bytes");
         let file = ParquetRecordBatchReaderBuilder::try_new(whole).unwrap();
         assert_eq!(file.metadata().num_row_groups(), 3);
         let types: Vec<ArrowType> = file

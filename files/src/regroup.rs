@@ -1,4 +1,4 @@
-//! Copies Parquet files whose row groups are too large to be read in pieces.
+//! Rewrites Parquet files whose row groups are too large to read in chunks.
 
 use std::fs::File;
 
@@ -10,11 +10,11 @@ use crate::encode::EncodeError;
 use crate::head;
 use crate::pieces::options;
 
-/// Files with row groups up to this size, in unpacked bytes, are left as they are.
+/// Files with row groups up to this uncompressed size are left unchanged.
 const GROUP_BYTES_MAX: i64 = 24 << 20;
-/// The size of the row groups that are written, in unpacked bytes.
+/// Target uncompressed size of a rewritten row group.
 const GROUP_BYTES: i64 = 16 << 20;
-/// The rows that are copied at a time.
+/// Rows copied per batch.
 const ROWS_AT_ONCE: usize = 1_024;
 
 /// Copies a file with smaller row groups. Returns false, and writes nothing, if it has no large ones.

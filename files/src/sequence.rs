@@ -1,6 +1,6 @@
-//! Values with many parts: bytes, lists and vectors.
+//! Bytes, lists and vectors.
 //!
-//! In texts, bytes are in base64, or in hexadecimal after `\x` as PostgreSQL writes them; lists and vectors are arrays in JSON.
+//! In text files, bytes are base64 or PostgreSQL-style hex after `\x`. Lists and vectors are JSON arrays.
 
 use arrow::array::{Array, AsArray};
 use arrow::buffer::OffsetBuffer;
@@ -17,7 +17,7 @@ use serde_json::Value as Json;
 use super::array::{Cell, Unread, read};
 use super::cell;
 
-/// The bytes that a text stands for.
+/// Parses a bytes value.
 pub(super) fn bytes(text: &str) -> Result<Value, String> {
     let found = match text.strip_prefix("\\x") {
         Some(digits) => hexadecimal(digits),
@@ -47,15 +47,15 @@ fn hexadecimal(digits: &str) -> Option<Vec<u8>> {
         .filter(|_| rest.is_empty())
 }
 
-/// The list or the vector that a text stands for.
+/// Parses a list or vector.
 pub(super) fn of_text(text: &str, wanted: DataType) -> Result<Value, String> {
     match serde_json::from_str(text) {
         Ok(Json::Array(items)) => of_json(&items, Some(wanted)),
-        _ => Err(cell::about(text, &format!("is no {wanted}; write it as [1, 2]"))),
+        _ => Err(cell::about(text, &format!("is not a {wanted}; write it as [1, 2]"))),
     }
 }
 
-/// The list or the vector with these items.
+/// Builds a list or vector from JSON items.
 pub(super) fn of_json(items: &[Json], wanted: Option<DataType>) -> Result<Value, String> {
     let element = match wanted {
         Some(DataType::List(element)) => element.data_type(),
@@ -66,11 +66,11 @@ pub(super) fn of_json(items: &[Json], wanted: Option<DataType>) -> Result<Value,
     made.map_err(|reason| cell::about(&Json::from(items).to_string(), &reason))
 }
 
-/// The list or the vector of these values, which have its type or are null, or what is wrong with them.
+/// Builds a list or vector from values that have its element type or are null.
 fn made(values: &[Value], wanted: DataType) -> Result<Value, String> {
     let count = values.len();
     if values.iter().any(Value::is_null) {
-        return Err(format!("holds a null among {count} values; leave it out"));
+        return Err(format!("contains a null among {count} values; remove it"));
     }
     let value = match wanted {
         DataType::List(element) => List::new(element, values).map(Value::List),
@@ -83,7 +83,7 @@ fn made(values: &[Value], wanted: DataType) -> Result<Value, String> {
     };
     value
         .filter(|value| value.data_type() == Some(wanted))
-        .ok_or_else(|| format!("has {count} numbers, and the column is {wanted}"))
+        .ok_or_else(|| format!("has {count} numbers, but the column is {wanted}"))
 }
 
 /// Whether an Arrow type holds lists that can be read as a list or a vector.
@@ -101,7 +101,7 @@ pub(super) fn of_array(array: &dyn Array, wanted: DataType) -> Result<Vec<Cell>,
         array.data_type()
     else {
         return Err(ArrowError::CastError(format!(
-            "{} holds no lists",
+            "{} is not a list type",
             array.data_type()
         )));
     };
@@ -115,7 +115,7 @@ pub(super) fn of_array(array: &dyn Array, wanted: DataType) -> Result<Vec<Cell>,
         }
     };
     let rows = ranges(lists.offsets());
-    // Embeddings are long: their numbers are taken as they lie there.
+    // Fast path for embeddings: read the floats directly from the buffer.
     if let (DataType::Vector(dimension), ArrowType::Float32) = (wanted, field.data_type()) {
         let numbers = lists.values().as_primitive::<Float32Type>();
         let row = |(row, range): (usize, std::ops::Range<usize>)| {
@@ -126,7 +126,7 @@ pub(super) fn of_array(array: &dyn Array, wanted: DataType) -> Result<Vec<Cell>,
                 _ if lists.is_null(row) => Ok(Value::Null),
                 Some(vector) => Ok(Value::Vector(vector)),
                 None => Err(unread(format!(
-                    "has {} values or not only finite numbers, and the column is {wanted}",
+                    "has {} values or a non-finite number, but the column is {wanted}",
                     numbers.len()
                 ))),
             }

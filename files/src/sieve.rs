@@ -1,5 +1,5 @@
-//! Decides which rows of a file are sent to a node. Rows without an event time are refused here, each
-//! with its reason. The node judges all other errors and keeps the refused rows as dead letters.
+//! Selects the rows of a file to send to a node. Rows without an event time are rejected here, with a reason. The node validates
+//! everything else and stores rejected rows as dead letters.
 
 use covey_state::catalog::{FeatureView, JoinKey};
 use covey_state::event::DELETED;
@@ -8,13 +8,13 @@ use covey_state::{DataType, Timestamp, Value};
 use crate::batch::{Batch, Place};
 use crate::heading::{Others, Wanted};
 
-/// The column with the time at which a row was true.
+/// The event time column.
 pub const EVENT_TIME: &str = "event_time";
-/// The column with the time at which a row was created.
+/// The creation time column.
 pub(crate) const CREATED_TIME: &str = "created_time";
 
 impl Wanted {
-    /// The columns that rows of a view can have, and no others.
+    /// Selects exactly the columns that a view accepts.
     pub fn for_view((keys, view): (&[JoinKey], &FeatureView), renames: Vec<(String, String)>) -> Self {
         let keys = keys.iter().map(|key| (key.name.as_str(), key.data_type));
         let columns = view
@@ -43,12 +43,12 @@ pub struct Sieve {
     passed_over: (u64, u64),
 }
 
-/// The rows to send, and the refused ones with their reasons.
+/// The rows to send, and the rejected ones with their reasons.
 #[derive(Default)]
 pub struct Sifted {
     /// The rows to send.
     pub batch: Batch,
-    /// The others, each with its place and the reason.
+    /// The location of each rejected row, and the reason.
     pub refused: Vec<(Place, String)>,
 }
 
@@ -62,7 +62,7 @@ impl Sieve {
         }
     }
 
-    /// Separates the rows of a batch.
+    /// Splits a batch into accepted and rejected rows.
     pub fn sift(&mut self, mut batch: Batch) -> Sifted {
         let rows = batch.rows();
         let given = batch.column(EVENT_TIME).is_some();
@@ -92,11 +92,11 @@ impl Sieve {
         Sifted { batch, refused }
     }
 
-    /// A remark about the skipped rows, if there are any.
+    /// A note about the skipped rows, if there are any.
     pub fn remark(&self) -> Option<String> {
         let (count, first) = self.passed_over;
         (count > 0).then(|| {
-            format!("rows with neither a key nor a time passed over: {count}, the first in line {first}")
+            format!("rows with neither a key nor a time skipped: {count}, the first in line {first}")
         })
     }
 
@@ -111,7 +111,7 @@ impl Sieve {
         for name in [EVENT_TIME, CREATED_TIME] {
             match batch.column(name).map(|column| &column[row]) {
                 Some(Value::Null) if name == EVENT_TIME => {
-                    return Some(format!("column `{name}` is empty; say when the row was true"));
+                    return Some(format!("column `{name}` is empty; provide the event time"));
                 }
                 None | Some(Value::Timestamp(_) | Value::Null) => {}
                 Some(_) => return batch.trouble(row),

@@ -1,4 +1,4 @@
-//! A file of rows that is being read: what kind it is, and its rows in batches.
+//! Detects a tabular file's format and reads its rows in batches.
 
 use std::fs::File;
 use std::io::{Read, Seek};
@@ -14,9 +14,9 @@ use crate::delimited::Delimited;
 use crate::notes::Notes;
 use crate::objects::Objects;
 
-/// The advice in the error about a file of an unknown kind.
+/// The hint for an unsupported file format.
 const KINDS: &str =
-    "give a .parquet, .csv, .tsv, .json or .jsonl file; a spreadsheet saves itself as CSV UTF-8";
+    "use a .parquet, .csv, .tsv, .json or .jsonl file; save a spreadsheet as CSV UTF-8";
 
 enum Source {
     Columnar(Box<Columnar>),
@@ -24,24 +24,24 @@ enum Source {
     Objects(Box<Objects>),
 }
 
-/// A file that is being read, batch by batch.
+/// Reads a file in batches.
 pub struct TableFile {
     source: Source,
     wanted: Wanted,
     rows_per_batch: usize,
     notes: Notes,
-    /// What all rows have in columns that are not in the file.
+    /// Constant values for columns that the file lacks.
     constants: Batch,
 }
 
 impl TableFile {
-    /// Opens a file. Its kind is recognised by its first bytes and its extension.
+    /// Opens a file, detecting its format from its magic bytes and extension.
     pub fn open(path: &Path, wanted: Wanted, rows_per_batch: usize) -> Result<Self, Fault> {
         let file = File::open(path).map_err(|error| Fault::unreadable(path, &error))?;
         Self::of(file, path, wanted, rows_per_batch)
     }
 
-    /// The same for a file that is open already, and is called `path`.
+    /// Like [`Self::open`], for a file that is already open.
     pub fn of(mut file: File, path: &Path, wanted: Wanted, rows_per_batch: usize) -> Result<Self, Fault> {
         let named =
             |fault: Fault| Fault::new(format!("file `{}`: {}", path.display(), fault.what), fault.next);
@@ -74,19 +74,19 @@ impl TableFile {
         })
     }
 
-    /// Gives all rows these texts, by column, where the file has no such column: what a table is partitioned by.
+    /// Adds constant values, such as partition columns, for columns that the file lacks.
     pub fn with_constants(mut self, constants: &[(String, String)]) -> Result<Self, Fault> {
         self.constants = Batch::of_pairs(constants, &self.wanted)?;
         match self.constants.trouble(0) {
             None => Ok(self),
             Some(reason) => Err(Fault::new(
                 reason,
-                "declare the column with the type that the table has",
+                "declare the column with the table's type",
             )),
         }
     }
 
-    /// The number of rows, if the file says it.
+    /// The row count, if the file records it.
     pub fn rows(&self) -> Option<u64> {
         match &self.source {
             Source::Columnar(source) => source.rows,
@@ -117,7 +117,7 @@ impl TableFile {
         Ok(next)
     }
 
-    /// The names of the file's columns that are not read. Of a file of objects, those of the latest one.
+    /// The file's columns that are not read. For JSON, those of the latest object.
     pub fn left_out(&self) -> Vec<String> {
         let found = match &self.source {
             Source::Columnar(source) => &source.found,
@@ -132,7 +132,7 @@ impl TableFile {
         left_out.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Remarks on what was skipped so far, a sentence for each kind.
+    /// Notes on input skipped so far, one sentence per kind.
     pub fn remarks(&self) -> Vec<String> {
         self.notes.texts()
     }
@@ -144,7 +144,7 @@ enum Kind {
     Objects,
 }
 
-/// Whether a file has the extension of one that can be read.
+/// Whether the path has a supported extension.
 pub fn is_table(path: &Path) -> bool {
     by_extension(&extension(path)).is_some()
 }
@@ -171,15 +171,15 @@ fn by_extension(extension: &str) -> Option<Kind> {
     }
 }
 
-/// What a file is, by its first bytes or else by its extension.
+/// Detects the format from the magic bytes, or else the extension.
 fn kind(path: &Path, first: &[u8]) -> Result<Kind, Fault> {
     match first {
         b"PAR1" => return Ok(Kind::Columnar),
         b"PK\x03\x04" => return Err(Fault::new("it is a workbook or an archive", KINDS)),
         b"\x28\xb5\x2f\xfd" => {
             return Err(Fault::new(
-                "it is packed with zstd",
-                "unpack it with `zstd -d`, or pack it with gzip",
+                "it is compressed with zstd",
+                "decompress it with `zstd -d`, or use gzip",
             ));
         }
         _ => {}
@@ -187,7 +187,7 @@ fn kind(path: &Path, first: &[u8]) -> Result<Kind, Fault> {
     let extension = extension(path);
     match by_extension(&extension) {
         Some(Kind::Columnar) if first.starts_with(letters::GZIP) => {
-            Err(Fault::new("it is packed with gzip", "unpack it with `gunzip`"))
+            Err(Fault::new("it is compressed with gzip", "decompress it with `gunzip`"))
         }
         Some(kind) => Ok(kind),
         None => Err(Fault::new(format!("it has the extension `{extension}`"), KINDS)),

@@ -1,4 +1,4 @@
-//! Whole files, from bytes to values.
+//! End-to-end tests of file reading.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use covey_state::{DataType, Value};
 
 use super::*;
 
-/// Reads a file with the declared columns `shop` (text), `visits` (integer) and `at` (timestamp).
+/// Reads a file with the declared columns `shop` (string), `visits` (integer) and `at` (timestamp).
 fn read(name: &str, bytes: &[u8]) -> (Batch, Vec<String>) {
     let folder = tempfile::tempdir().unwrap();
     let path: PathBuf = folder.path().join(name);
@@ -38,7 +38,7 @@ fn a_bad_cell_stays_a_text_and_names_its_line_and_the_others_are_typed() {
     assert_eq!(batch.places[1], Place { row: 1, line: 4 });
     let trouble = batch.trouble(1).unwrap();
     assert!(
-        trouble.starts_with("column `visits`: `many` is no number"),
+        trouble.starts_with("column `visits`: `many` is not a number"),
         "{trouble}"
     );
 }
@@ -89,10 +89,10 @@ fn what_is_passed_over_is_said() {
     assert_eq!(
         remarks,
         [
-            "lines above the names of the columns passed over: 1, line 1",
-            "blank rows passed over: 1, line 4",
-            "totals passed over: 1, line 5",
-            "lines of one cell passed over: 1, line 6",
+            "lines above the header skipped: 1, line 1",
+            "blank rows skipped: 1, line 4",
+            "totals skipped: 1, line 5",
+            "single-cell lines skipped: 1, line 6",
         ]
     );
 }

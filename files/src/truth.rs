@@ -1,4 +1,4 @@
-//! True and false, as pandas, R, SQL and spreadsheets in several languages write them.
+//! Parses booleans as pandas, R, SQL and spreadsheets in several languages write them.
 
 const TRUE: [&str; 10] = [
     "true",
@@ -16,10 +16,10 @@ const FALSE: [&str; 10] = [
     "false", "f", "no", "n", "off", "0", "falsch", "faux", "falso", "-0",
 ];
 
-/// Whether a text says true or false, in letters of either case.
+/// Parses a boolean, ignoring case.
 pub(super) fn of_text(text: &str) -> Result<bool, String> {
     let text = text.trim();
-    // A column of flags with gaps comes out of pandas as 1.0 and 0.0.
+    // pandas writes a boolean column with missing values as 1.0 and 0.0.
     let text = match text.split_once('.') {
         Some((whole, zeros)) if !zeros.is_empty() && zeros.bytes().all(|digit| digit == b'0') => whole,
         _ => text,

@@ -1,10 +1,11 @@
-//! Scores rows with ensembles of trees, and prints how long a row takes for each tree.
+//! Benchmarks tree ensemble scoring and prints the time per row and tree.
 //!
-//! `cargo run --release -p covey-formats --example kernel -- ROWS MODEL …` where `ROWS` is a file of little-endian `f64`, column by column,
-//! and the models are files of any format that read so many columns. Every call gets other rows. `covey bench trees` leaves such files.
+//! `cargo run --release -p covey-formats --example kernel -- ROWS MODEL …` where `ROWS` is a column-major file of little-endian
+//! `f64`, and the models are in any format with that many columns. Each call gets different rows. `covey bench trees` writes such
+//! files.
 #![allow(
     clippy::unwrap_used,
-    reason = "a program that measures ends at the first fault"
+    reason = "a benchmark stops at the first error"
 )]
 
 use std::hint::black_box;
@@ -13,16 +14,16 @@ use std::time::{Duration, Instant};
 use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame};
 
-/// The rows of a call.
+/// Batch sizes to measure.
 const ROWS: [usize; 4] = [1, 16, 256, 100_000];
 
-/// The least time of a round, of which the best counts: what else the machine does only ever takes time.
+/// Minimum duration of a round. The fastest round counts, because background load only adds time.
 const ROUND: Duration = Duration::from_millis(2);
 
-/// After this time no round begins.
+/// No round starts after this time.
 const WATCH: Duration = Duration::from_millis(500);
 
-/// The most calls whose rows are made in advance.
+/// Maximum number of batches prepared in advance.
 const BATCHES_MAX: usize = 2_000;
 
 fn main() {
@@ -54,13 +55,13 @@ fn main() {
     }
 }
 
-/// The number of trees of a text file of LightGBM, and 1 for other files.
+/// The number of trees in a LightGBM text model, or 1 for other formats.
 fn trees(model: &[u8]) -> usize {
     let begins = |line: &&[u8]| line.starts_with(b"Tree=");
     model.split(|byte| *byte == b'\n').filter(begins).count().max(1)
 }
 
-/// Nanoseconds per row, in calls of so many rows.
+/// Nanoseconds per row at batch size `rows`.
 fn measure(model: &ImportedModel, columns: &[&[f64]], rows: usize) -> f64 {
     let batches: Vec<Frame> = (0..(columns[0].len() / rows).min(BATCHES_MAX))
         .map(|batch| {
@@ -81,7 +82,7 @@ fn measure(model: &ImportedModel, columns: &[&[f64]], rows: usize) -> f64 {
     while best.is_infinite() || begun.elapsed() < WATCH {
         let (started, mut calls) = (Instant::now(), 0);
         while started.elapsed() < ROUND {
-            // Short calls are timed together, so that the clock is no part of them.
+            // Time short calls together to amortize clock overhead.
             for _ in 0..(64 / rows).max(1) {
                 call();
                 calls += 1;

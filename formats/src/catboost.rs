@@ -1,6 +1,6 @@
-//! Reads CatBoost's JSON models, and scores rows that have categories.
+//! Reads CatBoost JSON models and scores rows with categorical features.
 //!
-//! A model of numbers becomes a plain forest. For categories, [`Scorer`] computes columns that stand in front of the forest.
+//! A numeric model becomes a plain forest. For categorical features, [`Scorer`] computes derived columns that feed the forest.
 
 mod answer;
 mod category;
@@ -27,10 +27,10 @@ use file::File;
 use input::Inputs;
 use scalar::Numbers;
 
-/// How the library's own binary format begins.
+/// Magic bytes of CatBoost's binary format.
 const BINARY: &[u8] = b"CBM1";
 
-/// The fields of a file, of which any can be the first.
+/// Top-level fields, any of which may come first.
 const FIELDS: [&[u8]; 6] = [
     b"\"ctr_data\"",
     b"\"features_info\"",
@@ -40,33 +40,33 @@ const FIELDS: [&[u8]; 6] = [
     b"\"trees\"",
 ];
 
-/// At most so many rows are scored together.
+/// Maximum rows scored per block.
 const ROWS_MAX: usize = 1024;
-/// They are fewer if the forest has many columns, so that those which are computed take little memory.
+/// Maximum cells per block, which bounds the memory for derived columns in wide forests.
 const CELLS_MAX: usize = 1 << 20;
 
-/// A forest behind the columns that are computed from categories.
+/// A forest with derived categorical columns.
 #[derive(Debug, Clone)]
 pub(crate) struct Scorer {
     forest: Kernel,
     categories: Categories,
-    /// For each output of the forest, its position among the answers.
+    /// Maps each forest output to its model output index.
     places: Vec<usize>,
-    /// The other answers: those for classes that training never saw.
+    /// The output value for classes not seen in training.
     unseen: f64,
 }
 
 impl Scorer {
-    /// Answers the sums of the leaves from now on.
+    /// Switches to returning raw margins.
     pub(crate) fn answer_margins(&mut self) {
         self.forest.answer_margins();
         self.unseen = f64::NEG_INFINITY;
     }
 
-    /// The answers for every row.
+    /// Predicts every row.
     ///
     /// # Errors
-    /// [`ImportError::Rows`] when the columns do not fit the inputs, or hold what is no category.
+    /// [`ImportError::Rows`] if the columns do not match the inputs or contain an invalid category.
     pub(crate) fn predict(&self, model: &ImportedModel, frame: &Frame) -> Result<Answers> {
         let width = model.outputs.len();
         let mut values = vec![self.unseen; frame.rows() * width];
@@ -79,10 +79,10 @@ impl Scorer {
         Ok(Answers { width, values })
     }
 
-    /// What each input adds to the sums of the leaves.
+    /// Computes each input's contribution to the margins.
     ///
     /// # Errors
-    /// [`ImportError::Unexplained`] if it cannot be told, else as [`Scorer::predict`].
+    /// [`ImportError::Unexplained`] if the model cannot be explained; otherwise as [`Scorer::predict`].
     pub(crate) fn explain(&self, model: &ImportedModel, frame: &Frame) -> Result<Explanation> {
         let refused = |reason: &str| ImportError::Unexplained {
             format: Format::Catboost.name(),
@@ -92,7 +92,7 @@ impl Scorer {
             return Err(refused("it has classes that training never saw"));
         }
         let owners = self.categories.owners();
-        let owners = owners.ok_or_else(|| refused("it has statistics of several inputs together"))?;
+        let owners = owners.ok_or_else(|| refused("it has CTRs that combine several inputs"))?;
         let cells = self.cells(model, frame, &(0..frame.rows()))?;
         self.with_columns(&cells, frame.rows(), |columns| {
             model.explain_forest(self.forest.forest(), owners, columns, frame.rows())
@@ -123,7 +123,7 @@ impl Scorer {
         cells.collect()
     }
 
-    /// Hands over the columns of the forest for some rows.
+    /// Calls `read` with the forest's input columns.
     fn with_columns<T>(&self, cells: &[Cells<'_>], rows: usize, read: impl FnOnce(&[&[f64]]) -> T) -> T {
         let computed = self.categories.compute(cells, rows);
         let unread = vec![0.0; rows];
@@ -150,7 +150,7 @@ impl Scorer {
     }
 }
 
-/// Whether the content looks like such a model.
+/// Whether the content looks like a CatBoost model.
 pub(crate) fn is_it(bytes: &[u8]) -> bool {
     let object = bytes.trim_ascii_start().strip_prefix(b"{");
     let first = object.unwrap_or_default().trim_ascii_start();
@@ -164,7 +164,7 @@ pub(crate) fn is_it(bytes: &[u8]) -> bool {
 pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     if bytes.starts_with(BINARY) {
         return Err(unsupported(
-            "the binary format (`save_model` with format=\"json\" writes what is read)",
+            "the binary format (use `save_model` with format=\"json\")",
         ));
     }
     let mut file: File = serde_json::from_slice(bytes).map_err(unreadable)?;
@@ -208,7 +208,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     })
 }
 
-/// A refusal of a damaged file.
+/// The error for a corrupt file.
 fn broken(place: impl Into<String>, reason: impl Into<String>) -> ImportError {
     ImportError::Broken {
         format: Format::Catboost.name(),
@@ -217,7 +217,7 @@ fn broken(place: impl Into<String>, reason: impl Into<String>) -> ImportError {
     }
 }
 
-/// A refusal of what cannot be computed.
+/// The error for an unsupported feature.
 fn unsupported(what: impl Into<String>) -> ImportError {
     ImportError::Unsupported {
         format: Format::Catboost.name(),
@@ -228,7 +228,7 @@ fn unsupported(what: impl Into<String>) -> ImportError {
 fn unreadable(error: serde_json::Error) -> ImportError {
     let place = format!("line {}, column {}", error.line(), error.column());
     let reason = error.to_string();
-    // The error names the place again at its end.
+    // The message repeats the location at its end.
     let reason = reason.split(" at line ").next().unwrap_or(&reason);
     broken(place, reason)
 }

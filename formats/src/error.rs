@@ -1,43 +1,43 @@
-//! Why a model file was refused.
+//! Model import and export errors.
 
 /// The result of every fallible function of this crate.
 pub type Result<T> = std::result::Result<T, ImportError>;
 
-/// A refusal. The same file is refused in the same words everywhere.
+/// An import error. The message is deterministic for a given file.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum ImportError {
-    /// The content is of no known format.
-    #[error("the file is no model of XGBoost, LightGBM, CatBoost or ONNX: {0}")]
+    /// The format is not recognized.
+    #[error("the file is not an XGBoost, LightGBM, CatBoost or ONNX model: {0}")]
     UnknownFormat(String),
-    /// The file is damaged, or not as its library writes it.
+    /// The file is corrupt or malformed.
     #[error("{place} of the {format} model: {reason}")]
     Broken {
         /// The format.
         format: &'static str,
         /// The field or line, for instance `tree 12, node 3`.
         place: String,
-        /// What is wrong with which value.
+        /// The offending value and why it is invalid.
         reason: String,
     },
-    /// The format allows it and this crate cannot compute it.
+    /// The model is valid but uses an unsupported feature.
     #[error("{format} models with {what} cannot be served yet")]
     Unsupported {
         /// The format.
         format: &'static str,
-        /// The feature by the name that the library gives it.
+        /// The library's name for the feature.
         what: String,
     },
-    /// A named limit was passed.
+    /// A limit was exceeded.
     #[error("the model has {actual} {what}; at most {limit} are served")]
     Limit {
-        /// What there is too much of.
+        /// The quantity being limited.
         what: &'static str,
-        /// How much there is.
+        /// Its actual value.
         actual: u64,
         /// The limit.
         limit: u64,
     },
-    /// The file does not have what exact explanations need.
+    /// The file lacks the data needed for exact explanations.
     #[error("this {format} model cannot be explained: {reason}")]
     Unexplained {
         /// The format.
@@ -50,24 +50,24 @@ pub enum ImportError {
     Rows(#[from] covey_ml::Error),
 }
 
-/// Why a model of Covey was not written as one of another library.
+/// A Covey model cannot be exported to the requested format.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
-#[error("a model of `{algorithm}` cannot be written for {library}: only {written} can")]
+#[error("a `{algorithm}` model cannot be exported to {library}: only {written} can")]
 pub struct ExportError {
     /// The algorithm.
     pub algorithm: &'static str,
-    /// Who would read it.
+    /// The target library.
     pub library: &'static str,
-    /// What can be written.
+    /// The models that can be exported.
     pub written: &'static str,
 }
 
-/// The longest place and reason, in characters. What a file names can be of any length.
+/// Maximum location and reason lengths in characters, because names in a file can be arbitrarily long.
 const PLACE_MAX: usize = 80;
 const REASON_MAX: usize = 240;
 
 impl ImportError {
-    /// The same refusal without the ends of very long words.
+    /// Truncates overlong strings in the error.
     pub(crate) fn shortened(self) -> ImportError {
         match self {
             ImportError::Broken {

@@ -1,4 +1,4 @@
-//! What each input of a model adds to the margins of a row, as LightGBM's `pred_contrib` and XGBoost's `pred_contribs` say it.
+//! Feature contributions to a row's margins, matching LightGBM's `pred_contrib` and XGBoost's `pred_contribs`.
 
 use covey_ml::forest::Forest;
 use covey_ml::forest::explain::Explainer;
@@ -7,22 +7,21 @@ use covey_ml::{Error, Frame};
 use crate::error::{ImportError, Result};
 use crate::model::{ImportedModel, Scorer};
 
-/// The values for some rows.
+/// Feature contributions for a batch of rows.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Explanation {
-    /// The number of margins of a row.
+    /// Margins per row.
     pub margins: usize,
-    /// Row by row and margin by margin: one value for each input, and the expected margin. Together they are the margin.
+    /// For each row and margin: one contribution per input, then the base value. They sum to the margin.
     pub values: Vec<f64>,
 }
 
 impl ImportedModel {
-    /// What each input adds to the margins of every row, which are those of [`ImportedModel::into_margins`]. Columns are taken by
-    /// their position.
+    /// Computes each input's contribution to the margins of [`ImportedModel::into_margins`]. Columns are matched by position.
     ///
     /// # Errors
-    /// [`ImportError::Unexplained`] if the file does not have what exact values need, [`ImportError::Rows`] when the columns do not
-    /// fit the inputs.
+    /// [`ImportError::Unexplained`] if the file lacks the data for exact values, [`ImportError::Rows`] if the columns do not
+    /// match the inputs.
     pub fn explain(&self, frame: &Frame) -> Result<Explanation> {
         let refused = |reason: &str| {
             Err(ImportError::Unexplained {
@@ -41,12 +40,12 @@ impl ImportedModel {
             Scorer::Catboost(scorer) => scorer.explain(self, frame),
             Scorer::Linear(_) => refused("a linear booster's file does not have the means of the inputs"),
             Scorer::Graph(_) => {
-                refused("the format does not say how many training rows came to a tree's nodes")
+                refused("the format does not record how many training rows reached each node")
             }
         }
     }
 
-    /// Explains a forest whose columns belong to these inputs.
+    /// Explains a forest. `owners` maps each column to its input.
     pub(crate) fn explain_forest(
         &self,
         forest: &Forest,

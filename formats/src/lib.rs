@@ -1,11 +1,11 @@
-//! Model files of other libraries, read into models that answer exactly as their own library does.
+//! Imports models from other libraries, reproducing their predictions exactly.
 //!
-//! [`ImportedModel::read`] finds the format by the content of the file. What a format allows and this crate cannot compute is
-//! refused by name; it is never computed in another way.
+//! [`ImportedModel::read`] detects the format from the file's content. Unsupported features are rejected by name, never
+//! approximated.
 //!
-//! [`write_lightgbm`] and [`write_onnx`] go the other way with trees of Covey.
+//! [`write_lightgbm`] and [`write_onnx`] export Covey's tree models.
 //!
-//! Invariant: a file is refused or read within time and memory proportional to its size, whatever it says of itself.
+//! Invariant: a file is read or rejected in time and memory proportional to its size, whatever sizes it declares.
 
 mod catboost;
 mod error;

@@ -1,7 +1,7 @@
 //! Reads LightGBM's text models, as `save_model` and `model_to_string` write them since version 2.0.12.
 //!
-//! What the file says is what counts: `save_model` writes only the rounds up to the best one unless told otherwise, shrinkage and
-//! the weights of dart are already in the leaves, and a random forest divides by the number of its rounds. The answers are those of
+//! The file is authoritative: by default `save_model` writes only the rounds up to the best one, shrinkage and DART weights are
+//! already applied to the leaves, and a random forest divides by its number of rounds. Predictions match
 //! `Booster(model_file=...).predict(...)`.
 
 mod columns;
@@ -22,7 +22,7 @@ use text::{Parts, broken, unsupported, words};
 pub(crate) use columns::Codes;
 pub use write::write_lightgbm;
 
-/// Whether the content looks like such a model.
+/// Whether the content looks like a LightGBM model.
 pub(crate) fn is_it(bytes: &[u8]) -> bool {
     bytes.starts_with(b"tree\n") || bytes.starts_with(b"tree\r\n")
 }
@@ -30,15 +30,15 @@ pub(crate) fn is_it(bytes: &[u8]) -> bool {
 /// Reads a model.
 pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let text = std::str::from_utf8(bytes)
-        .map_err(|error| broken(format!("byte {}", error.valid_up_to()), "it is no UTF-8 text"))?;
+        .map_err(|error| broken(format!("byte {}", error.valid_up_to()), "it is not valid UTF-8"))?;
     let parts = Parts::of(text)?;
     let forest = forest(&parts)?;
     let (transform, meaning) = objective::read(&parts.head, forest.outputs())?;
     if parts.head.get("average_output").is_some() && parts.head.get("version") == Some("v2") {
-        // Versions up to 2.2 averaged scores or answers, and the file does not tell which.
+        // Versions up to 2.2 averaged either raw or transformed scores, and the file does not record which.
         if transform != Transform::Identity {
             return Err(unsupported(
-                "random forests of versions before 2.3 that answer more than scores",
+                "random forests of versions before 2.3 that transform their scores",
             ));
         }
     }
@@ -49,7 +49,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     let columns = columns::read(&parts, forest.columns)?;
     let outputs = match (meaning, forest.outputs()) {
         (Meaning::Probability | Meaning::Numbers, 1) => vec!["prediction".to_owned()],
-        // Classes are the whole numbers from 0 that the labels have to be.
+        // LightGBM requires class labels to be integers starting at 0.
         (_, outputs) => (0..outputs).map(|output| output.to_string()).collect(),
     };
     Ok(ImportedModel {
@@ -64,10 +64,10 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     })
 }
 
-/// Reads the trees, whose answers are the scores without the objective.
+/// Reads the trees, which produce raw scores.
 fn forest(parts: &Parts<'_>) -> Result<Forest> {
     let head = &parts.head;
-    // Before, other small numbers counted as zero, and files did not tell their version.
+    // Older files have no version field and use a different zero threshold.
     let version = head
         .get("version")
         .ok_or_else(|| unsupported("the format of versions before 2.0.12"))?;
@@ -80,7 +80,7 @@ fn forest(parts: &Parts<'_>) -> Result<Forest> {
         None => classes,
     };
     if outputs != classes {
-        return Err(head.broken("num_tree_per_iteration", "it is not num_class"));
+        return Err(head.broken("it differs from num_class", "it is not num_class"));
     }
     if outputs == 0 || !parts.count.is_multiple_of(outputs) {
         let reason = format!("{} trees do not make rounds of {outputs}", parts.count);
@@ -94,7 +94,7 @@ fn forest(parts: &Parts<'_>) -> Result<Forest> {
     let columns = last as usize + 1;
     for name in ["feature_names", "feature_infos"] {
         if words(head.text(name)?).take(columns + 1).count() != columns {
-            return Err(head.broken(name, format!("they are not {columns}")));
+            return Err(head.broken(name, format!("expected {columns} entries")));
         }
     }
     let mut forest = Forest::new(Precision::Double, columns, outputs);

@@ -1,4 +1,4 @@
-//! A model that was read from a file: what it reads, what it answers, and how.
+//! An imported model: its inputs, outputs and scorer.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -11,9 +11,9 @@ use covey_ml::{ColumnValues, Frame};
 use crate::error::{ImportError, Result};
 use crate::{catboost, lightgbm, onnx, xgboost};
 
-/// The largest file that is read.
+/// Maximum model file size.
 pub(crate) const FILE_BYTES_MAX: usize = 1 << 30;
-/// So many columns are handed to a forest without asking for memory.
+/// Up to this many columns are passed to a forest without allocating.
 const FEW_COLUMNS: usize = 64;
 
 /// The format of a model file.
@@ -25,7 +25,7 @@ pub enum Format {
     Lightgbm,
     /// CatBoost's JSON.
     Catboost,
-    /// ONNX, for instance of a scikit-learn pipeline.
+    /// ONNX, for example a converted scikit-learn pipeline.
     Onnx,
 }
 
@@ -42,7 +42,7 @@ impl Format {
 }
 
 impl Format {
-    /// The format of that name.
+    /// Looks up a format by name.
     pub fn named(name: &str) -> Option<Format> {
         let formats = [Format::Xgboost, Format::Lightgbm, Format::Catboost, Format::Onnx];
         formats.into_iter().find(|format| format.name() == name)
@@ -60,32 +60,31 @@ impl fmt::Display for Format {
 pub struct Input {
     /// Its name in the file; `None` if the file has only positions.
     pub name: Option<String>,
-    /// What values it takes.
+    /// The kind of values it accepts.
     pub kind: InputKind,
 }
 
-/// What values an input takes.
+/// The kind of values an input accepts.
 #[derive(Debug, Clone, PartialEq)]
 pub enum InputKind {
     /// Numbers, NaN where missing.
     Number,
-    /// Texts, each standing for a category by its position here. A text that is not here is missing, or what the library makes
-    /// of it.
+    /// Strings, encoded by their position in this list. An unknown string is missing, or handled as the library would.
     Category(Vec<String>),
-    /// Any text.
+    /// Any string.
     Text,
 }
 
-/// The answers for a batch of rows.
+/// Predictions for a batch of rows.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answers {
-    /// Answers for each row.
+    /// Outputs per row.
     pub width: usize,
-    /// The answers, row by row.
+    /// The outputs in row-major order.
     pub values: Vec<f64>,
 }
 
-/// What the answers of a row mean together.
+/// How to interpret a row's outputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Meaning {
     /// One probability, of the positive class.
@@ -96,12 +95,12 @@ pub enum Meaning {
     Numbers,
 }
 
-/// How a model computes.
+/// A model's scoring implementation.
 #[derive(Debug, Clone)]
 pub(crate) enum Scorer {
     /// Trees over the inputs in their order.
     Forest(Kernel),
-    /// The same, where some inputs are numbers that stand for categories.
+    /// Trees with some numeric inputs that are categories.
     CodedForest(lightgbm::Codes, Kernel),
     /// XGBoost's linear booster.
     Linear(xgboost::Linear),
@@ -111,22 +110,22 @@ pub(crate) enum Scorer {
     Graph(onnx::Graph),
 }
 
-/// A model of another library, ready to answer.
+/// A model imported from another library, ready to predict.
 #[derive(Debug, Clone)]
 pub struct ImportedModel {
     /// The format that it was read from.
     pub format: Format,
-    /// What it reads, in order.
+    /// The inputs, in order.
     pub inputs: Vec<Input>,
-    /// The name of each answer: the classes of a classifier as the file names them, else `prediction`.
+    /// The output names: a classifier's class names from the file, otherwise `prediction`.
     pub outputs: Vec<String>,
-    /// What the answers mean together.
+    /// How to interpret the outputs.
     pub meaning: Meaning,
     pub(crate) scorer: Scorer,
 }
 
 impl ImportedModel {
-    /// Reads a model file; its format is found by its content.
+    /// Reads a model file, detecting its format from the content.
     ///
     /// # Errors
     /// See [`ImportError`].
@@ -156,7 +155,7 @@ impl ImportedModel {
         read(bytes).map_err(ImportError::shortened)
     }
 
-    /// The answers for every row. Columns are taken by their position, so the caller orders them as `inputs`.
+    /// Predicts every row. Columns are matched by position, so they must be in the order of `inputs`.
     ///
     /// # Errors
     /// [`ImportError::Rows`] when the columns do not fit the inputs.
@@ -169,9 +168,8 @@ impl ImportedModel {
         }
     }
 
-    /// The same model with its margins as answers: XGBoost's `output_margin`, LightGBM's `raw_score`, CatBoost's
-    /// `RawFormulaVal`. A random forest of LightGBM answers their average, which the library divides later. Models that have no margins
-    /// stay as they are.
+    /// Makes the model output raw margins: XGBoost's `output_margin`, LightGBM's `raw_score`, CatBoost's `RawFormulaVal`. A
+    /// LightGBM random forest returns their average, whereas LightGBM divides later. Models without margins are unchanged.
     pub fn into_margins(mut self) -> ImportedModel {
         match &mut self.scorer {
             Scorer::Forest(forest) | Scorer::CodedForest(_, forest) => forest.answer_margins(),
@@ -182,7 +180,7 @@ impl ImportedModel {
         self
     }
 
-    /// The columns as numbers; texts become the positions of their categories, NaN where there is none.
+    /// Converts columns to numbers. Strings become category codes, or NaN if unknown.
     ///
     /// # Errors
     /// [`ImportError::Rows`] when their number or kind does not fit the inputs.
@@ -209,7 +207,7 @@ impl ImportedModel {
         numbers.collect()
     }
 
-    /// The columns as a forest without columns of its own reads them.
+    /// The input columns for a forest with no derived columns.
     pub(crate) fn forest_columns<'frame>(&self, frame: &'frame Frame) -> Result<Vec<Cow<'frame, [f64]>>> {
         let mut columns = self.numbers(frame)?;
         if let Scorer::CodedForest(codes, _) = &self.scorer {
@@ -218,7 +216,7 @@ impl ImportedModel {
         Ok(columns)
     }
 
-    /// The columns in the given room, if they fit there and a forest reads them unchanged. That spares a single row two lists.
+    /// Borrows the columns into the buffer if they fit and need no conversion. This saves two allocations per call.
     fn as_they_are<'frame, 'room>(
         &self,
         frame: &'frame Frame,
@@ -253,10 +251,10 @@ impl ImportedModel {
     }
 }
 
-/// The positions of texts among the categories, NaN where there is none.
+/// Maps strings to category codes, or NaN if unknown.
 fn positions(texts: &covey_ml::Texts, categories: &[String]) -> Vec<f64> {
     let place = |place: Option<usize>| place.map_or(f64::NAN, |place| place as f64);
-    // For a few texts, the index would cost more than it saves.
+    // For a few strings, building the index costs more than it saves.
     if texts.len() < 16 {
         let position = |text: &str| categories.iter().position(|category| category == text);
         return texts.iter().map(|text| place(text.and_then(position))).collect();

@@ -1,11 +1,11 @@
-//! Reads ONNX models: pipelines of scikit-learn, XGBoost or LightGBM that were converted, and small neural networks.
+//! Reads ONNX models: converted scikit-learn, XGBoost or LightGBM pipelines, and small neural networks.
 //!
-//! The reference is ONNX Runtime on a processor with AVX-512, and its answer for a row that stands first in a batch of several: for a
-//! single row, and for later rows of a batch, some of its operators add in another order, and the last bit may differ. Convolutions,
-//! recurrent layers and their like are computed by `tract` (`layer`), and differ in the last digits.
+//! The reference is ONNX Runtime's result for the first row of a multi-row batch on an AVX-512 CPU. For single rows and later
+//! rows, some of its operators sum in a different order, so the last bit may differ. Convolutions, recurrent layers and similar
+//! are computed by `tract` (`layer`) and differ in the last digits.
 //!
-//! A graph becomes a list of operators over tensors (`plan`, `operator`). When it is read, it is computed once for invented rows, which
-//! finds its shapes and refuses a graph that contradicts itself.
+//! A graph is compiled to a list of tensor operators (`plan`, `operator`). On import it runs once on synthetic rows, which infers
+//! its shapes and rejects an inconsistent graph.
 
 mod activation;
 mod classes;
@@ -49,28 +49,28 @@ use tensor::{Meter, Tensor};
 
 pub use write::write_onnx;
 
-/// The most elements that are held at a time while a file is read, and while rows are scored.
+/// Maximum live tensor elements, during both import and scoring.
 const CELLS_MAX: usize = 1 << 21;
-/// The elementary steps that a graph may take for the invented rows.
+/// Maximum elementary operations for the trial run.
 const WORK_MAX: usize = 1 << 27;
-/// The invented rows.
+/// Number of synthetic rows in the trial run.
 const TRIAL_ROWS: usize = 3;
-/// How many outputs are asked for the names of the classes.
+/// Number of outputs traced for class names.
 const OUTPUTS_TRACED: usize = 4;
-/// The most rows that are scored together.
+/// Maximum rows scored per block.
 const BLOCK_ROWS_MAX: usize = 1024;
 
-/// How such a model computes.
+/// Scores an ONNX model.
 #[derive(Debug, Clone)]
 pub(crate) struct Graph {
     plan: Arc<Plan>,
     feeds: Vec<Feed>,
-    /// How many rows are scored together.
+    /// Rows scored per block.
     block: usize,
 }
 
 impl Graph {
-    /// The answers for every row.
+    /// Predicts every row.
     pub(crate) fn predict(&self, model: &ImportedModel, frame: &Frame) -> Result<Answers> {
         table::check(frame, &model.inputs)?;
         let width = model.outputs.len();
@@ -90,7 +90,7 @@ impl Graph {
     }
 }
 
-/// Whether the content looks like such a model: a version of the format, then one of the fields that come first in every writer.
+/// Whether the content looks like ONNX: an IR version, then one of the fields that writers emit next.
 pub(crate) fn is_it(bytes: &[u8]) -> bool {
     matches!(
         bytes,
@@ -146,8 +146,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     })
 }
 
-/// The outputs that are answers: the floating-point numbers, or whole ones if there are no others. A classifier also has a label, which
-/// follows from them.
+/// Selects the prediction outputs: the floating-point ones, or else the integer ones. A classifier's label is derived from them.
 fn answers<'a, 'b>(outputs: &'b [ValueInfo<'a>]) -> Result<Vec<&'b ValueInfo<'a>>> {
     let of = |elements: &[i64]| -> Vec<&'b ValueInfo<'a>> {
         outputs
@@ -161,7 +160,7 @@ fn answers<'a, 'b>(outputs: &'b [ValueInfo<'a>]) -> Result<Vec<&'b ValueInfo<'a>
         .find(|found| !found.is_empty());
     found.ok_or_else(|| ImportError::Unsupported {
         format: "ONNX",
-        what: "answers that are no numbers".to_owned(),
+        what: "non-numeric outputs".to_owned(),
     })
 }
 
@@ -170,7 +169,7 @@ fn are_probabilities(row: &[f64]) -> bool {
     row.iter().all(|value| (-1e-6..=1.0 + 1e-6).contains(value)) && (sum - 1.0).abs() < 1e-3
 }
 
-/// The names of answers that are no classes.
+/// Names the outputs of a model without classes.
 fn names_of(answers: &[&ValueInfo<'_>], outputs: &[Tensor], rows: usize) -> Vec<String> {
     let names = answers.iter().zip(outputs).flat_map(|(answer, output)| {
         let name = if answers.len() == 1 {

@@ -1,6 +1,6 @@
 //! Reads XGBoost's models, as `save_model` writes them since version 1.0: JSON or UBJSON.
 //!
-//! A model answers as `Booster.predict` of the version that wrote the file. If scikit-learn's interface wrote it after early
+//! Predictions match `Booster.predict` of the version that wrote the file. If scikit-learn's interface wrote it after early
 //! stopping, the rounds after the best one are left out, as `XGBModel.predict` does.
 
 mod booster;
@@ -30,12 +30,12 @@ use ubjson::Ubjson;
 
 pub(crate) use linear::Linear;
 
-/// The most outputs, so that a file of a few bytes cannot fill the memory.
+/// Maximum outputs, so that a tiny file cannot exhaust memory.
 const OUTPUTS_MAX: u32 = 1 << 16;
-/// The most columns, for the same reason.
+/// Maximum columns, for the same reason.
 const COLUMNS_MAX: u32 = 1 << 18;
 
-/// Whether the content looks like such a model.
+/// Whether the content looks like an XGBoost model.
 pub(crate) fn is_it(bytes: &[u8]) -> bool {
     fn named<'a>(mut source: impl Source<'a>) -> std::result::Result<bool, Fault> {
         let object = source.token()? == Token::Object;
@@ -44,8 +44,8 @@ pub(crate) fn is_it(bytes: &[u8]) -> bool {
     named(Json::new(bytes)).unwrap_or(false) || named(Ubjson::new(bytes)).unwrap_or(false) || is_old(bytes)
 }
 
-/// Whether it is the binary format that versions before 2.1 wrote into files with another ending. After 136 bytes of parameters
-/// come the names of the objective and the booster, each with its length.
+/// Detects the legacy binary format, which versions before 2.1 wrote for other file extensions. The length-prefixed objective and
+/// booster names follow 136 bytes of parameters.
 fn is_old(bytes: &[u8]) -> bool {
     let names = &bytes[bytes.len().min(136)..bytes.len().min(256)];
     ["gbtree", "gblinear", "dart"].iter().any(|booster| {
@@ -108,7 +108,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<ImportedModel> {
     })
 }
 
-/// Makes a value of a whole document, which is called `place`.
+/// Deserializes a whole document. `place` names it in errors.
 fn parse<'a, T: Deserialize<'a>>(place: &str, source: impl Source<'a>) -> Result<T> {
     let mut reader = Reader::new(source);
     let value = T::deserialize(&mut reader);
@@ -123,7 +123,7 @@ fn limit(what: &'static str, actual: u32, limit: u32) -> Result<()> {
     Err(ImportError::Limit { what, actual, limit })
 }
 
-/// The refusal of a damaged file.
+/// The error for a corrupt file.
 fn broken(place: impl Into<String>, reason: impl Into<String>) -> ImportError {
     ImportError::Broken {
         format: Format::Xgboost.name(),
@@ -132,7 +132,7 @@ fn broken(place: impl Into<String>, reason: impl Into<String>) -> ImportError {
     }
 }
 
-/// The refusal of what cannot be computed as the library does.
+/// The error for an unsupported feature.
 fn unsupported(what: impl Into<String>) -> ImportError {
     ImportError::Unsupported {
         format: Format::Xgboost.name(),
@@ -140,7 +140,7 @@ fn unsupported(what: impl Into<String>) -> ImportError {
     }
 }
 
-/// The start of a text that may be very long, for a message.
+/// Truncates a string for a message.
 fn excerpt(text: &str) -> String {
     text.chars().take(40).collect()
 }

@@ -1,4 +1,4 @@
-//! Damaged and hostile CatBoost files are refused in clear words, soon and without much memory.
+//! Corrupt and malicious CatBoost files are rejected with clear errors, in bounded time and memory.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -24,7 +24,7 @@ const GOOD: &str = r#"{
 "scale_and_bias": [1, [0]]
 }"#;
 
-/// The refusal of the good model with one part replaced.
+/// The error for the valid model with one substring replaced.
 fn changed(old: &str, new: &str) -> String {
     assert!(GOOD.contains(old), "{old}");
     refusal(GOOD.replacen(old, new, 1))
@@ -72,12 +72,12 @@ fn positions_outside_their_lists_are_refused() {
         (
             "\"split_index\": 2",
             "\"split_index\": 3",
-            "tree 0 of the catboost model: it asks question 3",
+            "tree 0 of the catboost model: it uses split 3",
         ),
         (
             "\"split_index\": 1",
             "\"border\": 0.5, \"split_index\": 1",
-            "question 1, which is another one",
+            "split 1, which the features define differently",
         ),
         (
             "\"split_index\": 2",
@@ -134,7 +134,7 @@ fn counts_that_do_not_fit_are_refused() {
     let classes = r#""class_params": {"classes_count": 4000000000, "class_to_label": [0, 1]}"#;
     assert_eq!(
         changed("{", &trained(classes)),
-        "the model has 4000000000 answers for a row; at most 65536 are served"
+        "the model has 4000000000 outputs per row; at most 65536 are served"
     );
 }
 
@@ -182,12 +182,12 @@ fn nesting_without_end_is_refused_wherever_it_is() {
     changed("{", &format!("{{\"model_info\": {{\"class_params\": {lists}}},"));
     let grown = changed("\"oblivious_trees\": [", &format!("\"trees\": [{nodes}, "));
     assert!(grown.contains("recursion limit exceeded"), "{grown}");
-    // What is skipped may be as deep as it likes.
+    // Skipped values may be nested arbitrarily deep.
     let skipped = GOOD.replacen('{', &format!("{{\"model_info\": {{\"note\": {lists}}},"), 1);
     ImportedModel::read(skipped.as_bytes()).unwrap();
 }
 
-/// Something that is known of the training, in front of the good model.
+/// A `model_info` prefix for the valid model.
 fn trained(info: &str) -> String {
     format!("{{\"model_info\": {{{info}}},")
 }
@@ -225,8 +225,8 @@ fn categories_that_the_library_refuses_are_refused() {
         model.predict(&frame).unwrap_err().to_string()
     };
     assert!(refused(Column::text("c", vec![None])).contains("no missing categories"));
-    assert!(refused(Column::float("c", vec![1.5])).contains("a text or a whole number"));
-    assert!(refused(Column::float("c", vec![f64::NAN])).contains("a text or a whole number"));
+    assert!(refused(Column::float("c", vec![1.5])).contains("a string or an integer"));
+    assert!(refused(Column::float("c", vec![f64::NAN])).contains("a string or an integer"));
 }
 
 #[test]
@@ -242,7 +242,7 @@ proptest! {
         let end = GOOD.len().min(place + length);
         let file = format!("{}{new}{}", &GOOD[..place], &GOOD[end..]);
         let model = ImportedModel::read(file.as_bytes()).ok();
-        // A frame with very many columns takes long to make.
+        // Building a very wide frame is slow.
         if let Some(model) = model.filter(|model| model.inputs.len() < 1000) {
             let columns = (0..model.inputs.len()).map(|input| Column::float(input.to_string(), vec![1.0, 2.0]));
             let answers = model.predict(&Frame::new(columns.collect()).unwrap());

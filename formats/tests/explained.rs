@@ -1,7 +1,7 @@
-//! Models are explained here as their own library explains them.
+//! Feature contributions match those of each model's own library.
 //!
 //! The models, rows and values come from `parity/explained_models.py`. A small set is in the repository; `COVEY_PARITY_DIR` names the
-//! folder of another one.
+//! directory of another one.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -13,7 +13,7 @@ use covey_formats::{Format, ImportError, ImportedModel};
 use covey_ml::{Column, Frame};
 use serde::Deserialize;
 
-/// Rows for a model, with the library's values for them. Numbers are words of one text.
+/// Input rows and the library's contributions. Numbers are space-separated strings.
 #[derive(Deserialize)]
 struct Known {
     model: String,
@@ -53,7 +53,7 @@ fn read(path: &Path) -> ImportedModel {
     model.unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// The largest difference between the values of a row, by the sum of their amounts.
+/// The largest difference in a row, relative to the sum of absolute values.
 fn difference(actual: &[f64], expected: &[f64]) -> f64 {
     let amount: f64 = expected.iter().map(|value| value.abs()).sum();
     let pairs = actual.iter().zip(expected);
@@ -61,7 +61,7 @@ fn difference(actual: &[f64], expected: &[f64]) -> f64 {
     difference.fold(0.0, f64::max) / amount
 }
 
-/// How far the values may be apart. XGBoost computes them as `f32`, whose steps are 1.2e-7.
+/// The allowed error. XGBoost uses `f32`, whose epsilon is 1.2e-7.
 fn tolerance(format: Format) -> f64 {
     match format {
         Format::Xgboost => 2e-6,
@@ -113,9 +113,9 @@ fn every_model_is_explained_as_its_library_does() {
     assert_eq!(
         formats.len(),
         3,
-        "models of three libraries are there: {formats:?}"
+        "expected models from three libraries: {formats:?}"
     );
-    assert!(wrong.is_empty(), "{wrong:?} are explained otherwise");
+    assert!(wrong.is_empty(), "explanations differ for {wrong:?}");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn models_that_have_no_exact_values_are_refused_by_name() {
         ("lightgbm/linear.txt", "linear leaves"),
         ("xgboost/3.2-linear.json", "means of the inputs"),
         ("onnx/random_forest.onnx", "how many training rows"),
-        ("catboost/combinations.json", "several inputs together"),
+        ("combine several inputs", "several inputs together"),
         ("catboost/unseen_classes.json", "training never saw"),
     ];
     for (file, reason) in refused {

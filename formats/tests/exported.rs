@@ -1,7 +1,7 @@
-//! Models that Covey has trained answer the same in other libraries.
+//! Models trained by Covey predict the same in other libraries.
 //!
-//! The files are read back here, by readers that answer as the libraries do. With `COVEY_PARITY_PYTHON`, which `make test` sets, ONNX
-//! Runtime and LightGBM themselves answer, too (`exported/answers.py`).
+//! The files are read back by Covey's importers, which match the libraries. With `COVEY_PARITY_PYTHON`, which `make test` sets,
+//! they are also checked with ONNX Runtime and LightGBM themselves (`exported/answers.py`).
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -14,18 +14,18 @@ use covey_formats::{ImportedModel, Meaning, write_lightgbm, write_onnx};
 use covey_ml::{Algorithm, Artifact, Column, ColumnValues, FeatureSpec, Frame, Model, TrainingSpec, train};
 use serde_json::{Value, json};
 
-/// The Python that has the libraries.
+/// Names the Python interpreter that has the libraries.
 const PYTHON: &str = "COVEY_PARITY_PYTHON";
 const ROWS: usize = 3_000;
 /// More than there are bins, so that the rare ones share some.
 const TOWNS: usize = 500;
 
-/// Numbers with gaps, texts with rare ones, and labels of several kinds.
+/// Numbers with missing values, strings with rare categories, and several kinds of label.
 fn rows() -> Frame {
     let spread = |row: usize, factor: f64| ((row + 1) as f64 * factor).fract();
     let x = |row: usize| spread(row, 0.618_033_988) - 0.5;
     let y = |row: usize| (spread(row, 0.754_877_666) * 10.0).floor() - 5.0;
-    // Neighbours in the alphabet have nothing in common.
+    // Alphabetically adjacent categories are unrelated.
     let town = |row: usize| (spread(row, 0.569_840_291) * spread(row, 0.569_840_291) * TOWNS as f64) as usize;
     let score = |row: usize| x(row) + y(row) / 8.0 + f64::from(u8::from(town(row).is_multiple_of(3)));
     let column = |name, value: &dyn Fn(usize) -> f64| Column::float(name, (0..ROWS).map(value).collect());
@@ -93,7 +93,7 @@ fn models() -> Vec<(&'static str, Artifact)> {
     ]
 }
 
-/// All answers, row by row: the probabilities of both classes for two.
+/// All outputs in row-major order, with both class probabilities for a binary model.
 fn answers(model: &Artifact, rows: &Frame) -> Vec<f64> {
     let is_binary = model.output == covey_ml::Output::Probability;
     let answers = Model::new(model.clone()).unwrap().answer(rows).unwrap();
@@ -137,7 +137,7 @@ fn other_models_are_refused_by_name() {
         weight: None,
     };
     let refused = write_onnx(&train(&spec, &[rows()]).unwrap().artifact).unwrap_err();
-    let expected = "a model of `logistic_regression` cannot be written for ONNX: only trees can";
+    let expected = "a `logistic_regression` model cannot be exported to ONNX: only trees can";
     assert_eq!(refused.to_string(), expected);
 }
 

@@ -1,8 +1,8 @@
-//! The models of the flights example answer here as XGBoost and LightGBM answer.
+//! Predictions of the flights example models match XGBoost and LightGBM.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 use std::fs;
@@ -45,7 +45,7 @@ const TEXTS: [(&str, [&str; 3]); 4] = [
     ("dest", ["IAH", "RIC", "LAS"]),
 ];
 
-/// What a model of the example predicts for the flights.
+/// An example model's predictions for the flights.
 fn predictions(file: &str) -> Vec<f64> {
     let models = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/flights/models");
     let model = ImportedModel::read(&fs::read(models.join(file)).unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! Damaged and hostile LightGBM files are refused in clear words, soon and without much memory.
+//! Corrupt and malicious LightGBM files are rejected with clear errors, in bounded time and memory.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -58,7 +58,7 @@ end of parameters
 pandas_categorical:null
 ";
 
-/// The good model with one part replaced.
+/// The valid model with one substring replaced.
 fn changed(old: &str, new: &str) -> String {
     assert!(GOOD.contains(old), "{old}");
     GOOD.replacen(old, new, 1)
@@ -82,7 +82,7 @@ fn the_model_without_damage_answers() {
 
 #[test]
 fn a_file_that_ends_early_is_refused_wherever_it_ends() {
-    // The library also writes files that end with the trees or the parameters, so there the cut cannot be seen.
+    // The library also writes files that end with the trees or the parameters, so truncation there is undetectable.
     let whole = ["end of trees", "end of parameters"].map(|line| GOOD.find(line).unwrap() + line.len());
     let mut accepted = Vec::new();
     for end in 5..GOOD.len() - 1 {
@@ -99,11 +99,11 @@ fn a_file_that_ends_early_is_refused_wherever_it_ends() {
     let cut = refusal(&GOOD[..whole[1] - 1]);
     assert_eq!(
         cut,
-        "end of the lightgbm model: there is no `end of parameters`: the file is cut off"
+        "end of the lightgbm model: there is no `end of parameters`: the file is truncated"
     );
 }
 
-/// Parts of the good model, what stands there instead, and words of the refusal.
+/// A substring of the valid model, its replacement, and the expected error fragment.
 const WRONG_FIELDS: &[(&str, &str, &str)] = &[
     (
         "left_child=1 -1",
@@ -125,11 +125,11 @@ const WRONG_FIELDS: &[(&str, &str, &str)] = &[
     (
         "left_child=1 -1",
         "left_child=1 -1 -2",
-        "there are more numbers, from `-2` on",
+        "there are extra numbers, starting at `-2`",
     ),
     ("left_child=1 -1\n", "", "the line is missing"),
     ("num_leaves=3", "num_leaves=0", "there are none"),
-    ("num_leaves=3", "num_leaves=-3", "`-3` is no number that fits"),
+    ("num_leaves=3", "num_leaves=-3", "`-3` is not a valid number"),
     (
         "num_leaves=3",
         "num_leaves=1000000000",
@@ -142,13 +142,13 @@ const WRONG_FIELDS: &[(&str, &str, &str)] = &[
     (
         "threshold=0.5 0",
         "threshold=half 0",
-        "`half` is no number that fits",
+        "`half` is not a valid number",
     ),
     ("decision_type=10 1", "decision_type=14 1", "unknown type"),
     (
         "decision_type=10 1",
         "decision_type=300 1",
-        "`300` is no number that fits",
+        "`300` is not a valid number",
     ),
     ("cat_boundaries=0 2", "cat_boundaries=2 0", "do not ascend"),
     (
@@ -182,38 +182,38 @@ const WRONG_FIELDS: &[(&str, &str, &str)] = &[
     (
         "num_tree_per_iteration=1",
         "num_tree_per_iteration=2",
-        "is not num_class",
+        "differs from num_class",
     ),
     (
         "max_feature_idx=1",
         "max_feature_idx=1000000000",
-        "they are not 1000000001",
+        "expected 1000000001 entries",
     ),
     (
         "max_feature_idx=1",
         "max_feature_idx=-1",
-        "`-1` is no number that fits",
+        "`-1` is not a valid number",
     ),
-    ("feature_names=x c", "feature_names=x", "they are not 2"),
+    ("feature_names=x c", "feature_names=x", "expected 2 entries"),
     ("tree_sizes=300 100", "tree_sizes=300", "fewer than the 2 trees"),
     ("Tree=1\n", "Bush=1\n", "more than the 1 trees"),
     (
         "objective=regression",
         "objective=binary",
-        "sigmoid is no number above 0",
+        "sigmoid is not a positive number",
     ),
     (
         "objective=regression",
         "objective=binary sigmoid:-1",
-        "sigmoid is no number above 0",
+        "sigmoid is not a positive number",
     ),
     (
         "objective=regression",
         "objective=multiclass num_class:3",
         "it has 3 outputs",
     ),
-    ("categorical:null", "categorical:{}", "no list of lists"),
-    ("categorical:null", "categorical:[[\"a\", ", "no list of lists"),
+    ("categorical:null", "categorical:{}", "not a list of lists"),
+    ("categorical:null", "categorical:[[\"a\", ", "not a list of lists"),
 ];
 
 #[test]
@@ -238,7 +238,7 @@ fn what_cannot_be_computed_is_refused_by_name() {
         (
             "categorical:null",
             "categorical:[[1, \"a\"]]",
-            "pandas categories of texts and numbers in one column",
+            "pandas categories of strings and numbers in one column",
         ),
         (
             "categorical:null",

@@ -1,5 +1,5 @@
-//! Small XGBoost files by hand: those of versions newer than the one in the parity tests, and damaged and hostile ones, which are
-//! refused in words, at once and in little memory.
+//! Small inline XGBoost files: versions newer than those in the parity tests, and corrupt or malicious files, which are rejected
+//! with clear errors in bounded time and memory.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -24,13 +24,13 @@ const MODEL: &str = r#"{"learner":{"attributes":{},"feature_names":[],"feature_t
 "learner_model_param":{"base_score":"[5E-1]","num_class":"0","num_feature":"1","num_target":"1"},
 "objective":{"name":"reg:squarederror"}},"version":[3,2,0]}"#;
 
-/// The model with one piece replaced.
+/// The model with one substring replaced.
 fn with(piece: &str, other: &str) -> String {
     assert_eq!(MODEL.matches(piece).count(), 1, "{piece}");
     MODEL.replace(piece, other)
 }
 
-/// The answers of a model with one column.
+/// Predicts with a single-column model.
 fn answers(model: &str, column: Vec<f64>) -> Vec<f64> {
     let rows = Frame::new(vec![Column::float("x", column)]).unwrap();
     let model = ImportedModel::read(model.as_bytes()).unwrap();
@@ -80,7 +80,7 @@ fn categories_that_overlap_do_not_fill_the_memory() {
     let offsets = vec!["0,200000"; 1000].join(",");
     let model = with_categories().replace("[0,2,3]", &format!("[{offsets}]"));
     let refused = refusal(model.replace("[-61,-87,98]", &format!("[{text}]")));
-    assert!(refused.contains("categories are cut off or overlap"), "{refused}");
+    assert!(refused.contains("categories are truncated or overlap"), "{refused}");
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_refusal_names_the_place() {
         (with("[1,-1,-1]", "[1,1,-1]"), "node 1 has children 1 and -1"),
         (
             with("[1,-1,-1],", "[2,-1,-1],").replace("[2,-1,-1],\n", "[3,-1,-1],\n"),
-            "no neighbours among 3 nodes",
+            "not adjacent among 3 nodes",
         ),
         (with("[1,-1,-1]", "[-7,-1,-1]"), "node 0 has children -7 and 2"),
         (
@@ -112,7 +112,7 @@ fn a_refusal_names_the_place() {
         ),
         (
             with("\"num_nodes\":\"3\"", "\"num_nodes\":\"-3\""),
-            "\"-3\" is no number here",
+            "\"-3\" is not a valid number",
         ),
         (
             with("[5E-1,-1E0,1E0]", "[NaN,-1E0,1E0]"),
@@ -141,7 +141,7 @@ fn a_refusal_names_the_place() {
         ),
         (
             with("\"default_left\":[0,0,0]", "\"default_left\":[2,0,0]"),
-            "expected a truth value",
+            "expected a boolean",
         ),
         (with("\"id\":0", "\"id\":1"), "its id is 1"),
         (
@@ -163,7 +163,7 @@ fn a_refusal_names_the_place() {
 fn a_refusal_names_the_parameter() {
     let cases = [
         (with("[5E-1]", "[NaN]"), "base_score of the xgboost model"),
-        (with("[5E-1]", "[1E0,2E0]"), "no base for 1 outputs"),
+        (with("[5E-1]", "[1E0,2E0]"), "not a valid base for 1 outputs"),
         (with("[5E-1]", ""), "base_score, byte 0"),
         (
             with("\"learner_model_param\"", "\"other\""),
@@ -193,7 +193,7 @@ fn what_cannot_be_computed_is_refused_by_name() {
                 "\"attributes\":{}",
                 "\"attributes\":{\"scikit_learn\":\"{\\\"missing\\\": -999.0}\"}",
             ),
-            "-999 in the place of missing numbers",
+            "-999 as the missing value",
         ),
         (
             with("reg:squarederror", &"x".repeat(1 << 20)),
@@ -229,7 +229,7 @@ fn with_sets(first: fn(usize) -> usize, size: usize, category: usize) -> Vec<u8>
     file.into_bytes()
 }
 
-/// Files whose few bytes promise much.
+/// Small files that declare huge sizes.
 fn bombs() -> Vec<Vec<u8>> {
     let deep = |open: &str| format!("{{\"learner\":{}", open.repeat(100_000)).into_bytes();
     let long = b"\x7f\xff\xff\xff\xff\xff\xff\xff";

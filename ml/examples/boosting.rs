@@ -1,14 +1,13 @@
-//! Trains gradient boosting on columns of numbers, as nodes do, and prints where the time goes, how good the model is and what its
-//! bytes are.
+//! Trains gradient boosting on numeric columns, as nodes do, and prints timings, model quality and the model's digest.
 //!
-//! `cargo run --release --workspace --example boosting` makes 327,000 rows to learn from, with 22 columns. With files as arguments it
-//! reads these: `data.json` beside `data.f64` says how many rows it has; the file holds the columns one after another as little-endian
-//! `f64`, then the labels, then 1 for rows to learn from and 0 for rows to measure on. `SETTINGS='{"num_leaves": 31}'` changes parameters.
+//! `cargo run --release --workspace --example boosting` generates 327,000 training rows with 22 columns. It also accepts files:
+//! `data.f64` holds little-endian `f64` columns, then the labels, then 1 for training rows and 0 for test rows, and `data.json`
+//! next to it gives the row count. `SETTINGS='{"num_leaves": 31}'` overrides parameters.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "a program that measures needs files and a clock"
+    reason = "a benchmark needs files and a clock"
 )]
 
 use std::collections::BTreeMap;
@@ -26,7 +25,7 @@ use sha2::{Digest, Sha256};
 const PARTITION_ROWS: usize = 8_192;
 const LABEL: &str = "label";
 
-/// Rows to learn from, made ones to measure on, and columns.
+/// Synthetic training rows, test rows and columns.
 const MADE: (usize, usize, usize) = (327_000, 80_000, 22);
 
 fn main() {
@@ -54,7 +53,7 @@ fn main() {
     }
 }
 
-/// Rows whose labels follow from products, bends and waves of some columns, and from chance.
+/// Rows whose labels are a noisy nonlinear function of a few columns.
 fn made() -> [Frame; 2] {
     let mut random = Xoshiro256Plus::seed_from_u64(7);
     [MADE.0, MADE.1].map(|rows| {
@@ -77,7 +76,7 @@ fn made() -> [Frame; 2] {
     })
 }
 
-/// The rows to learn from, and those to measure on; the same if none are kept aside.
+/// Reads the training and test rows, which are the same if none are held out.
 fn read(path: &str) -> [Frame; 2] {
     let shape = std::fs::read(path.replace(".f64", ".json")).unwrap();
     let shape: serde_json::Value = serde_json::from_slice(&shape).unwrap();
@@ -104,7 +103,7 @@ fn read(path: &str) -> [Frame; 2] {
     })
 }
 
-/// LightGBM's defaults with 63 leaves, changed by what the environment says.
+/// LightGBM's defaults with 63 leaves, overridden by `SETTINGS`.
 fn algorithm() -> Algorithm {
     let mut numbers = BTreeMap::from([("num_leaves".to_owned(), 63.0)]);
     if let Ok(changes) = std::env::var("SETTINGS") {
@@ -147,7 +146,7 @@ fn train(rows: &Frame) -> Trained {
     trainer.into_trained().unwrap()
 }
 
-/// Grows the trees, and prints what each kind of order takes.
+/// Grows the trees and prints the time per kind of command.
 fn grow(
     spec: &TrainingSpec,
     growing: &Growing,

@@ -1,11 +1,11 @@
-//! Clusters made rows by k-means and prints the time.
+//! Benchmarks k-means on synthetic rows.
 //!
-//! `cargo run --release -p covey-ml --example clusters -- ROWS CLUSTERS`; the rows have ten numbers and two texts, of 100 and 30 values.
+//! `cargo run --release -p covey-ml --example clusters -- ROWS CLUSTERS`; the rows have ten numeric and two string columns, with 100 and 30 values.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    reason = "a program that measures needs a clock"
+    reason = "a benchmark needs a clock"
 )]
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
-//! The algorithms and their hyper-parameters, checked once before any work begins.
+//! Algorithms and their hyperparameters, validated once before training.
 //!
-//! Invariant: an algorithm that passed `check` cannot make a trainer loop without end or a library panic.
+//! Invariant: an algorithm that passed `check` cannot make a trainer loop forever or a library panic.
 
 mod known;
 mod naming;
@@ -16,27 +16,27 @@ use crate::training::latest::Latest;
 pub use known::{ALGORITHMS, Known, Word};
 pub use wishes::Wishes;
 
-/// Depth of a decision tree: linfa recurses once per level.
+/// Maximum depth of a decision tree: linfa recurses once per level.
 pub const TREE_DEPTH_MAX: u32 = 32;
-/// Trees of a forest.
+/// Maximum trees in a forest.
 pub const FOREST_TREES_MAX: u32 = 1_000;
-/// Clusters of k-means.
+/// Maximum k-means clusters.
 pub const CLUSTERS_MAX: u32 = 1_000;
-/// Iterations of an iterative algorithm.
+/// Maximum iterations of an iterative algorithm.
 pub const ITERATIONS_MAX: u32 = 1_000;
-/// Leaves of all trees of a model, so that its checkpoints fit into the log.
+/// Maximum total leaves in a model, so that its checkpoints fit in the log.
 pub const GROWN_LEAVES_MAX: u32 = 200_000;
 
-/// What the numbers of a prediction mean.
+/// How to interpret a prediction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Output {
     /// The probability of label 1, in [0, 1].
     Probability,
     /// A number on the label's own scale.
     Number,
-    /// The position of the nearest cluster, counted from 0.
+    /// The zero-based index of the nearest cluster.
     Cluster,
-    /// The most probable of several classes, counted from 0.
+    /// The zero-based index of the most probable class.
     Class,
 }
 
@@ -52,89 +52,89 @@ pub enum Algorithm {
     LogisticRegression {
         /// Weight of the loss against ½‖w‖², as scikit-learn's `C`.
         c: f64,
-        /// Evaluations of the objective allowed.
+        /// Maximum evaluations of the objective.
         iterations_max: u32,
     },
-    /// A binary classification tree (linfa-trees, Gini), as clusters with nodes of release 0.1 train it.
+    /// A binary classification tree (linfa-trees, Gini), used while a cluster has 0.1 nodes.
     DecisionTree {
-        /// Levels of splits.
+        /// Maximum depth.
         depth_max: u32,
-        /// Rows that a leaf must hold.
+        /// Minimum rows per leaf.
         leaf_rows_min: u32,
     },
-    /// Bagged classification trees (linfa-ensemble), as clusters with nodes of release 0.1 train them.
+    /// Bagged classification trees (linfa-ensemble), used while a cluster has 0.1 nodes.
     RandomForest {
         /// Number of trees.
         trees: u32,
-        /// Levels of splits in each tree.
+        /// Maximum depth of each tree.
         depth_max: u32,
-        /// Share of the rows drawn, with replacement, for each tree.
+        /// Fraction of rows sampled with replacement per tree.
         row_share: f64,
-        /// Share of the columns drawn, with replacement, for each tree.
+        /// Fraction of columns sampled with replacement per tree.
         column_share: f64,
-        /// Seed of the draws.
+        /// Sampling seed.
         seed: u64,
     },
-    /// Gaussian naive Bayes (linfa-bayes) for a binary label, as clusters with nodes of release 0.1 train it.
+    /// Gaussian naive Bayes (linfa-bayes) for a binary label, used while a cluster has 0.1 nodes.
     NaiveBayes {
-        /// Share of the greatest column variance added to every variance.
+        /// Fraction of the largest column variance added to every variance.
         variance_smoothing: f64,
     },
-    /// k-means, started by k-means++, as clusters with nodes of release 0.1 train it.
+    /// k-means with k-means++ initialization, used while a cluster has 0.1 nodes.
     KMeans {
         /// Number of clusters.
         clusters: u32,
-        /// Rounds allowed.
+        /// Maximum iterations.
         iterations_max: u32,
-        /// Seed of the first centres.
+        /// Seed for the initial centroids.
         seed: u64,
     },
-    /// Trees that all nodes grow from histograms: boosted, a random forest, or a single one.
+    /// Distributed histogram-based trees: boosted, a random forest or a single tree.
     GrownTrees {
-        /// How the trees grow.
+        /// Tree hyperparameters.
         settings: Box<Settings>,
-        /// The share of the rows, the latest ones, that judge when to stop; none are kept aside if training does not stop early.
+        /// Fraction of the latest rows held out for early stopping or calibration. Without either, no rows are held out.
         validation_share: f64,
-        /// The column whose values tell queries apart, for trees that learn the order of their rows.
+        /// The query ID column, for ranking.
         #[serde(default)]
         queries: Option<String>,
     },
-    /// One that is tried out on a part of the rows, and judged by others.
+    /// A cross-validation trial: trained on some rows and evaluated on others.
     Tried {
         /// The algorithm.
         algorithm: Box<Algorithm>,
-        /// Which rows do what.
+        /// The split into training and validation rows.
         fold: Fold,
     },
-    /// One whose label column holds texts, which are the names of its classes.
+    /// An algorithm whose labels are class names.
     Named {
         /// The algorithm.
         algorithm: Box<Algorithm>,
-        /// Their names, sorted by bytes. A class has the place of its name as its number.
+        /// The class names in byte order. A class's number is its index here.
         classes: Vec<String>,
     },
     /// Naive Bayes: Gaussian for numbers, categorical for strings.
     Bayes {
-        /// Share of the greatest column variance added to every variance.
+        /// Fraction of the largest column variance added to every variance.
         variance_smoothing: f64,
     },
-    /// k-means, started by k-means++ over a sample.
+    /// k-means with k-means++ initialization on a sample.
     Clusters {
         /// Number of clusters.
         clusters: u32,
-        /// Rounds allowed.
+        /// Maximum iterations.
         iterations_max: u32,
-        /// Seed of the sample and of the first centres.
+        /// Seed for the sample and the initial centroids.
         seed: u64,
     },
-    /// One with wishes for single features and classes, until these are known.
+    /// An algorithm with monotone constraints or class weights whose names are not yet resolved.
     Wishing {
         /// The algorithm.
         algorithm: Box<Algorithm>,
-        /// The wishes.
+        /// The unresolved constraints and weights.
         wishes: Wishes,
     },
-    /// One that holds rows out, on rows that are not in the order of their times.
+    /// An algorithm with a holdout, on rows that are not sorted by time.
     Dated {
         /// The algorithm.
         algorithm: Box<Algorithm>,
@@ -144,7 +144,7 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    /// The same, tried out on a part of the rows. Its probabilities stay uncorrected, because the rows for that judge.
+    /// Wraps the algorithm for a cross-validation fold. Disables calibration, because the held-out rows are used for evaluation.
     pub fn tried(mut self, fold: Fold) -> Algorithm {
         if let Some(settings) = self.trees_mut() {
             settings.calibration = None;
@@ -153,7 +153,7 @@ impl Algorithm {
         Algorithm::Tried { algorithm, fold }
     }
 
-    /// The algorithm itself, whether or not it is tried out, and however its classes are called.
+    /// The underlying algorithm, without any wrappers.
     pub fn plain(&self) -> &Algorithm {
         match self {
             Algorithm::Tried { algorithm, .. }
@@ -164,7 +164,7 @@ impl Algorithm {
         }
     }
 
-    /// Its fixed description, which needs no data.
+    /// The algorithm's static description.
     pub fn known(&self) -> &'static Known {
         match self {
             Algorithm::LinearRegression { .. } => &known::LINEAR_REGRESSION,
@@ -188,7 +188,7 @@ impl Algorithm {
         }
     }
 
-    /// What its predictions mean.
+    /// How to interpret its predictions.
     pub fn output(&self) -> Output {
         match self.plain() {
             Algorithm::GrownTrees { settings, .. } => settings.objective.output(),
@@ -197,7 +197,7 @@ impl Algorithm {
         }
     }
 
-    /// What is wrong with a label, if it cannot be learnt from.
+    /// Returns the reason if `label` is invalid for this algorithm.
     pub(crate) fn refuses(&self, label: f64) -> Option<&'static str> {
         if !self.classes().is_empty() {
             return None;
@@ -231,7 +231,7 @@ impl Algorithm {
         }
     }
 
-    /// The share of the rows that is not learnt from, but judges when to stop or corrects probabilities. A trial has a fold for that.
+    /// The fraction of rows held out for early stopping or calibration. A trial uses its fold instead.
     pub fn held_out_share(&self) -> Option<f64> {
         match (self, self.plain()) {
             (Algorithm::Tried { .. }, _) => None,
@@ -247,7 +247,7 @@ impl Algorithm {
         }
     }
 
-    /// Whether some rows can count more than others.
+    /// Whether sample weights are supported.
     pub(crate) fn weighs_rows(&self) -> bool {
         matches!(
             self.plain(),
@@ -257,7 +257,7 @@ impl Algorithm {
         )
     }
 
-    /// Refuses hyper-parameters outside their range.
+    /// Rejects out-of-range hyperparameters.
     pub fn check(&self) -> Result<()> {
         match self {
             Algorithm::LinearRegression { l2 } => within("l2", *l2, *l2 >= 0.0, "must be 0 or above"),
@@ -317,7 +317,7 @@ impl Algorithm {
 }
 
 fn check_grown(settings: &Settings, validation_share: f64) -> Result<()> {
-    // Constraints on single features are checked with the features.
+    // Per-feature constraints are checked with the features.
     settings.check(settings.monotone.len())?;
     let outputs = settings.objective.outputs() as u64;
     let leaves = outputs * u64::from(settings.rounds) * u64::from(settings.leaves_max);

@@ -1,4 +1,4 @@
-//! Naive Bayes for any number of classes, by all nodes: each partition sends the counts, means and squared deviations of its
+//! Distributed naive Bayes for any number of classes: each partition sends the counts, means and squared deviations of its
 //! classes once.
 //!
 //! Numbers follow scikit-learn's `GaussianNB`: class frequencies are the priors, and a fraction of the largest variance is added to
@@ -14,7 +14,7 @@ use crate::linear::check_lengths;
 use crate::model::parameters::GaussianClass;
 use crate::preprocess::encode::{Design, Indicators};
 
-/// Stands for the logarithm of a share of 0: no row had the class.
+/// Stands in for log(0), the prior of a class with no rows.
 const NEVER: f64 = -1e300;
 
 /// The moments of the rows of one class, column by column.
@@ -31,7 +31,7 @@ struct Moments {
 pub struct ClassMoments(Vec<Moments>);
 
 impl ClassMoments {
-    /// Those of one partition; `labels` are the numbers of the classes, below `classes`.
+    /// Computes one partition's moments. `labels` are class indices below `classes`.
     ///
     /// # Errors
     /// [`Error::Shape`] if there is not one label for each row.
@@ -61,7 +61,7 @@ impl ClassMoments {
         for class in moments.iter_mut().filter(|class| class.rows > 0) {
             let rows = class.rows as f64;
             class.means.iter_mut().for_each(|sum| *sum /= rows);
-            // A column of 0 and 1 needs no second look at the rows.
+            // A 0/1 column needs no second pass.
             for (deviation, mean) in class.deviations.iter_mut().zip(&class.means).skip(numbers) {
                 *deviation = rows * mean * (1.0 - mean);
             }
@@ -79,7 +79,7 @@ impl ClassMoments {
     /// Adds the moments of the next partition, in partition order.
     ///
     /// # Errors
-    /// [`Error::Shape`] if they are of other classes or columns.
+    /// [`Error::Shape`] if the classes or columns differ.
     pub fn merge(&mut self, next: &ClassMoments) -> Result<()> {
         let shape = |moments: &ClassMoments| {
             let columns = moments.0.first().map_or(0, |class| class.means.len());

@@ -1,22 +1,22 @@
 //! Trees grown from histograms: gradient boosting, random forests and decision trees.
 //!
-//! Workers hold the rows, the coordinator grows the trees, and between them pass only [`message::Order`]s and
+//! Workers hold the rows, the coordinator grows the trees, and they exchange only [`message::Order`]s and
 //! [`message::Answer`]s:
 //!
 //! ```text
 //! every partition   Summary::of ──────────── add in any order ──▶ Summary::bins ─▶ Plan, the same for all
-//!                   Tallies::of ──────────── if categories are more than bins ─▶ pools::pool
+//!                   Tallies::of ──────────── if categories outnumber the bins ─▶ pools::pool
 //! coordinator       Coordinator::new(plan, finished rounds)
 //!     │ order()  ─▶ every worker: Shard::answer(order) ─▶ Answer::add in any order ─▶ advance(answer)
-//!     └ rounds() grows by one small entry per round; forest() when there is no order any more
+//!     └ rounds() grows by one small entry per round; forest() when no command is left
 //! ```
 //!
 //! Invariants:
-//! 1. The forest depends on the plan, the rows and the numbers of their partitions; not on how many workers hold them, in which order
-//!    answers arrive, or how often the coordinator was replaced. All that workers send are whole sums and maxima.
-//! 2. A finished [`coordinator::Round`] is all that has to be kept: from the plan and the rounds any coordinator goes on.
-//! 3. A worker without history is brought up to date by [`coordinator::Coordinator::past`], in the middle of a tree, too.
-//! 4. A forest answers for values what its trees answered for their bins, those of rows that they learnt from in [`pools`] apart.
+//! 1. The forest depends on the plan, the rows and their partition numbers, but not on the number of workers, the order of
+//!    responses or coordinator failovers. Workers send only integer sums and maxima.
+//! 2. Finished [`coordinator::Round`]s are the only state to persist: any coordinator can resume from the plan and the rounds.
+//! 3. A new worker catches up through [`coordinator::Coordinator::past`], even in the middle of a tree.
+//! 4. A forest predicts the same for values as its trees did for their bins, except for training rows in [`pools`].
 
 mod accumulator;
 pub mod binned;
@@ -51,7 +51,7 @@ use settings::Settings;
 use shard::Shard;
 use summary::Summary;
 
-/// A training that can begin.
+/// A training run that is ready to start.
 #[derive(Debug)]
 pub struct Prepared {
     /// Grows the trees.
@@ -60,10 +60,10 @@ pub struct Prepared {
     pub shard: Shard,
 }
 
-/// Chooses the bins of some partitions and takes in their rows.
+/// Chooses bins for the partitions and loads their rows.
 ///
 /// # Errors
-/// If the settings, the features or the rows cannot be used.
+/// If the settings, the features or the rows are invalid.
 pub fn prepare(
     features: &[FeatureSpec],
     settings: Settings,

@@ -1,6 +1,6 @@
-//! The Connect protocol for calls with one message: how a request says what it is, and how a refusal is told.
+//! The Connect protocol for unary calls: request headers and error responses.
 //!
-//! Its codes are those of gRPC under names of their own, each with an HTTP status.
+//! Connect uses the gRPC status codes under its own names, each mapped to an HTTP status.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use tonic::{Code, Status};
 
 use crate::details::{self, Detail};
 
-/// The version of the protocol, which a request may name.
+/// The protocol version, which is optional in requests.
 pub const VERSION: &str = "1";
-/// The header with that version.
+/// The protocol version header.
 pub const VERSION_HEADER: &str = "connect-protocol-version";
-/// The header with the time that the caller waits, in milliseconds.
+/// The request timeout header, in milliseconds.
 pub const TIMEOUT_HEADER: &str = "connect-timeout-ms";
 
-/// The form of a message in a body.
+/// The encoding of a message body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Codec {
-    /// As `crate::json` has it.
+    /// JSON, as implemented in `crate::json`.
     Json,
-    /// As gRPC sends it, without the header.
+    /// Binary protobuf, without the gRPC frame header.
     Proto,
 }
 
 impl Codec {
-    /// The form that a content type names.
+    /// Returns the codec for a content type.
     pub fn named(content_type: &str) -> Option<Self> {
         let (name, charset) = content_type.split_once(';').unwrap_or((content_type, ""));
         let charset = charset.trim().to_ascii_lowercase();
@@ -40,7 +40,7 @@ impl Codec {
         }
     }
 
-    /// The content type of an answer in this form.
+    /// The response content type for this codec.
     pub const fn content_type(self) -> &'static str {
         match self {
             Self::Json => "application/json",
@@ -49,7 +49,7 @@ impl Codec {
     }
 }
 
-/// The time that a caller waits: up to ten digits.
+/// Parses a timeout header value of up to ten digits.
 pub fn timeout(millis: &str) -> Option<Duration> {
     let is_number = (1..=10).contains(&millis.len()) && millis.bytes().all(|byte| byte.is_ascii_digit());
     let millis = millis.parse().ok().filter(|_| is_number)?;
@@ -79,7 +79,7 @@ pub const fn told_as(code: Code) -> (&'static str, u16) {
     }
 }
 
-/// The body that tells of a refusal, whatever the form of the request.
+/// Builds the error response body, which is JSON for both codecs.
 pub fn error(status: &Status) -> Json {
     let (code, _) = told_as(status.code());
     let mut error = json!({ "code": code, "message": status.message() });

@@ -1,6 +1,6 @@
 //! Conversions: `TryFrom` from the wire to the domain, `From` from the domain to the wire; one file per service.
 //!
-//! These conversions check that a message is complete and well formed. The domain checks whether it makes sense.
+//! These conversions check that a message is complete and well formed. The domain validates its semantics.
 
 pub mod access;
 mod alerting;
@@ -30,12 +30,12 @@ pub use value::{as_given, data_type, digest};
 pub struct InvalidField {
     /// The field's path, for instance `views[0].columns[2].data_type`.
     pub field: String,
-    /// What is wrong with which value.
+    /// The offending value and why it is invalid.
     pub reason: String,
 }
 
 impl InvalidField {
-    /// The field and what is wrong with which value.
+    /// Creates an error for `field`.
     pub fn new(field: impl Into<String>, reason: impl Into<String>) -> Self {
         Self {
             field: field.into(),
@@ -43,7 +43,7 @@ impl InvalidField {
         }
     }
 
-    /// The same error, with the field's path as seen from the parent message.
+    /// Prefixes the field path with `parent`.
     #[must_use]
     pub fn within(self, parent: &str) -> Self {
         let field = if self.field.is_empty() {
@@ -71,12 +71,12 @@ where
     items.into_iter().enumerate().map(convert).collect()
 }
 
-/// The text, or `None` if it is empty, which on the wire means that there is none.
+/// Maps the empty string, which means unset on the wire, to `None`.
 pub fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-/// The items, each converted to the wire.
+/// Converts every item to its wire type.
 fn all<D, W: From<D>>(items: Vec<D>) -> Vec<W> {
     items.into_iter().map(W::from).collect()
 }

@@ -1,4 +1,4 @@
-//! What a refusal tells programs beside its text: the messages of `google.rpc` that clients of gRPC and Connect know.
+//! Machine-readable error details: the standard `google.rpc` messages that gRPC and Connect clients understand.
 
 use std::time::Duration;
 
@@ -47,17 +47,17 @@ struct FieldViolation {
     description: String,
 }
 
-/// A detail that Covey gives.
+/// An error detail that Covey returns.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Detail {
     /// When to try again.
     RetryAfter(Duration),
-    /// The field that is wrong.
+    /// The invalid field.
     Field(InvalidField),
 }
 
 impl Detail {
-    /// The details of a status with this code and message, which have both again.
+    /// Encodes this detail in a `google.rpc.Status`, which repeats the code and message.
     pub fn within(&self, code: Code, message: &str) -> Bytes {
         let status = RpcStatus {
             code: code as i32,
@@ -88,7 +88,7 @@ impl Detail {
         }
     }
 
-    /// The detail in this message, if it is one of these.
+    /// Decodes a detail; `None` if its type is unknown.
     pub fn read(detail: &Any) -> Option<Self> {
         let value = detail.value.as_slice();
         match detail.type_url.as_str() {
@@ -105,7 +105,7 @@ impl Detail {
         }
     }
 
-    /// The message as protobuf's JSON has it.
+    /// The detail in the protobuf JSON mapping.
     pub(crate) fn shown(&self) -> Json {
         match self {
             Self::RetryAfter(pause) => json!({ "retryDelay": format!("{}s", pause.as_secs_f64()) }),

@@ -1,9 +1,9 @@
-//! Messages of the API as JSON, by the rules of protobuf: fields in lowerCamelCase, or as the `.proto` files have them when they are
-//! read; whole numbers of 64 bits as texts; enums by name; nothing where a field has its default.
+//! The protobuf JSON mapping for API messages: lowerCamelCase field names (`.proto` names are also accepted), 64-bit integers as
+//! strings, enums by name, and default values omitted.
 //!
-//! JSON is turned into the encoded message at once, and back: a message of the reflection library in between would take up to forty times
-//! the memory of its text. Invariants: no buffer grows before the caller has agreed to pay for it; a field that a message does not have
-//! is refused by name; an answer is never written in part.
+//! JSON is transcoded directly to and from the wire format, because an intermediate dynamic message can take 40 times as much
+//! memory as the JSON. Invariants: no buffer grows before the caller has reserved the memory; unknown fields are rejected by
+//! name; a response is never partially written.
 
 mod paid_bytes;
 mod read;
@@ -20,27 +20,27 @@ use prost_reflect::{DescriptorPool, MessageDescriptor, MethodDescriptor};
 use crate::convert::InvalidField;
 use crate::{FILE_DESCRIPTOR_SET, SERVICES};
 
-/// Everything that is described, with its comments.
+/// All descriptors, including source comments.
 pub(crate) static SCHEMA: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("the build has encoded it"));
+    LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("the build script writes a valid descriptor set"));
 
-/// Why somebody does not pay for memory. What it is, only they know.
+/// The caller's opaque error for a failed memory reservation.
 pub type Refusal = Box<dyn std::error::Error + Send + Sync>;
 
-/// Asks for so many bytes of memory more.
+/// Reserves the given number of additional bytes.
 type Pay<'p> = dyn FnMut(u64) -> Result<(), Refusal> + 'p;
 
-/// Why a message was not converted.
+/// A transcoding error.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The JSON is not this message.
+    /// The JSON does not match the message type.
     #[error(transparent)]
     Invalid(#[from] InvalidField),
-    /// The encoded message is not what its description says.
+    /// The encoded message does not match its descriptor.
     #[error("the encoded message is not valid: {0}")]
     Unreadable(String),
-    /// There is no memory for it.
-    #[error("there is no memory for the message")]
+    /// The memory reservation failed.
+    #[error("not enough memory for the message")]
     Refused(#[source] Refusal),
 }
 
@@ -50,12 +50,12 @@ impl From<prost::DecodeError> for Error {
     }
 }
 
-/// A call of a service for clients.
+/// A method of a public service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Method(MethodDescriptor);
 
 impl Method {
-    /// The call with this name, such as `covey.v1.Serving/Predict`.
+    /// Looks up a method by name, such as `covey.v1.Serving/Predict`.
     pub fn named(name: &str) -> Option<Self> {
         let (service, method) = name.split_once('/')?;
         if !SERVICES.contains(&service) {
@@ -65,13 +65,12 @@ impl Method {
         service.methods().find(|known| known.name() == method).map(Self)
     }
 
-    /// Whether it takes and gives one message.
+    /// Whether the method is unary.
     pub fn is_single(&self) -> bool {
         !self.0.is_client_streaming() && !self.0.is_server_streaming()
     }
 
-    /// The encoded request that this JSON is. Nothing at all is an empty message. `pay` is asked for each number of further bytes of
-    /// memory.
+    /// Transcodes a JSON request to the wire format. Empty input is an empty message. Calls `pay` before allocating more memory.
     ///
     /// # Errors
     /// [`Error::Invalid`] with the path of the field, or [`Error::Refused`].
@@ -83,7 +82,7 @@ impl Method {
         to_message(&self.0.input(), json, pay)
     }
 
-    /// An encoded answer as JSON.
+    /// Transcodes an encoded response to JSON.
     ///
     /// # Errors
     /// [`Error::Unreadable`], or [`Error::Refused`].

@@ -1,7 +1,7 @@
-//! The wire: types and services generated from the `.proto` files, and the only conversions between them and the domain.
+//! Types and services generated from the `.proto` files, and conversions between them and domain types.
 //!
-//! Nothing else in the workspace sees wire types beside domain types. Invariant: a domain value survives the conversion to the
-//! wire and back; a wire value without an equivalent in the domain is refused with the path of the field.
+//! Invariant: a domain value round-trips through its wire type; a wire value with no domain equivalent is rejected with the field
+//! path.
 
 pub mod access;
 pub mod connect;
@@ -11,7 +11,7 @@ pub mod json;
 pub mod metadata;
 pub mod openapi;
 
-/// The default port for clients; the port for peers is the next one.
+/// The default client port. The peer port is one higher.
 pub const API_PORT: u16 = 7400;
 
 /// Services and messages for clients.
@@ -26,13 +26,13 @@ pub mod inference {
     tonic::include_proto!("inference");
 }
 
-/// The part of Arrow Flight that is served.
+/// The supported subset of Arrow Flight.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
 pub mod flight {
     tonic::include_proto!("arrow.flight.protocol");
 }
 
-/// Calls between nodes for everything but consensus.
+/// Internode RPCs other than consensus.
 pub mod node {
     /// Version 1.
     #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
@@ -41,7 +41,7 @@ pub mod node {
     }
 }
 
-/// Calls between nodes for consensus.
+/// Internode RPCs for consensus.
 pub mod peer {
     /// Version 1.
     #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
@@ -50,7 +50,7 @@ pub mod peer {
     }
 }
 
-/// The part of etcd's interface that the consensus benchmark speaks.
+/// The subset of the etcd API used by the consensus benchmark.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
 pub mod etcd {
     tonic::include_proto!("etcdserverpb");

@@ -1,4 +1,4 @@
-//! The calls with one message as an OpenAPI 3.1 document, made from the descriptors and the comments of the `.proto` files.
+//! Generates an OpenAPI 3.1 document for the unary RPCs from the `.proto` descriptors and comments.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
@@ -11,15 +11,15 @@ use crate::SERVICES;
 use crate::json::SCHEMA;
 use crate::metadata::REQUEST_ID;
 
-/// What the document says of itself.
-const ABOUT: &str = "Each call is a POST with a JSON object, by the Connect protocol. Names of fields may also be written as in the \
-    `.proto` files. Whole numbers of 64 bits are texts in answers, and fields with their defaults are left out. Calls with streams are \
-    there over gRPC only.";
+/// The document's top-level description.
+const ABOUT: &str = "Each call is a POST with a JSON object, using the Connect protocol. Field names may also be written as in the \
+    `.proto` files. Responses encode 64-bit integers as strings and omit fields with default values. Streaming calls are \
+    available over gRPC only.";
 
 /// The document, as JSON.
 pub static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| document().to_string().into());
 
-/// The comments of the `.proto` files, by file and place.
+/// The `.proto` comments, by file and source path.
 struct Comments(HashMap<(String, Vec<i32>), String>);
 
 impl Comments {
@@ -54,7 +54,7 @@ fn document() -> Json {
         .filter_map(|name| SCHEMA.get_service_by_name(name));
     for service in services {
         let about = comments.at(service.parent_file().name(), service.path());
-        // The comment of a file is that of its service.
+        // Fall back to the file's comment.
         let about = about.or_else(|| comments.at(service.parent_file().name(), &[2]));
         tags.push(json!({ "name": service.full_name(), "description": about.unwrap_or_default() }));
         let single =
@@ -91,7 +91,7 @@ fn operation(method: &MethodDescriptor, comments: &Comments, schemas: &mut Schem
         ],
         "requestBody": { "required": true, "content": content(schemas.message(&method.input())) },
         "responses": {
-            "200": { "description": "The answer.", "content": content(schemas.message(&method.output())) },
+            "200": { "description": "The response.", "content": content(schemas.message(&method.output())) },
             "default": { "$ref": "#/components/responses/refusal" },
         },
     })
@@ -105,17 +105,17 @@ fn components(schemas: Map<String, Json>) -> Json {
         "parameters": {
             "timeout": header(
                 "Connect-Timeout-Ms",
-                "How long the caller waits, in milliseconds.",
+                "The request timeout in milliseconds.",
                 json!({ "type": "integer", "minimum": 0, "maximum": 9_999_999_999_u64 }),
             ),
             "request_id": header(
                 REQUEST_ID,
-                "Names the request: a write that is repeated with the same id changes nothing.",
+                "The request ID. Retrying a write with the same ID is idempotent.",
                 json!({ "type": "string", "format": "uuid" }),
             ),
         },
         "responses": { "refusal": {
-            "description": "Why the call was not carried out.",
+            "description": "The error response.",
             "content": { "application/json": { "schema": {
                 "type": "object",
                 "required": ["code", "message"],
@@ -128,7 +128,7 @@ fn components(schemas: Map<String, Json>) -> Json {
                         "properties": {
                             "type": { "type": "string", "description": "For instance `google.rpc.BadRequest`." },
                             "value": { "type": "string", "contentEncoding": "base64" },
-                            "debug": { "description": "The same as JSON." },
+                            "debug": { "description": "The value as JSON." },
                         },
                     } },
                 },
@@ -155,7 +155,7 @@ impl<'c> Schemas<'c> {
         self.described.into_iter().collect()
     }
 
-    /// A reference to a message, which is described with all that it needs.
+    /// Defines a message and its dependencies, and returns a reference to it.
     fn message(&mut self, shape: &MessageDescriptor) -> Json {
         let name = shape.full_name();
         if !self.described.contains_key(name) {
@@ -213,7 +213,7 @@ impl<'c> Schemas<'c> {
             Kind::Bool => json!({ "type": "boolean" }),
             Kind::String => json!({ "type": "string" }),
             Kind::Bytes => json!({ "type": "string", "contentEncoding": "base64" }),
-            // A text for what is not finite.
+            // Non-finite values are strings.
             Kind::Double => json!({ "type": ["number", "string"], "format": "double" }),
             Kind::Float => json!({ "type": ["number", "string"], "format": "float" }),
             Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => json!({ "type": "integer", "format": "int32" }),

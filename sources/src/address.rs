@@ -1,40 +1,40 @@
-//! Where a source is, and whether it lies within what an operator has allowed.
+//! Source addresses and the operator's allowlist check.
 
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
-/// A place with rows.
+/// The location of a data source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
-    /// A folder with files, or with a table.
+    /// A directory of files, or a table.
     Folder(Folder),
     /// `kafka://host:port/topic`; `kafkas://` with TLS.
     Topic(TopicName),
 }
 
-/// A folder, or a single file.
+/// A directory or a single file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Folder {
-    /// A path of this machine.
+    /// A local path.
     Local(PathBuf),
     /// `s3://bucket/prefix`.
     Bucket {
         /// The bucket's name.
         name: String,
-        /// What its keys begin with, without a slash at either end; empty for all.
+        /// The key prefix, without leading or trailing slash; empty for the whole bucket.
         prefix: String,
     },
 }
 
-/// A topic of Kafka.
+/// A Kafka topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicName {
-    /// The brokers that are asked first, each as `host:port`.
+    /// The bootstrap brokers, each as `host:port`.
     pub brokers: Vec<String>,
-    /// Whether they speak TLS.
+    /// Whether the brokers use TLS.
     pub has_tls: bool,
-    /// The topic's name; empty for all, in what is allowed.
+    /// The topic name. In an allowlist entry, empty means all topics.
     pub topic: String,
 }
 
@@ -46,7 +46,7 @@ impl FromStr for Address {
         let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
         if scheme != "file" && host.contains('@') {
             return Err(
-                "a user and a password do not belong into an address; give them in the environment"
+                "an address must not contain credentials; set them in the environment"
                     .to_owned(),
             );
         }
@@ -66,13 +66,13 @@ impl FromStr for Address {
                 }))
             }
             _ => Err(format!(
-                "`{text}` is none of /path, s3://bucket/path and kafka://host:port/topic, without `..` in it"
+                "`{text}` must be /path, s3://bucket/path or kafka://host:port/topic, without `..`"
             )),
         }
     }
 }
 
-/// Whether a path with slashes leads downwards only.
+/// Whether a slash-separated path has no empty, `.` or `..` segments.
 pub(crate) fn is_below(path: &str) -> bool {
     path.split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
@@ -88,7 +88,7 @@ fn is_broker(text: &str) -> bool {
 }
 
 impl Address {
-    /// Whether it is this one, or lies in it. Links on this machine are followed first.
+    /// Whether this address is `allowed` or inside it. Local symlinks are resolved first.
     pub fn lies_in(&self, allowed: &Self) -> bool {
         match (self, allowed) {
             (Self::Folder(Folder::Local(path)), Self::Folder(Folder::Local(root))) => {
@@ -111,7 +111,7 @@ impl Address {
     }
 }
 
-/// A path without links, as far as it exists.
+/// Resolves symlinks in the existing part of a path.
 fn real(path: &Path) -> PathBuf {
     let resolve = |known: PathBuf, next: Component<'_>| {
         let longer = known.join(next);

@@ -1,6 +1,6 @@
-//! The objects of a bucket, read and written by code that blocks, as it does with files.
+//! Blocking, file-like access to the objects in a bucket.
 //!
-//! Invariant: an object is there whole or not at all, wherever its writer stops.
+//! Invariant: writes are atomic, no matter when the writer stops.
 
 use std::io::{self, Read, Write};
 
@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::store;
 
-/// Larger objects travel in parts of this size, each of which has a request's time. S3 takes 10,000 parts.
+/// Part size for large objects. Each part gets its own request timeout. S3 allows 10,000 parts.
 const PART_BYTES: usize = 8 << 20;
 
 /// A bucket of an S3-compatible store. Clones share their connections.
@@ -25,7 +25,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// The bucket of this name in the store that the environment names. It is to be opened on a runtime with several threads.
+    /// Opens a bucket in the store configured by the environment. Requires a multi-threaded runtime.
     pub fn open(name: &str) -> Result<Self, Fault> {
         Ok(Self {
             objects: store::connect(name)?,
@@ -42,26 +42,26 @@ impl Bucket {
         }
     }
 
-    /// The names that stand between this prefix and the next slash in any key.
+    /// Lists the directory names directly under `prefix`.
     pub fn folders(&self, prefix: &str) -> io::Result<Vec<String>> {
         let listed = self.wait(self.objects.list_with_delimiter(Some(&parsed(prefix)?)))?;
         let names = listed.common_prefixes.iter().filter_map(ObjectPath::filename);
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// The key and the length of every object below a prefix.
+    /// Lists the key and size of every object under `prefix`.
     pub fn below(&self, prefix: &str) -> io::Result<Vec<(String, u64)>> {
         let listed = self.objects.list(Some(&parsed(prefix)?));
         let listed = listed.map_ok(|object| (object.location.to_string(), object.size));
         self.wait(listed.try_collect())
     }
 
-    /// Deletes an object, if it is there.
+    /// Deletes an object, if it exists.
     pub fn remove(&self, key: &str) -> io::Result<()> {
         self.wait(self.objects.delete(&parsed(key)?))
     }
 
-    /// The content of an object.
+    /// Opens an object for reading.
     pub fn read(&self, key: &str) -> io::Result<ObjectReader> {
         let key = parsed(key)?;
         let (size, part) = self.wait(async {
@@ -81,7 +81,7 @@ impl Bucket {
         })
     }
 
-    /// Begins an object, which is there after [`ObjectWriter::finish`].
+    /// Starts writing an object, which becomes visible after [`ObjectWriter::finish`].
     pub fn create(&self, key: &str) -> io::Result<ObjectWriter> {
         Ok(ObjectWriter {
             bucket: self.clone(),
@@ -103,14 +103,14 @@ impl Bucket {
     }
 }
 
-/// An object that is being read.
+/// Reads an object.
 #[derive(Debug)]
 pub struct ObjectReader {
     bucket: Bucket,
     key: ObjectPath,
     size: u64,
     fetched: u64,
-    /// What has been fetched and not yet read.
+    /// Fetched but unread data.
     part: Bytes,
 }
 
@@ -129,18 +129,18 @@ impl Read for ObjectReader {
     }
 }
 
-/// An object that is being written. If it is dropped, the store is told to forget the parts that it has.
+/// Writes an object. Dropping it aborts the multipart upload.
 #[derive(Debug)]
 pub struct ObjectWriter {
     bucket: Bucket,
     key: ObjectPath,
-    /// What has not been sent yet.
+    /// Buffered data that has not been uploaded.
     part: Vec<u8>,
     upload: Option<Box<dyn MultipartUpload>>,
 }
 
 impl ObjectWriter {
-    /// Sends what is left, and makes the object appear.
+    /// Uploads the remaining data and completes the object.
     pub fn finish(mut self) -> io::Result<()> {
         let (bucket, last) = (&self.bucket, std::mem::take(&mut self.part));
         match &mut self.upload {
@@ -167,7 +167,7 @@ impl ObjectWriter {
 
 impl Write for ObjectWriter {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        // A full part waits for more, so that the last one is never empty.
+        // Hold a full part until more data arrives, so that the last part is never empty.
         if self.part.len() == PART_BYTES && !data.is_empty() {
             self.send_part()?;
         }
@@ -184,7 +184,7 @@ impl Write for ObjectWriter {
 impl Drop for ObjectWriter {
     fn drop(&mut self) {
         if let Some(upload) = &mut self.upload {
-            // Parts that stay take room, and are no object.
+            // Best effort: leftover parts use storage but never become an object.
             let _ = self.bucket.wait(upload.abort());
         }
     }

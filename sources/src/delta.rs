@@ -1,7 +1,7 @@
-//! The data files of the newest version of a Delta table: its last checkpoint, and the commits after that.
+//! Lists the data files of a Delta table's latest version, from its last checkpoint and later commits.
 //!
-//! By the Delta Transaction Log Protocol, version 1 for readers, and version 3 as far as its features leave the data files readable by
-//! themselves.
+//! Implements reader version 1 of the Delta Transaction Log Protocol, and the version 3 features that leave data files readable
+//! on their own.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::store::{FILES_MAX, Store};
 use crate::table::DataFile;
 
 const LOG: &str = "_delta_log";
-/// What is read of a checkpoint.
+/// The checkpoint columns to read.
 const COLUMNS: &[&str] = &[
     "add.path",
     "add.partitionValues",
@@ -22,7 +22,7 @@ const COLUMNS: &[&str] = &[
     "metaData.configuration",
     "protocol",
 ];
-/// Features that a table may ask of its readers, as long as it does not use the first two.
+/// Reader features that a table may require. The first two must not be in use.
 const TOLERATED: [&str; 6] = [
     "deletionVectors",
     "columnMapping",
@@ -68,7 +68,7 @@ struct Snapshot {
     protocol: Protocol,
 }
 
-/// The files of the table in a folder; `None` if there is no such table.
+/// Lists the table's data files; `None` if the directory is not a Delta table.
 pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault> {
     let log = store.list(LOG).await?;
     if log.is_empty() {
@@ -86,7 +86,7 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault>
     for ((version, path), expected) in log.commits.range(first..).zip(first..) {
         if *version != expected {
             let reason = format!(
-                "version {expected} is missing before it, and no checkpoint of the first kind replaces it"
+                "version {expected} is missing before it, and no V1 checkpoint replaces it"
             );
             return Err(store.damaged(path, &reason));
         }
@@ -101,18 +101,18 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault>
         );
         return Err(Fault::new(
             what,
-            "write its rows into a table without that, or into Parquet files",
+            "write its rows to a table without that feature, or to Parquet files",
         ));
     }
     let files = snapshot.files.into_values().map(|file| file.within(store));
     files.collect::<Result<_, _>>().map(Some)
 }
 
-/// The files of a log.
+/// The files of a transaction log.
 #[derive(Default)]
 struct Log<'a> {
     commits: BTreeMap<u64, &'a str>,
-    /// By the version and the number of parts that there should be.
+    /// Keyed by version and expected number of parts.
     checkpoints: BTreeMap<(u64, usize), Vec<&'a str>>,
 }
 
@@ -140,7 +140,7 @@ impl<'a> Log<'a> {
 }
 
 impl Snapshot {
-    /// Takes in one commit. It may remove a file and add it again, in any order.
+    /// Applies one commit. It may remove a file and add it again, in any order.
     fn apply(&mut self, actions: Vec<Action>) {
         for removed in actions.iter().filter_map(|action| action.remove.as_ref()) {
             self.files.remove(&removed.path);
@@ -157,7 +157,7 @@ impl Snapshot {
         }
     }
 
-    /// What keeps the data files from being read by themselves.
+    /// Describes anything that prevents reading the data files on their own.
     fn obstacle(&self) -> Option<String> {
         let mapping = self.metadata.configuration.get("delta.columnMapping.mode");
         if mapping
@@ -183,7 +183,7 @@ impl File {
         let path = percent_encoding::percent_decode_str(&self.path).decode_utf8();
         let path = path.ok().filter(|path| !path.contains(":/"));
         let constants = self.partition_values.into_iter().flatten();
-        // An empty text stands for null, too.
+        // An empty string also means null.
         let constants =
             constants.filter_map(|(name, text)| Some((name, text.filter(|text| !text.is_empty())?)));
         Ok(DataFile {

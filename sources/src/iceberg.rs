@@ -1,6 +1,6 @@
-//! The data files of the current snapshot of an Iceberg table, by its newest metadata file, the list of manifests, and these.
+//! Lists the data files of an Iceberg table's current snapshot, from its latest metadata file, manifest list and manifests.
 //!
-//! By the Iceberg Table Specification, versions 1 and 2. No catalog is asked.
+//! Implements versions 1 and 2 of the Iceberg Table Specification, without a catalog.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -13,9 +13,9 @@ use crate::records;
 use crate::store::{FILES_MAX, Store};
 use crate::table::DataFile;
 
-/// The status of a manifest's entry whose file is not in the snapshot any more.
+/// The manifest entry status of a file that is no longer in the snapshot.
 const DELETED: i32 = 2;
-/// What is read of manifests and their lists.
+/// The fields to read from manifests and manifest lists.
 const FIELDS: &[&str] = &[
     "manifest_path",
     "status",
@@ -24,7 +24,7 @@ const FIELDS: &[&str] = &[
     "file_path",
     "file_format",
 ];
-/// The most that a packed metadata file is unpacked to.
+/// Maximum decompressed size of a metadata file.
 const UNPACKED_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Deserialize)]
@@ -69,14 +69,14 @@ struct Entry {
 
 #[derive(Deserialize)]
 struct File {
-    /// 0 for rows; other files say which rows are deleted.
+    /// 0 for data files; other values are delete files.
     #[serde(default)]
     content: i32,
     file_path: String,
     file_format: String,
 }
 
-/// The files of the table in a folder; `None` if there is no such table.
+/// Lists the table's data files; `None` if the directory is not an Iceberg table.
 pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault> {
     let entries = store.list("metadata").await?;
     let numbered = entries
@@ -94,7 +94,7 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault>
         );
         Fault::new(
             what,
-            "write its rows into a table without that, or into Parquet files",
+            "write its rows to a table without that feature, or to Parquet files",
         )
     };
     if let Some(name) = metadata.renamed() {
@@ -115,7 +115,7 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault>
                     path: metadata.within(store, &file.file_path)?.to_owned(),
                     ..DataFile::default()
                 }),
-                (0, false) => return Err(refused(format!("files of {}", file.file_format))),
+                (0, false) => return Err(refused(format!("{} files", file.file_format))),
                 (_, _) => return Err(refused("delete files".to_owned())),
             }
         }
@@ -124,7 +124,7 @@ pub(crate) async fn files(store: &Store) -> Result<Option<Vec<DataFile>>, Fault>
     Ok(Some(files))
 }
 
-/// The number of a metadata file: `v7.metadata.json`, or `00007-` and a UUID before that ending.
+/// Parses the version from `v7.metadata.json` or `00007-<uuid>.metadata.json`.
 fn version(path: &str) -> Option<u64> {
     let name = path.strip_prefix("metadata/")?.strip_suffix(".metadata.json")?;
     name.trim_start_matches('v')
@@ -142,7 +142,7 @@ impl Metadata {
         }
     }
 
-    /// A name that does not mean the same column in all data files. Iceberg knows columns by their numbers, and Covey by their names.
+    /// A name that does not mean the same column in all data files. Iceberg identifies columns by ID, and Covey by name.
     fn renamed(&self) -> Option<&str> {
         let (mut names, mut ids) = (BTreeMap::new(), BTreeMap::new());
         let mut fields = self.schemas.iter().flat_map(|schema| &schema.fields);
@@ -153,7 +153,7 @@ impl Metadata {
         changed.map(|field| field.name.as_str())
     }
 
-    /// A path from the table's folder on. The table may have been written under another address than it is read at.
+    /// Makes a path relative to the table's directory. The table may have been written at a different address.
     fn within<'a>(&self, store: &Store, path: &'a str) -> Result<&'a str, Fault> {
         let rest = path.strip_prefix(self.location.trim_end_matches('/'));
         rest.and_then(|rest| rest.strip_prefix('/'))

@@ -1,8 +1,8 @@
-//! Reads the places where rows lie outside of Covey: folders, S3-compatible stores, tables of Delta Lake and Iceberg, topics of Kafka.
+//! Reads external data sources: directories, S3-compatible stores, Delta Lake and Iceberg tables, and Kafka topics.
 //!
-//! It finds files and messages; `covey-files` makes rows of them. Invariants: nothing is read that lies outside the address that was given,
-//! whatever a table's own files say; a table whose rows cannot be told from its data files alone is refused by name. Backups in a
-//! store are written and read through [`Bucket`].
+//! This crate finds files and messages; `covey-files` parses them into rows. Invariants: nothing outside the given address is
+//! read, whatever a table's metadata says; a table that cannot be read from its data files alone is rejected, naming the feature.
+//! Backups in an object store are written and read through [`Bucket`].
 
 mod address;
 mod bucket;

@@ -1,4 +1,4 @@
-//! The nested records with which tables describe themselves, from Parquet and from Avro, in the form that they have as JSON.
+//! Deserializes nested table metadata records from Parquet and Avro, by way of JSON.
 
 use std::error::Error;
 
@@ -14,7 +14,7 @@ use serde_json::Value as Json;
 
 type Records<T> = Result<Vec<T>, Box<dyn Error + Send + Sync>>;
 
-/// The records of a Parquet file, of which only these columns are read; nested ones are named with dots.
+/// Reads the given columns of a Parquet file. Nested columns use dotted names.
 pub(crate) async fn of_parquet<T: DeserializeOwned + Send + 'static>(
     bytes: Vec<u8>,
     columns: &'static [&str],
@@ -27,7 +27,7 @@ pub(crate) async fn of_parquet<T: DeserializeOwned + Send + 'static>(
     tokio::task::spawn_blocking(read).await?
 }
 
-/// The records of an Avro file, of which only the fields with these names are read, at any depth.
+/// Reads the named fields of an Avro file, at any depth.
 pub(crate) async fn of_avro<T: DeserializeOwned + Send + 'static>(
     bytes: Vec<u8>,
     fields: &'static [&str],
@@ -43,7 +43,7 @@ pub(crate) async fn of_avro<T: DeserializeOwned + Send + 'static>(
     tokio::task::spawn_blocking(read).await?
 }
 
-/// Takes all other fields out of the schema of a record. Arrow could not hold some of them, such as a record without fields.
+/// Removes all other fields from a record schema. Arrow cannot represent some of them, such as empty records.
 fn keep(record: &mut Json, names: &[&str]) {
     if let Some(Json::Array(fields)) = record.get_mut("fields") {
         fields.retain(|field| field["name"].as_str().is_some_and(|name| names.contains(&name)));
@@ -66,7 +66,7 @@ fn records<T: DeserializeOwned>(
     Ok(found)
 }
 
-/// What no description of files needs, such as statistics, becomes null, and what is null is left out of its record.
+/// Converts a value to JSON. Unneeded data, such as statistics, becomes null, and null fields are omitted.
 fn json(array: &dyn Array, row: usize) -> Json {
     if array.is_null(row) {
         return Json::Null;

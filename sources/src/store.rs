@@ -1,6 +1,6 @@
-//! The files below a folder, of this machine or of an S3-compatible store.
+//! Lists and reads the files under a local or S3-compatible directory.
 //!
-//! A store is found by the variables of AWS in the environment, such as `AWS_ENDPOINT_URL` and `AWS_ACCESS_KEY_ID`.
+//! An object store is configured by the AWS environment variables, such as `AWS_ENDPOINT_URL` and `AWS_ACCESS_KEY_ID`.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read as _, Seek as _};
@@ -16,16 +16,16 @@ use tokio::io::AsyncWriteExt as _;
 
 use crate::address::{Folder, is_below};
 
-/// The most files of a folder, a log or a table.
+/// Maximum number of files in a directory, log or table.
 pub(crate) const FILES_MAX: usize = 1_000_000;
-/// The largest file that describes a table.
+/// Maximum size of a table metadata file.
 const DESCRIPTION_BYTES_MAX: u64 = 256 << 20;
-/// For how long a request to a store is repeated.
+/// How long an object store request is retried.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// An object is fetched in parts of this size, each of which has a request's time.
+/// Download part size. Each part gets its own request timeout.
 const PART_BYTES: u64 = 16 << 20;
 
-/// A folder that can be read.
+/// A readable directory.
 #[derive(Debug)]
 pub(crate) struct Store {
     pub(crate) folder: Folder,
@@ -38,10 +38,10 @@ enum Kind {
     Bucket(AmazonS3, String),
 }
 
-/// A file that was found.
+/// A listed file.
 #[derive(Debug)]
 pub(crate) struct Entry {
-    /// From the folder on, with slashes.
+    /// Slash-separated path relative to the directory.
     pub(crate) path: String,
     /// Changes with its content.
     pub(crate) version: String,
@@ -59,8 +59,8 @@ impl Store {
         Ok(Self { folder, kind })
     }
 
-    /// The files in a folder of this one and below it, by their paths; none if it does not exist. Hidden files and folders, and those that
-    /// begin with an underscore, are marks of the programs that write the others, and are left out.
+    /// Recursively lists a subdirectory, sorted by path; empty if it does not exist. Skips names that start with a dot or
+    /// underscore, which writers use for marker files.
     pub(crate) async fn list(&self, below: &str) -> Result<Vec<Entry>, Fault> {
         let mut entries = match &self.kind {
             Kind::Local(root) => {
@@ -77,14 +77,14 @@ impl Store {
             let what = format!("`{}` has more than {FILES_MAX} files", self.folder);
             return Err(Fault::new(
                 what,
-                "read its folders one by one, or move old files away",
+                "read its subdirectories separately, or move old files elsewhere",
             ));
         }
         entries.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(entries)
     }
 
-    /// The file that the address itself names, if it names one.
+    /// Returns the entry if the address points to a single file.
     pub(crate) async fn single(&self) -> Option<Entry> {
         let version = match &self.kind {
             Kind::Local(root) => version_of_file(&root.metadata().ok().filter(Metadata::is_file)?),
@@ -97,7 +97,7 @@ impl Store {
         Some(Entry { path, version })
     }
 
-    /// A file, at its beginning. That of a store is copied into a temporary one that has no name.
+    /// Opens a file. A remote object is first copied to an anonymous temporary file.
     pub(crate) async fn file(&self, path: &str) -> Result<File, Fault> {
         let name = self.name_of(path);
         if !path.is_empty() && !is_below(path) {
@@ -119,7 +119,7 @@ impl Store {
         }
     }
 
-    /// All bytes of a file that describes a table.
+    /// Reads a whole table metadata file.
     pub(crate) async fn bytes(&self, path: &str) -> Result<Vec<u8>, Fault> {
         let (mut file, mut bytes) = (self.file(path).await?.take(DESCRIPTION_BYTES_MAX + 1), Vec::new());
         let read = tokio::task::spawn_blocking(move || file.read_to_end(&mut bytes).map(|_| bytes)).await;
@@ -131,26 +131,26 @@ impl Store {
         }
     }
 
-    /// How people know a file.
+    /// A file's name for messages.
     pub(crate) fn name_of(&self, path: &str) -> String {
         let name = format!("{}/{path}", self.folder.to_string().trim_end_matches('/'));
         name.trim_end_matches('/').to_owned()
     }
 
-    /// The refusal of a file that does not say what it should.
+    /// The error for a corrupt file.
     pub(crate) fn damaged(&self, path: &str, reason: &dyn std::fmt::Display) -> Fault {
         let what = format!("file `{}` cannot be read: {reason}", self.name_of(path));
-        Fault::new(what, "see that the table opens elsewhere")
+        Fault::new(what, "check that the table opens elsewhere")
     }
 
-    /// The refusal of a file that lies elsewhere.
+    /// The error for a file outside the directory.
     pub(crate) fn outside(&self, path: &str) -> Fault {
-        let what = format!("`{path}` is no file within `{}`", self.folder);
-        Fault::new(what, "put the file itself there")
+        let what = format!("`{path}` is not a file within `{}`", self.folder);
+        Fault::new(what, "move the file into that directory")
     }
 }
 
-/// The client of a bucket.
+/// Creates a client for a bucket.
 pub(crate) fn connect(name: &str) -> Result<AmazonS3, Fault> {
     covey_tls::outside::share_algorithms();
     let retry = RetryConfig {
@@ -196,7 +196,7 @@ fn version_of_object(object: ObjectMeta) -> String {
         .unwrap_or_else(|| format!("{} {}", object.size, object.last_modified))
 }
 
-/// Links to folders are not followed, because they may lead back.
+/// Does not follow directory symlinks, which may form cycles.
 fn walk(root: &Path, first: String) -> Result<Vec<Entry>, Fault> {
     let (mut entries, mut folders) = (Vec::new(), vec![first]);
     while let Some(folder) = folders.pop().filter(|_| entries.len() <= FILES_MAX) {
@@ -257,7 +257,7 @@ async fn fetch(
     let head = bucket.head(&key).await?;
     let mut copy = tokio::fs::File::from_std(tempfile::tempfile()?);
     for part in 0..head.size.div_ceil(PART_BYTES) {
-        // All parts are of the same version.
+        // Require the same object version for all parts.
         let options = object_store::GetOptions {
             if_match: head.e_tag.clone(),
             range: Some((part * PART_BYTES..head.size.min((part + 1) * PART_BYTES)).into()),

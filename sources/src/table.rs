@@ -1,4 +1,4 @@
-//! The files that hold the rows at an address now: all tables of a folder, or the data files of the newest snapshot of a table.
+//! Resolves an address to its current data files: all tabular files in a directory, or those of a table's latest snapshot.
 
 use std::path::Path;
 
@@ -8,34 +8,34 @@ use crate::address::{Folder, is_below};
 use crate::store::Store;
 use crate::{delta, iceberg};
 
-/// A folder of files, a table of Delta Lake or one of Iceberg, which is found out by what lies in it.
+/// A plain directory, Delta Lake table or Iceberg table, detected from its contents.
 #[derive(Debug)]
 pub struct Table(Store);
 
-/// A file with rows.
+/// A data file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DataFile {
-    /// From the table's folder on; empty if the address is that of the file.
+    /// Relative to the table's directory; empty if the address is the file itself.
     pub path: String,
     /// Changes with its content; empty for the files of snapshots, which never change.
     pub version: String,
-    /// The values of the partition that it belongs to, by column, if they are not in the file.
+    /// Partition values by column, if they are not stored in the file.
     pub constants: Vec<(String, String)>,
 }
 
 impl Table {
-    /// The table in a folder.
+    /// Opens the table in a directory.
     ///
     /// # Errors
-    /// If the folder does not exist, or the settings of a store cannot be used.
+    /// If the directory does not exist or the object store settings are invalid.
     pub fn open(folder: Folder) -> Result<Self, Fault> {
         Store::open(folder).map(Self)
     }
 
-    /// The files as they are now, by their paths.
+    /// Lists the current data files, sorted by path.
     ///
     /// # Errors
-    /// If they cannot be listed, are more than a million, or the table needs more than its data files to be read.
+    /// If listing fails, there are over a million files, or the table cannot be read from its data files alone.
     pub async fn files(&self) -> Result<Vec<DataFile>, Fault> {
         let store = &self.0;
         let snapshot = match delta::files(store).await? {
@@ -60,20 +60,20 @@ impl Table {
         Ok(entries.into_iter().map(file).collect())
     }
 
-    /// How people know one of its files.
+    /// A data file's name for messages.
     pub fn name_of(&self, file: &DataFile) -> String {
         self.0.name_of(&file.path)
     }
 
-    /// The bytes of one of its files, to be given to [`Self::rows`].
+    /// Fetches a data file for [`Self::rows`].
     ///
     /// # Errors
-    /// If it cannot be fetched, or is a link to somewhere else.
+    /// If it cannot be fetched or is a symlink that leaves the directory.
     pub async fn fetch(&self, file: &DataFile) -> Result<std::fs::File, Fault> {
         self.0.file(&file.path).await
     }
 
-    /// Begins to read a file that was fetched. It blocks.
+    /// Opens a fetched file for reading. Blocks.
     ///
     /// # Errors
     /// As [`TableFile::open`].
@@ -131,14 +131,14 @@ mod tests {
             let files = table.files().await?;
             table.fetch(&files[0]).await.map(drop)
         };
-        assert!(refusal().await.unwrap_err().what.contains("is no file within"));
+        assert!(refusal().await.unwrap_err().what.contains("is not a file within"));
         std::fs::create_dir(folder.join("_delta_log")).unwrap();
         let absolute = format!("file://{}/secret.csv", outer.path().display());
         for path in ["../secret.csv", "%2E%2E/secret.csv", &absolute] {
             let commit = format!("{{\"add\": {{\"path\": \"{path}\"}}}}\n");
             std::fs::write(folder.join(format!("_delta_log/{:020}.json", 0)), commit).unwrap();
             assert!(
-                refusal().await.unwrap_err().what.contains("is no file within"),
+                refusal().await.unwrap_err().what.contains("is not a file within"),
                 "{path}"
             );
         }

@@ -1,7 +1,7 @@
-//! The messages of a Kafka topic, by partition and offset. It belongs to no consumer group: whoever reads keeps the offsets.
+//! Reads a Kafka topic by partition and offset. No consumer group is used: the caller tracks offsets.
 //!
-//! `COVEY_KAFKA_USERNAME` and `COVEY_KAFKA_PASSWORD` in the environment prove who reads, by the SASL mechanism in `COVEY_KAFKA_MECHANISM`.
-//! `COVEY_KAFKA_CA` names a file with the authorities of brokers with TLS.
+//! Authenticates with the `COVEY_KAFKA_USERNAME` and `COVEY_KAFKA_PASSWORD` environment variables, using the SASL mechanism in
+//! `COVEY_KAFKA_MECHANISM`. `COVEY_KAFKA_CA` names the CA bundle for TLS brokers.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use rskafka::client::{Client, ClientBuilder, Credentials, SaslConfig};
 
 use crate::address::TopicName;
 
-/// For how long a request is repeated, and how long one may take in all.
+/// How long a request is retried, and its overall timeout.
 const REPEATED_FOR: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(30);
-/// The bytes that are asked for at once; and if these hold no whole batch of messages.
+/// The fetch size, and a fallback for when that holds no complete message batch.
 const FETCHED_BYTES: [i32; 2] = [256 << 10, 16 << 20];
 
 /// A connection to the brokers of a topic.
@@ -36,9 +36,9 @@ pub struct Partition(PartitionClient);
 /// A message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Its place in the partition.
+    /// The offset in the partition.
     pub offset: i64,
-    /// The time that its producer has given it.
+    /// The producer's timestamp.
     pub at: Timestamp,
     /// `None` for a tombstone.
     pub value: Option<Vec<u8>>,
@@ -48,7 +48,7 @@ impl Topic {
     /// Connects to one of the brokers.
     ///
     /// # Errors
-    /// If none answers, or none lets us in.
+    /// If no broker responds or authentication fails.
     pub async fn connect(name: &TopicName) -> Result<Self, Fault> {
         let backoff = BackoffConfig {
             deadline: Some(REPEATED_FOR),
@@ -71,14 +71,14 @@ impl Topic {
         })
     }
 
-    /// The numbers of its partitions now.
+    /// The topic's current partition IDs.
     ///
     /// # Errors
-    /// If the brokers do not answer, or have no such topic.
+    /// If the brokers do not respond, or have no such topic.
     pub async fn partitions(&self) -> Result<Vec<i32>, Fault> {
         let mut topics = asked(&self.name, self.client.list_topics()).await?.into_iter();
         let found = topics.find(|topic| topic.name == self.name).ok_or_else(|| {
-            let what = format!("topic `{}` does not exist, or may not be read", self.name);
+            let what = format!("topic `{}` does not exist or is not readable", self.name);
             Fault::new(what, "check its name")
         })?;
         Ok(found.partitions.into_iter().collect())
@@ -87,7 +87,7 @@ impl Topic {
     /// Connects to the leader of a partition.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If it does not respond.
     pub async fn partition(&self, number: i32) -> Result<Partition, Fault> {
         let client = self
             .client
@@ -97,10 +97,10 @@ impl Topic {
 }
 
 impl Partition {
-    /// The offset of the oldest message that is kept.
+    /// The offset of the oldest retained message.
     ///
     /// # Errors
-    /// If the broker does not answer.
+    /// If the broker does not respond.
     pub async fn earliest(&self) -> Result<i64, Fault> {
         asked(self.0.topic(), self.0.get_offset(OffsetAt::Earliest)).await
     }
@@ -108,15 +108,15 @@ impl Partition {
     /// The offset that the next message will have.
     ///
     /// # Errors
-    /// If the broker does not answer.
+    /// If the broker does not respond.
     pub async fn end(&self) -> Result<i64, Fault> {
         asked(self.0.topic(), self.0.get_offset(OffsetAt::Latest)).await
     }
 
-    /// Some messages from an offset on, with rising offsets and without waiting for any; none at the end.
+    /// Fetches messages from `offset` in ascending order, without waiting. Returns none at the end of the partition.
     ///
     /// # Errors
-    /// If the broker does not answer, or does not have this offset.
+    /// If the broker does not respond, or does not have this offset.
     pub async fn fetch(&self, offset: i64) -> Result<Vec<Message>, Fault> {
         let (topic, number) = (self.0.topic(), self.0.partition());
         for bytes in FETCHED_BYTES {
@@ -134,10 +134,10 @@ impl Partition {
                     format!("partition {number} of topic `{topic}` does not have offset {offset} any more");
                 Fault::new(
                     what,
-                    "push what is missing from elsewhere, and declare the source with `skip_lost: true`",
+                    "push the missing rows from elsewhere, and declare the source with `skip_lost: true`",
                 )
             })?;
-            // The marks of transactions have offsets, too, and may be all that came.
+            // Transaction markers also have offsets, and may be all that was fetched.
             if !records.is_empty() || end <= offset.saturating_add(1) {
                 let message = |found: rskafka::record::RecordAndOffset| Message {
                     offset: found.offset,
@@ -151,7 +151,7 @@ impl Partition {
     }
 }
 
-/// Leaves out what a broker repeats within one answer.
+/// Drops messages that a broker repeats within one response.
 fn each_once(messages: impl Iterator<Item = Message>) -> Vec<Message> {
     let mut messages: Vec<Message> = messages.collect();
     messages.dedup_by(|next, kept| next.offset <= kept.offset);
@@ -170,7 +170,7 @@ fn sasl() -> Result<Option<SaslConfig>, Fault> {
         Some("SCRAM-SHA-512") => Ok(Some(SaslConfig::ScramSha512(credentials))),
         Some(other) => Err(Fault::new(
             format!("COVEY_KAFKA_MECHANISM is `{other}`"),
-            "give PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512",
+            "use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512",
         )),
     }
 }
@@ -183,7 +183,7 @@ async fn asked<T>(topic: &str, request: impl Future<Output = Result<T, Error>>) 
 }
 
 fn failed(topic: &str, error: &dyn std::error::Error) -> Fault {
-    let next = "check the brokers, and the variables that begin with COVEY_KAFKA_";
+    let next = "check the brokers and the COVEY_KAFKA_* environment variables";
     Fault::new(format!("topic `{topic}`: {error}"), next)
 }
 

@@ -1,4 +1,4 @@
-//! Values on their way to Arrow and back.
+//! Round-trip tests for Arrow conversions.
 
 use arrow::array::{Decimal128Array, Decimal256Array, TimestampSecondArray, UInt64Array};
 use arrow::datatypes::{Float32Type, i256};
@@ -40,7 +40,7 @@ fn values_of_every_type_come_back_from_their_arrays() {
         assert_eq!(found(array, Some(data_type)), [Some(value), Some(Value::Null)]);
     }
     let error = arrow_array("a", DataType::Bool, &[Value::Int64(1)]).unwrap_err();
-    assert_eq!(error.to_string(), "`a` is bool and holds 1");
+    assert_eq!(error.to_string(), "`a` is bool but contains 1");
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_decimal_that_a_float_would_change_is_refused() {
     let refused = cells[0].as_ref().unwrap_err();
     assert_eq!(
         refused.reason,
-        "`12345678901234567.89` has more digits than float64 keeps; declare the column as string"
+        "`12345678901234567.89` has more digits than float64 can hold; declare the column as string"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Dates and times of day without a zone, in the orders and with the marks that people and programs use.
+//! Parses dates and times without a zone, in common field orders and with common separators.
 
 use jiff::civil::{Date, DateTime, Time};
 
@@ -26,7 +26,7 @@ const WEEKDAYS: [&str; 7] = [
     "sunday",
 ];
 
-/// The local time that a text means; a date alone is its first moment.
+/// Parses a local date and time. A date alone means midnight.
 pub(super) fn of_text(text: &str) -> Result<DateTime, String> {
     let text = with_space_before_time(text);
     let mut words: Vec<&str> = text
@@ -53,12 +53,12 @@ pub(super) fn of_text(text: &str) -> Result<DateTime, String> {
     Ok(of_date(&date.join("-"))?.to_datetime(time))
 }
 
-/// The refusal of a text in no known form.
+/// The error for an unrecognized format.
 fn no_time() -> String {
-    "is no time; write it as 2024-03-04T08:30:00Z or 2024-03-04".to_owned()
+    "is not a timestamp; write it as 2024-03-04T08:30:00Z or 2024-03-04".to_owned()
 }
 
-/// The `T` between date and time as a space.
+/// Replaces the `T` between date and time with a space.
 fn with_space_before_time(text: &str) -> String {
     let bytes = text.as_bytes();
     let is_mark = |position: usize, letter: char| {
@@ -75,7 +75,7 @@ fn is_digits(text: &str, count: usize) -> bool {
     text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// The number of a name, from 1, written in full or as its first three letters.
+/// The one-based index of a name, written in full or as its first three letters.
 fn named(word: &str, names: &[&str]) -> Option<i8> {
     let word = word.to_ascii_lowercase();
     let is_it = |name: &&str| **name == word || (word.len() == 3 && name.starts_with(&word));
@@ -86,7 +86,7 @@ fn named(word: &str, names: &[&str]) -> Option<i8> {
 fn of_date(text: &str) -> Result<Date, String> {
     let date = |year: &str, month: i8, day: &str| match (year.len(), year.parse(), day.parse()) {
         (4, Ok(year), Ok(day)) => Date::new(year, month, day).map_err(|_| no_time()),
-        (2, Ok(_), Ok(_)) => Err("has a year of two digits; write all four, as in 2024-03-04".to_owned()),
+        (2, Ok(_), Ok(_)) => Err("has a two-digit year; write all four digits, as in 2024-03-04".to_owned()),
         _ => Err(no_time()),
     };
     if is_digits(text, 8) {

@@ -1,13 +1,13 @@
-//! Moments as numbers: seconds, milli-, micro- or nanoseconds since 1970, or the digits of a date.
+//! Numeric timestamps: Unix seconds, milliseconds, microseconds or nanoseconds, or a compact date.
 //!
-//! The number of digits tells which, for the years 1973 to 2286. A number that fits two readings, or none, is refused.
+//! The digit count determines the unit for the years 1973 to 2286. A number with two interpretations, or none, is rejected.
 
 use covey_state::Timestamp;
 use jiff::civil::DateTime;
 
 use super::EPOCH;
 
-/// The moment that a number means; `None` if the text is no number.
+/// Parses a numeric timestamp; `None` if `text` is not a number.
 pub(super) fn of_text(text: &str) -> Option<Result<Timestamp, String>> {
     let (digits, decimals) = text.split_once('.').unwrap_or((text, ""));
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -20,12 +20,12 @@ pub(super) fn of_text(text: &str) -> Option<Result<Timestamp, String>> {
     Some(match (date, since) {
         (Some(at), None) | (None, Some(at)) => Ok(at),
         (Some(_), Some(_)) => Err(
-            "may be a date and time without marks or milliseconds since 1970; \
+            "may be a date and time without separators or milliseconds since 1970; \
              write it as 2024-03-04T08:30:00Z"
                 .to_owned(),
         ),
         (None, None) => Err(
-            "is a number and no time: days of a spreadsheet, perhaps; write it as 2024-03-04T08:30:00Z"
+            "is not a timestamp (possibly a spreadsheet serial date); write it as 2024-03-04T08:30:00Z"
                 .to_owned(),
         ),
     })
@@ -46,7 +46,7 @@ fn since_epoch(digits: &str, decimals: &str) -> Option<Timestamp> {
     Some(Timestamp::from_micros(micros))
 }
 
-/// `20240304`, `202403040830` or `20240304083000`, of the years 1900 to 2199.
+/// `20240304`, `202403040830` or `20240304083000`, in the years 1900 to 2199.
 fn of_digits(digits: &str) -> Option<Timestamp> {
     let part = |from: usize, until: usize| digits.get(from..until).map_or(Some(0), |part| part.parse().ok());
     if !matches!(digits.len(), 8 | 12 | 14) {

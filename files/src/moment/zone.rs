@@ -3,7 +3,7 @@
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 
-/// A zone as a text gives it.
+/// A parsed time zone.
 pub(super) enum Zone {
     /// An offset from UTC; zero if the text gives none.
     Offset(Offset),
@@ -13,12 +13,12 @@ pub(super) enum Zone {
     Both(TimeZone, Offset),
 }
 
-/// The local time of a text, and its zone.
+/// Splits a timestamp into its local time and zone.
 pub(super) fn split(text: &str) -> Result<(&str, Zone), String> {
     let (text, place) = split_place(text)?;
     let (text, offset) = split_offset(text)?;
     let zone = match (place, offset) {
-        // A time that is marked as UTC is UTC, even if the text names a place too.
+        // A time that is marked as UTC is UTC, even if the text names a zone too.
         (_, Some(Given::Utc)) | (None, None) => Zone::Offset(Offset::UTC),
         (None, Some(Given::Offset(offset))) => Zone::Offset(offset),
         (Some(place), None) => Zone::Place(place),
@@ -32,7 +32,7 @@ enum Given {
     Offset(Offset),
 }
 
-/// Takes the name of a place off the end.
+/// Splits off a trailing zone name.
 fn split_place(text: &str) -> Result<(&str, Option<TimeZone>), String> {
     let (rest, name) = match text.strip_suffix(']').and_then(|text| text.split_once('[')) {
         Some((rest, name)) => (rest, name.trim_start_matches('!')),
@@ -42,7 +42,7 @@ fn split_place(text: &str) -> Result<(&str, Option<TimeZone>), String> {
         },
     };
     let place = TimeZone::get(name)
-        .map_err(|_| format!("is in `{name}`, which is no time zone; write an offset such as +01:00"))?;
+        .map_err(|_| format!("is in `{name}`, which is not a time zone; write an offset such as +01:00"))?;
     Ok((rest.trim_end(), Some(place)))
 }
 
@@ -51,7 +51,7 @@ fn is_name(text: &str) -> bool {
     text.contains('/') && text.starts_with(|first: char| first.is_ascii_alphabetic())
 }
 
-/// Takes an offset off the end. Only behind a time of day is there one: `2024-03-04` ends with a day.
+/// Splits off a trailing offset, which can only follow a time of day: `2024-03-04` ends with a day.
 fn split_offset(text: &str) -> Result<(&str, Option<Given>), String> {
     let Some(time) = time_begins(text) else {
         return Ok((text, None));
@@ -67,7 +67,7 @@ fn split_offset(text: &str) -> Result<(&str, Option<Given>), String> {
         && rest.len() > time
     {
         return Err(format!(
-            "is in `{name}`, a short name that several time zones have; write an offset such as +01:00"
+            "is in `{name}`, an abbreviation shared by several time zones; write an offset such as +01:00"
         ));
     }
     let Some(sign) = text[time..].rfind(['+', '-']).map(|sign| sign + time) else {
@@ -82,7 +82,7 @@ fn split_offset(text: &str) -> Result<(&str, Option<Given>), String> {
         }
         _ => {
             return Err(format!(
-                "ends with `{}`, which is no offset; write it as +01:00",
+                "ends with `{}`, which is not an offset; write it as +01:00",
                 &text[sign..]
             ));
         }
@@ -96,7 +96,7 @@ fn split_offset(text: &str) -> Result<(&str, Option<Given>), String> {
     Ok((text[..sign].trim_end(), Some(Given::Offset(offset))))
 }
 
-/// Where the time of day is: around its first colon, or after a `T` between digits.
+/// Locates the time of day by a `T` between digits, or else by its first colon.
 fn time_begins(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     let is_digit = |position: usize| bytes.get(position).is_some_and(u8::is_ascii_digit);
@@ -125,13 +125,13 @@ impl Zone {
                 Ok(given)
             }
             (AmbiguousOffset::Fold { before, after }, None) => Err(format!(
-                "comes twice in {name}, where clocks were put back; add {before} or {after} to the time"
+                "occurs twice in {name}, where clocks were put back; add {before} or {after} to the time"
             )),
             (AmbiguousOffset::Gap { .. }, None) => Err(format!(
-                "is left out in {name}, where clocks were put forward; write it in UTC"
+                "does not exist in {name}, where clocks were put forward; write it in UTC"
             )),
             (_, Some(given)) => Err(format!(
-                "says {given} and {name}, which do not fit; leave one of them out"
+                "has offset {given} and zone {name}, which do not match; remove one of them"
             )),
         }
     }

@@ -1,6 +1,6 @@
-//! What the answers of a CatBoost model mean, by its loss function.
+//! Derives a CatBoost model's outputs from its loss function.
 //!
-//! They are those of `predict_proba` for classes, and those of `predict` for everything else.
+//! Outputs match `predict_proba` for classifiers, and `predict` otherwise.
 
 use covey_ml::forest::transform::Transform;
 
@@ -10,10 +10,10 @@ use super::{broken, unsupported};
 use crate::error::{ImportError, Result};
 use crate::model::Meaning;
 
-/// The largest number of answers of a row.
+/// Maximum outputs per row.
 const ANSWERS_MAX: usize = 1 << 16;
 
-/// Loss functions whose answers are the sums of the leaves.
+/// Loss functions whose predictions are the raw leaf sums.
 const NUMBERS: [&str; 26] = [
     "RMSE",
     "LogCosh",
@@ -43,7 +43,7 @@ const NUMBERS: [&str; 26] = [
     "MultiRMSEWithMissingValues",
 ];
 
-/// The answers of a row.
+/// Describes a model's outputs.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub transform: Transform,
@@ -54,10 +54,10 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// What the outputs of the forest become.
+    /// Derives the model's outputs from those of the forest.
     ///
     /// # Errors
-    /// [`ImportError::Unsupported`] for a loss function that is not known, [`ImportError::Broken`] when the classes do not fit.
+    /// [`ImportError::Unsupported`] for an unknown loss function, [`ImportError::Broken`] if the classes are inconsistent.
     pub(super) fn of(info: &ModelInfo, outputs: usize) -> Result<Answer> {
         check_count(outputs)?;
         let (transform, meaning) = meaning(info, outputs)?;
@@ -83,7 +83,7 @@ impl Answer {
 fn check_count(answers: usize) -> Result<()> {
     if answers > ANSWERS_MAX {
         return Err(ImportError::Limit {
-            what: "answers for a row",
+            what: "outputs per row",
             actual: answers as u64,
             limit: ANSWERS_MAX as u64,
         });
@@ -97,12 +97,12 @@ fn meaning(info: &ModelInfo, outputs: usize) -> Result<(Transform, Meaning)> {
         Some("Logloss" | "CrossEntropy" | "Focal") => (probability, Meaning::Probability),
         Some("MultiClass") => (Transform::Softmax, Meaning::Classes),
         Some("MultiClassOneVsAll") => (probability, Meaning::Classes),
-        // Each target is a number from 0 to 1 of its own.
+        // Each target is an independent value from 0 to 1.
         Some("MultiLogloss" | "MultiCrossEntropy") => (probability, Meaning::Numbers),
         Some("Poisson" | "Tweedie") => (Transform::Exponential, Meaning::Numbers),
         Some("RMSEWithUncertainty") => (Transform::Variance, Meaning::Numbers),
         Some(loss) if NUMBERS.contains(&loss) => (Transform::Identity, Meaning::Numbers),
-        // The library takes the loss functions of users, and none, for those of its own classifiers if there are classes.
+        // With a custom or missing loss function, CatBoost treats a model that has classes as a built-in classifier.
         None | Some("PythonUserDefinedPerObject" | "PythonUserDefinedMultiTarget") => {
             match (&info.classes, outputs) {
                 (None, _) => (Transform::Identity, Meaning::Numbers),
@@ -117,7 +117,7 @@ fn meaning(info: &ModelInfo, outputs: usize) -> Result<(Transform, Meaning)> {
     if found.1 == Meaning::Probability && outputs != 1 {
         return Err(broken(
             "loss function",
-            format!("one answer is expected, not {outputs}"),
+            format!("expected one output, found {outputs}"),
         ));
     }
     Ok(found)
@@ -135,7 +135,7 @@ fn unlabelled(meaning: Meaning, transform: &Transform, count: usize) -> Vec<Stri
 }
 
 impl Classes {
-    /// The names of all classes, and which of them each output is.
+    /// Returns all class names and the class index of each output.
     fn names(&self, outputs: usize) -> Result<(Vec<String>, Vec<usize>)> {
         let text = |labels: &[Label]| labels.iter().map(|Label(text)| text.clone()).collect();
         let refused = |reason: String| broken("class_params", reason);
@@ -154,7 +154,7 @@ impl Classes {
         };
         let place = |Label(text): &Label| {
             let place = text.parse().ok().filter(|place| *place < names.len());
-            place.ok_or_else(|| refused(format!("{text:?} is none of {} classes", names.len())))
+            place.ok_or_else(|| refused(format!("{text:?} is not one of {} classes", names.len())))
         };
         let places = self
             .class_to_label
@@ -165,7 +165,7 @@ impl Classes {
         distinct.sort_unstable();
         distinct.dedup();
         if distinct.len() < places.len() {
-            return Err(refused("two outputs are one class".to_owned()));
+            return Err(refused("two outputs map to the same class".to_owned()));
         }
         Ok((names, places))
     }

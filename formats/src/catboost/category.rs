@@ -1,6 +1,6 @@
-//! The columns that are computed from categories and stand in front of the forest.
+//! Derived columns that are computed from categorical inputs and feed the forest.
 //!
-//! CatBoost knows a category by the hash of its text, and so do these columns: a text that training never saw has a hash, too.
+//! Like CatBoost, they identify a category by its string hash, so unseen categories also have a value.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -12,10 +12,10 @@ use super::file::{Ctr, Element, ElementKind, Table as TableFile};
 use super::input::Inputs;
 use super::statistic::Table;
 
-/// What the hash of a combination is multiplied by.
+/// Multiplier for combination hashes.
 const MULTIPLIER: u64 = 0x4906_ba49_4954_cb65;
 
-/// The largest number that is a category; above it, `f64` has not every whole number.
+/// The largest numeric category. Above it, `f64` cannot represent every integer.
 const NUMBER_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// The computed columns of a forest. They come after its inputs.
@@ -29,15 +29,15 @@ pub(super) struct Categories {
     count: usize,
 }
 
-/// What an input holds.
+/// The values of one input.
 #[derive(Debug)]
 pub(super) enum Cells<'frame> {
     Numbers(&'frame [f64]),
-    /// The hashes of categories; none if nobody reads them.
+    /// Category hashes; empty if the model does not use the input.
     Categories(Vec<u32>),
 }
 
-/// A column that is 1 where an input has a certain category, else 0.
+/// A one-hot column: 1 where an input has a given category, else 0.
 #[derive(Debug, Clone)]
 struct Value {
     column: usize,
@@ -45,7 +45,7 @@ struct Value {
     hash: u32,
 }
 
-/// What is counted together.
+/// A feature combination whose occurrences are counted.
 #[derive(Debug, Clone, PartialEq)]
 struct Combination(Vec<Part>);
 
@@ -64,7 +64,7 @@ enum Part {
 }
 
 impl Categories {
-    /// No computed columns after so many inputs.
+    /// Starts with `inputs` input columns and no derived ones.
     pub(super) fn after(inputs: usize) -> Categories {
         Categories {
             read: vec![false; inputs],
@@ -84,7 +84,7 @@ impl Categories {
         self.read[input]
     }
 
-    /// The column that is 1 where the input has the category with this hash.
+    /// Adds a one-hot column for a category hash and returns its index.
     pub(super) fn add_value(&mut self, input: u32, hash: u32) -> u32 {
         let column = self.count;
         self.count += 1;
@@ -93,10 +93,10 @@ impl Categories {
         (self.read.len() + column) as u32
     }
 
-    /// The columns of the statistics, in their order.
+    /// Adds a column per CTR and returns their indices in order.
     ///
     /// # Errors
-    /// The statistic and the reason, if it does not fit its table or has none.
+    /// The CTR's index and a reason, if its table is missing or does not match.
     pub(super) fn add_statistics(
         &mut self,
         ctrs: &[Ctr],
@@ -136,7 +136,7 @@ impl Categories {
         Ok(columns)
     }
 
-    /// For each column of the forest the input that it is made of; `None` if one is made of several.
+    /// The source input of each forest column; `None` if any column combines several inputs.
     pub(super) fn owners(&self) -> Option<Vec<u32>> {
         let first = self.read.len();
         let mut owners: Vec<u32> = (0..self.columns() as u32).collect();
@@ -156,7 +156,7 @@ impl Categories {
         Some(owners)
     }
 
-    /// Computes the columns that come after the inputs, for so many rows.
+    /// Computes the derived columns for `rows` rows.
     pub(super) fn compute(&self, inputs: &[Cells<'_>], rows: usize) -> Vec<Vec<f64>> {
         let mut computed = vec![vec![0.0; rows]; self.count];
         for value in &self.values {
@@ -240,7 +240,7 @@ impl Combination {
             match *part {
                 Part::Category(input) => {
                     for (row, hash) in inputs[input as usize].hashes().iter().enumerate() {
-                        // The library extends the sign of the 32 bits.
+                        // CatBoost sign-extends the 32-bit hash.
                         add(row, i64::from(*hash as i32) as u64);
                     }
                 }
@@ -268,7 +268,7 @@ impl Combination {
 /// The hashes of the categories in some rows of a column.
 ///
 /// # Errors
-/// [`Error::Value`] for what the library refuses as well: missing categories and numbers that are not whole.
+/// [`Error::Value`] for missing categories and non-integer numbers, which CatBoost also rejects.
 pub(super) fn hashes(column: &Column, rows: Range<usize>) -> Result<Vec<u32>, Error> {
     let first = rows.start;
     let refused = |row, value, expected| Error::Value {
@@ -281,7 +281,7 @@ pub(super) fn hashes(column: &Column, rows: Range<usize>) -> Result<Vec<u32>, Er
         ColumnValues::Text(texts) => {
             let hash = |(row, text): (usize, Option<&str>)| {
                 let missing =
-                    "CatBoost has no missing categories; give the text that stood for them in training";
+                    "CatBoost has no missing categories; pass the placeholder string used in training";
                 let text = text.ok_or_else(|| refused(row, f64::NAN, missing))?;
                 Ok(city_hash(text.as_bytes()) as u32)
             };
@@ -290,7 +290,7 @@ pub(super) fn hashes(column: &Column, rows: Range<usize>) -> Result<Vec<u32>, Er
         ColumnValues::Float(numbers) => {
             let hash = |(row, number): (usize, &f64)| {
                 if number.fract() != 0.0 || number.abs() > NUMBER_MAX {
-                    return Err(refused(row, *number, "a category is a text or a whole number"));
+                    return Err(refused(row, *number, "a category must be a string or an integer"));
                 }
                 Ok(city_hash((*number as i64).to_string().as_bytes()) as u32)
             };

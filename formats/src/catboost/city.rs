@@ -1,4 +1,4 @@
-//! `CityHash64` in its first version, by Geoff Pike and Jyrki Alakuijala: the number that CatBoost gives to a text.
+//! The original `CityHash64` by Geoff Pike and Jyrki Alakuijala, which CatBoost uses to hash strings.
 
 const K0: u64 = 0xc3a5_c85c_97cb_3127;
 const K1: u64 = 0xb492_b66f_be98_f273;
@@ -6,7 +6,7 @@ const K2: u64 = 0x9ae1_6a3b_2f90_404f;
 const K3: u64 = 0xc949_d7c7_509e_6557;
 const MIX: u64 = 0x9ddf_ea08_eb38_2d69;
 
-/// The hash of a text.
+/// Hashes a string.
 pub(super) fn city_hash(text: &[u8]) -> u64 {
     match text.len() {
         0..=16 => of_up_to_16(text),
@@ -126,12 +126,12 @@ fn fold(value: u64) -> u64 {
 
 fn word(text: &[u8], at: usize) -> u64 {
     let bytes = text[at..].first_chunk();
-    u64::from_le_bytes(*bytes.expect("every branch reads within the length that it is for"))
+    u64::from_le_bytes(*bytes.expect("callers read within bounds"))
 }
 
 fn half(text: &[u8], at: usize) -> u32 {
     let bytes = text[at..].first_chunk();
-    u32::from_le_bytes(*bytes.expect("every branch reads within the length that it is for"))
+    u32::from_le_bytes(*bytes.expect("callers read within bounds"))
 }
 
 #[cfg(test)]

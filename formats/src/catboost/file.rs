@@ -1,4 +1,4 @@
-//! What a CatBoost file holds, as far as it decides an answer. Everything else in the file is skipped.
+//! The parts of a CatBoost file that affect predictions. Everything else is skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,7 +12,7 @@ use super::tree::{Grown, Symmetric};
 use super::unsupported;
 use crate::error;
 
-/// Loss functions for several labels.
+/// Multi-target loss functions.
 const SEVERAL_LABELS: [&str; 5] = [
     "MultiRMSE",
     "MultiRMSEWithMissingValues",
@@ -27,20 +27,19 @@ pub(super) struct File {
     #[serde(default)]
     pub model_info: ModelInfo,
     pub features_info: Features,
-    /// Trees that ask one question on each level.
+    /// Symmetric trees, with one split condition per level.
     pub oblivious_trees: Option<Vec<Symmetric>>,
-    /// Trees that ask what they like.
+    /// Non-symmetric trees.
     pub trees: Option<Vec<Grown>>,
     pub ctr_data: Option<BTreeMap<String, Table>>,
     pub scale_and_bias: Option<(f64, Numbers)>,
 }
 
 impl File {
-    /// Refuses statistics whose table is not in the file.
+    /// Rejects CTRs whose table is not in the file.
     ///
-    /// The library names a table by its combination and the type of the statistics. If training had several labels, or divided one
-    /// in several ways, there were several tables of one name, and the last of them is in the file. The library itself reads such a
-    /// file and answers otherwise than before.
+    /// CatBoost names a table by its combination and CTR type. With several targets or target binarizations, several tables share
+    /// a name and only the last is saved. CatBoost itself predicts differently after loading such a file.
     ///
     /// # Errors
     /// [`crate::ImportError::Unsupported`].
@@ -53,7 +52,7 @@ impl File {
         let loss = self.model_info.loss.as_deref().unwrap_or_default();
         if !shared.is_empty() && SEVERAL_LABELS.contains(&loss) {
             return Err(unsupported(format!(
-                "CTRs of several labels, as {loss} has them,"
+                "CTRs of several labels, as in {loss},"
             )));
         }
         let parameters = self.model_info.parameters.iter();
@@ -72,7 +71,7 @@ impl File {
     }
 }
 
-/// The inputs, and what trees ask of them. The order of the lists numbers the questions.
+/// The inputs and their split conditions. List order determines the split indices.
 #[derive(Debug, Deserialize)]
 pub(super) struct Features {
     pub float_features: Option<Vec<FloatFeature>>,
@@ -80,7 +79,7 @@ pub(super) struct Features {
     pub ctrs: Option<Vec<Ctr>>,
 }
 
-/// An input of numbers.
+/// A numeric input.
 #[derive(Debug, Deserialize)]
 pub(super) struct FloatFeature {
     pub feature_index: u32,
@@ -94,7 +93,7 @@ pub(super) struct FloatFeature {
     pub nan_value_treatment: MissingNumbers,
 }
 
-/// What a missing number is, if there was one in training. If there was none, it is always incomparable.
+/// How NaN compares if it occurred in training. Otherwise it is always incomparable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 pub(super) enum MissingNumbers {
     /// Not above any border.
@@ -109,14 +108,14 @@ pub(super) enum MissingNumbers {
     Greatest,
 }
 
-/// An input of categories.
+/// A categorical input.
 #[derive(Debug, Deserialize)]
 pub(super) struct CategoricalFeature {
     pub feature_index: u32,
     pub flat_feature_index: u32,
     pub feature_id: Option<String>,
     pub feature_name: Option<String>,
-    /// The hashes of the categories that trees ask for.
+    /// Hashes of the categories used in one-hot splits.
     pub values: Option<Vec<i32>>,
 }
 
@@ -137,7 +136,7 @@ pub(super) struct Ctr {
     pub target_border_idx: u32,
 }
 
-/// How the numbers of a table become a statistic.
+/// How a CTR is computed from a table's counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Deserialize)]
 pub(super) enum CtrType {
     Borders,
@@ -158,7 +157,7 @@ pub(super) struct Element {
     pub border: Option<f32>,
 }
 
-/// What a part of a combination is. The order is the one in which the library hashes them.
+/// The kind of a combination element. Variants are in CatBoost's hashing order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum ElementKind {
@@ -167,7 +166,7 @@ pub(super) enum ElementKind {
     CatFeatureExactValue,
 }
 
-/// What training counted for each combination of categories.
+/// Training counts per category combination.
 #[derive(Debug, Deserialize)]
 pub(super) struct Table {
     pub hash_map: Option<Counts>,
@@ -175,7 +174,7 @@ pub(super) struct Table {
     pub counter_denominator: i64,
 }
 
-/// What is known of the training.
+/// Training metadata.
 #[derive(Debug, Default)]
 pub(super) struct ModelInfo {
     /// The loss function's name.
@@ -196,7 +195,7 @@ pub(super) struct Classes {
     pub classes_count: u32,
 }
 
-/// The parameters of a training.
+/// Training parameters.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Parameters {
     pub loss_function: Option<Loss>,
@@ -210,7 +209,7 @@ pub(super) struct Loss {
     pub name: String,
 }
 
-/// Which statistics training made of categories.
+/// The CTRs configured for training.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct CategoryParameters {
     #[serde(default)]
@@ -229,14 +228,14 @@ impl CategoryParameters {
     }
 }
 
-/// A kind of statistics that training made.
+/// One configured CTR type.
 #[derive(Debug, Deserialize)]
 pub(super) struct CtrDescription {
     pub ctr_type: CtrType,
     pub target_binarization: Option<TargetBorders>,
 }
 
-/// How training made classes of the label for a statistic.
+/// The target binarization for a CTR.
 #[derive(Debug, PartialEq, Deserialize)]
 pub(super) struct TargetBorders {
     pub border_count: u32,
@@ -255,7 +254,7 @@ impl<'de> Visitor<'de> for ModelInfoVisitor {
     type Value = ModelInfo;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("what is known of the training")
+        formatter.write_str("a model_info object")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<ModelInfo, A::Error> {

@@ -8,24 +8,24 @@ use super::question::missing_is_above;
 use crate::error::{ImportError, Result};
 use crate::model::{Input, InputKind};
 
-/// The largest number of inputs.
+/// Maximum number of inputs.
 const INPUTS_MAX: u64 = 1 << 18;
 
-/// The inputs, and how features that are numbered by kind refer to them.
+/// The inputs, and mappings from per-kind feature indices to them.
 #[derive(Debug)]
 pub(super) struct Inputs {
     pub all: Vec<Input>,
-    /// For the number of a float feature, its input and whether a missing number is above every border.
+    /// Maps a float feature index to its input, and whether NaN is above every border.
     pub floats: BTreeMap<u32, (u32, bool)>,
-    /// For the number of a categorical feature, its input.
+    /// Maps a categorical feature index to its input.
     pub categories: BTreeMap<u32, u32>,
 }
 
 impl Inputs {
-    /// The inputs that the features name. An input that no tree needs can be left out of the file.
+    /// Collects the inputs. The file may omit inputs that no tree uses.
     ///
     /// # Errors
-    /// [`ImportError::Broken`] when two features are one input, [`ImportError::Limit`] when there are too many.
+    /// [`ImportError::Broken`] when two features share an input, [`ImportError::Limit`] when there are too many.
     pub(super) fn of(features: &Features) -> Result<Inputs> {
         let mut known = BTreeMap::new();
         let mut add = |place: u32, names: [&Option<String>; 2], kind| {
@@ -33,7 +33,7 @@ impl Inputs {
             let name = name.cloned();
             match known.insert(place, Input { name, kind }) {
                 None => Ok(()),
-                Some(_) => Err(broken(format!("input {place}"), "two features are this input")),
+                Some(_) => Err(broken(format!("input {place}"), "two features share this input")),
             }
         };
         let (mut floats, mut categories) = (BTreeMap::new(), BTreeMap::new());

@@ -1,4 +1,4 @@
-//! The questions that trees refer to by number: each asks whether a column of the forest is above a border.
+//! Split conditions, which trees reference by index. Each tests whether a column is above a border.
 
 use std::collections::BTreeMap;
 
@@ -11,29 +11,29 @@ use super::input::Inputs;
 use super::tree::Asked;
 use crate::error;
 
-/// A question. A column above the border leads to the right.
+/// A split condition. Values above the border go right.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Question {
     column: u32,
     border: f32,
     missing_left: bool,
-    /// The hash of the category, if the column says whether an input has it.
+    /// The category hash, for a one-hot column.
     value: Option<i32>,
 }
 
 impl Question {
-    /// Whether a tree means this question.
+    /// Whether a tree's reference matches this condition.
     pub(super) fn is(&self, asked: &Asked) -> bool {
         let border = self.value.is_none().then_some(self.border);
         (asked.border.is_none() || asked.border == border)
             && (asked.value.is_none() || asked.value == self.value)
     }
 
-    /// The node that asks it.
+    /// Builds the split node.
     pub(super) fn node(&self, left: u32, right: u32) -> Node {
         Node::Split(Split {
             column: self.column,
-            // Not above the border is below the next number.
+            // `x <= border` is `x < next_up(border)`.
             rule: Rule::Below(f64::from(self.border.next_up())),
             missing_left: self.missing_left,
             zero_is_missing: false,
@@ -43,10 +43,10 @@ impl Question {
     }
 }
 
-/// All questions in the order of their numbers, and the columns that have to be computed for them.
+/// Returns all conditions in index order, and the derived columns they need.
 ///
 /// # Errors
-/// [`crate::ImportError::Broken`] for borders that do not ascend, and statistics without a table that fits them.
+/// [`crate::ImportError::Broken`] for unsorted borders, and CTRs without a matching table.
 pub(super) fn questions(
     features: &Features,
     tables: BTreeMap<String, Table>,
@@ -88,7 +88,7 @@ pub(super) fn missing_is_above(feature: &FloatFeature) -> bool {
 /// The library finds a border by counting those below a value, so they have to ascend.
 fn add(questions: &mut Vec<Question>, column: (u32, bool), borders: &[f32]) -> Result<(), String> {
     if let Some(border) = borders.iter().find(|border| !border.is_finite()) {
-        return Err(format!("the border {border} is no finite number"));
+        return Err(format!("the border {border} is not a finite number"));
     }
     if let Some(pair) = borders.windows(2).find(|pair| pair[0] >= pair[1]) {
         return Err(format!("the border {} comes before {}", pair[0], pair[1]));

@@ -1,4 +1,4 @@
-//! Values that a CatBoost file writes in several ways. Each way is read directly: nothing is kept until it is known what it is.
+//! Values with several encodings in CatBoost files. Each is deserialized directly, without buffering.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// A number, a list of numbers, or nothing.
+/// A number, a list of numbers, or null.
 #[derive(Debug)]
 pub(super) struct Numbers(pub Vec<f64>);
 
@@ -51,7 +51,7 @@ impl<'de> Visitor<'de> for NumbersVisitor {
     }
 }
 
-/// A label of any kind, as a text.
+/// A label of any kind, as a string.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Label(pub String);
 
@@ -67,7 +67,7 @@ impl Visitor<'_> for LabelVisitor {
     type Value = Label;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a label: a text, a number, true or false")
+        formatter.write_str("a label: a string, a number, true or false")
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<Label, E> {
@@ -91,7 +91,7 @@ impl Visitor<'_> for LabelVisitor {
     }
 }
 
-/// An object, or the same as a text that is JSON again.
+/// An object, or a string that contains it as JSON.
 #[derive(Debug)]
 pub(super) struct Quoted<T>(pub T);
 
@@ -107,7 +107,7 @@ impl<'de, T: DeserializeOwned> Visitor<'de> for QuotedVisitor<T> {
     type Value = Quoted<T>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("an object, or one in quotes")
+        formatter.write_str("an object or a JSON string")
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Quoted<T>, E> {
@@ -119,7 +119,7 @@ impl<'de, T: DeserializeOwned> Visitor<'de> for QuotedVisitor<T> {
     }
 }
 
-/// One entry of a table of counts: the hash of a combination, written as a text, or a number that belongs to it.
+/// An entry in a count table: a combination hash as a string, or one of its counts.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Entry {
     Hash(u64),
@@ -138,7 +138,7 @@ impl Visitor<'_> for EntryVisitor {
     type Value = Entry;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a hash as a text, or a number")
+        formatter.write_str("a hash as a string, or a number")
     }
 
     fn visit_str<E: Error>(self, value: &str) -> Result<Entry, E> {

@@ -1,6 +1,6 @@
-//! CatBoost's CTRs: numbers for a combination of categories, made from what training counted for it.
+//! CatBoost CTRs: statistics of a category combination, computed from training counts.
 //!
-//! They are computed in `f32`, in the order of the library, so that they fall on the same side of every border.
+//! They are computed in `f32`, in CatBoost's order of operations, so that they fall on the same side of every border.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -11,15 +11,15 @@ use serde::de::{Deserializer, Error, SeqAccess, Visitor};
 use super::file::{Ctr, CtrType};
 use super::scalar::Entry;
 
-/// The hash that marks an empty place of the library's table.
+/// The hash that marks an empty slot in CatBoost's table.
 const EMPTY: u64 = u64::MAX;
 
-/// What training counted for each combination.
+/// Training counts per combination.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Counts {
     /// From the hash of a combination to its position.
     positions: HashMap<u64, u32>,
-    /// The numbers, `width` for each combination.
+    /// The counts, `width` per combination.
     numbers: Vec<f64>,
     width: usize,
 }
@@ -78,11 +78,11 @@ impl<'de> Visitor<'de> for CountsVisitor {
     }
 }
 
-/// A table, and what is computed from it.
+/// A count table and the CTRs computed from it.
 #[derive(Debug, Clone)]
 pub(super) struct Table {
     counts: Counts,
-    /// The number of all rows, for frequencies.
+    /// Total training rows, for frequencies.
     denominator: f64,
     statistics: Vec<Statistic>,
 }
@@ -98,21 +98,21 @@ struct Statistic {
     scale: f32,
 }
 
-/// Which counts are divided by which.
+/// The numerator and denominator of a CTR.
 #[derive(Debug, Clone, Copy)]
 enum Formula {
-    /// Rows of the classes after this one, by all rows.
+    /// Rows in higher classes, divided by all rows.
     Above(usize),
-    /// Rows of this class, by all rows.
+    /// Rows in this class, divided by all rows.
     Within(usize),
-    /// The sum of the label, by the number of rows.
+    /// The label sum, divided by the row count.
     Mean,
-    /// Rows with the combination, by all rows of the training.
+    /// Rows with the combination, divided by all training rows.
     Frequency,
 }
 
 impl Table {
-    /// A table from which nothing is computed yet.
+    /// Creates a table with no CTRs.
     pub(super) fn new(counts: Counts, denominator: i64) -> Table {
         Table {
             counts,
@@ -121,7 +121,7 @@ impl Table {
         }
     }
 
-    /// Adds a statistic, which is that one of the computed columns.
+    /// Adds a CTR that is written to derived column `column`.
     ///
     /// # Errors
     /// The reason, if the counts do not fit it.
@@ -153,7 +153,7 @@ impl Table {
         self.statistics.iter().map(|statistic| statistic.column)
     }
 
-    /// Writes the statistics of each row, whose combination has this hash, into their columns.
+    /// Computes each row's CTRs from its combination hash.
     pub(super) fn fill(&self, hashes: &[u64], computed: &mut [Vec<f64>]) {
         for (row, hash) in hashes.iter().enumerate() {
             let counts = self.counts.of(*hash);

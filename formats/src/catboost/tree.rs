@@ -1,4 +1,4 @@
-//! The trees of a CatBoost file, and how they become trees of a forest.
+//! Converts CatBoost trees to forest trees.
 
 use std::fmt;
 
@@ -11,10 +11,10 @@ use super::question::Question;
 use super::scalar::Numbers;
 use crate::error::{self, ImportError};
 
-/// The largest number of nodes of all trees together.
+/// Maximum total number of nodes.
 const NODES_MAX: u64 = 1 << 25;
 
-/// The trees of a forest, from those of the file. All have as many outputs as the first.
+/// Converts the file's trees. All must have as many outputs as the first.
 ///
 /// # Errors
 /// [`ImportError::Broken`] with the tree, and [`ImportError::Limit`].
@@ -46,7 +46,7 @@ pub(super) fn plant(
     trees.collect()
 }
 
-/// A tree that asks one question on each level, the first question last: the leaf's position has a bit for every answer.
+/// An oblivious tree: one condition per level, listed from the leaves up. Each outcome is one bit of the leaf index.
 #[derive(Debug, Deserialize)]
 pub(super) struct Symmetric {
     /// As many values as the model has outputs, for each leaf.
@@ -56,7 +56,7 @@ pub(super) struct Symmetric {
     splits: Option<Vec<Asked>>,
 }
 
-/// A question by its number, with what it asks, in most files: whether a number is above a border, or a category has a hash.
+/// A reference to a split condition by index. Most files also repeat its border or category hash.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub(super) struct Asked {
     split_index: u32,
@@ -73,10 +73,10 @@ impl Symmetric {
         Some(self.leaf_values.len() / leaves).filter(|outputs| whole && *outputs > 0)
     }
 
-    /// The tree of a forest.
+    /// Converts to a forest tree.
     ///
     /// # Errors
-    /// The reason, if the tree has other outputs than the model or asks what is not there.
+    /// If the output count differs from the model's, or a split condition is unknown.
     pub(super) fn plant(self, questions: &[Question], outputs: usize) -> Result<Tree, String> {
         let splits = self.splits.as_deref().unwrap_or_default();
         if self.outputs() != Some(outputs) {
@@ -88,7 +88,7 @@ impl Symmetric {
         let mut nodes = Vec::with_capacity((2 << splits.len()) - 1);
         for split in splits.iter().rev() {
             let question = ask(questions, *split)?;
-            // Before this level there are as many nodes as it has, less one, so child `c` of node `n` is `2n + 1 + c`.
+            // A level has one more node than all levels above it, so child `c` of node `n` is `2n + 1 + c`.
             for _ in 0..=nodes.len() {
                 let left = 2 * nodes.len() as u32 + 1;
                 nodes.push(question.node(left, left + 1));
@@ -110,12 +110,12 @@ impl Symmetric {
     }
 }
 
-/// The weight of the training rows at each node, from that in each leaf; none if the file does not have it for every leaf.
+/// Computes each node's cover from the leaf weights; empty unless every leaf has one.
 fn weigh(nodes: &[Node], weights: &[f64], outputs: usize) -> Vec<f64> {
     if weights.len() != nodes.len() / 2 + 1 {
         return Vec::new();
     }
-    // A damaged file can have more values than leaves.
+    // A corrupt file can have more values than leaves.
     cover(nodes, |leaf| {
         weights
             .get(leaf.first() as usize / outputs)
@@ -124,16 +124,16 @@ fn weigh(nodes: &[Node], weights: &[f64], outputs: usize) -> Vec<f64> {
     })
 }
 
-/// The question that a tree asks. It has to be the one that the tree means: old versions of the library leave some out of the list.
+/// Resolves a split reference and checks that it matches, because old CatBoost versions omit some conditions from the list.
 fn ask(questions: &[Question], asked: Asked) -> Result<&Question, String> {
     let number = asked.split_index;
     let question = questions.get(number as usize).ok_or_else(|| {
         let known = questions.len();
-        format!("it asks question {number}, and the features have {known}")
+        format!("it uses split {number}, but the features define {known}")
     })?;
     if !question.is(&asked) {
         return Err(format!(
-            "it asks question {number}, which is another one in the features"
+            "it uses split {number}, which the features define differently"
         ));
     }
     Ok(question)
@@ -161,10 +161,10 @@ impl Grown {
         Some(self.outputs).filter(|outputs| *outputs > 0)
     }
 
-    /// The tree of a forest.
+    /// Converts to a forest tree.
     ///
     /// # Errors
-    /// The reason, if the tree has other outputs than the model or asks what is not there.
+    /// If the output count differs from the model's, or a split condition is unknown.
     pub(super) fn plant(self, questions: &[Question], outputs: usize) -> Result<Tree, String> {
         if self.outputs != outputs {
             return Err(format!("its leaves have {} values, not {outputs}", self.outputs));
@@ -187,7 +187,7 @@ impl Grown {
         })
     }
 
-    /// Adds a leaf's values, and says where they begin.
+    /// Appends a leaf's values and returns their offset.
     fn add_values<E: Error>(&mut self, values: &[f64]) -> Result<u32, E> {
         if self.values.is_empty() {
             self.outputs = values.len();
@@ -212,7 +212,7 @@ impl<'de> Deserialize<'de> for Grown {
     }
 }
 
-/// Reads a node with everything below it, and answers its position.
+/// Reads a subtree and returns the index of its root.
 struct NodeReader<'tree>(&'tree mut Grown);
 
 #[derive(Deserialize)]
@@ -245,7 +245,7 @@ impl<'de> Visitor<'de> for NodeReader<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<u32, A::Error> {
         let NodeReader(tree) = self;
         let place = tree.nodes.len();
-        // The place is kept, because what is below this node comes first in the file.
+        // Reserve the slot, because the children come first in the file.
         tree.nodes.push(GrownNode::Leaf { first: 0 });
         let (mut split, mut left, mut right, mut first) = (None, None, None, None);
         while let Some(field) = map.next_key()? {

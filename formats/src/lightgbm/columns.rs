@@ -1,8 +1,7 @@
 //! The inputs of a LightGBM model, and the categories that the Python package took from pandas.
 //!
-//! The package replaces the values of a pandas category by their positions, and writes the lists of values at the end of the file,
-//! in the order of their columns but without saying which these are. They are found by what the file tells of each column; where
-//! more than one reading is possible, the model is refused.
+//! The package replaces pandas categories with their codes and appends the category lists to the file, in column order but
+//! without naming the columns. The columns are inferred from their metadata; if that is ambiguous, the model is rejected.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -16,16 +15,16 @@ use crate::model::{Input, InputKind};
 pub(super) struct Columns {
     /// Their names and kinds.
     pub inputs: Vec<Input>,
-    /// What replaces numbers, if some of them are categories.
+    /// Code mappings for numeric categories, if any.
     pub codes: Option<Codes>,
 }
 
-/// For each column whose categories are numbers, the numbers with their positions in the file, ascending.
+/// For each column with numeric categories, its `(category, code)` pairs sorted by category.
 #[derive(Debug, Clone)]
 pub(crate) struct Codes(Vec<(usize, Vec<(f64, f64)>)>);
 
 impl Codes {
-    /// The codes of columns with their categories, which are in the order of their positions. `None` if there are no columns.
+    /// Builds the mappings from each column's categories, given in code order. `None` if there are no columns.
     pub(crate) fn of(columns: Vec<(usize, Vec<f64>)>) -> Option<Codes> {
         let columns = columns.into_iter().map(|(column, categories)| {
             let mut codes: Vec<(f64, f64)> = categories.into_iter().zip((0..).map(f64::from)).collect();
@@ -36,11 +35,11 @@ impl Codes {
         (!codes.is_empty()).then_some(Codes(codes))
     }
 
-    /// Puts the position of each category in the place of its number, and NaN in that of a number that is no category.
+    /// Replaces each category with its code, and unknown values with NaN.
     pub(crate) fn apply(&self, columns: &mut [Cow<'_, [f64]>]) {
         for (column, codes) in &self.0 {
             for value in columns[*column].to_mut() {
-                // The sum makes -0 the same as 0.
+                // Adding 0 normalizes -0.
                 let found = codes.binary_search_by(|(category, _)| category.total_cmp(&(*value + 0.0)));
                 *value = found.map_or(f64::NAN, |place| codes[place].1);
             }
@@ -48,13 +47,13 @@ impl Codes {
     }
 }
 
-/// What the file tells of a column.
+/// A column's `feature_infos` entry.
 enum Info {
     /// It had one value only, or was not read.
     Unused,
-    /// The least and the greatest number that training saw.
+    /// The minimum and maximum seen in training.
     Range(f64, f64),
-    /// The greatest category that training saw.
+    /// The largest category seen in training.
     Categories(f64),
 }
 
@@ -99,12 +98,12 @@ pub(super) fn read(parts: &Parts<'_>, count: usize) -> Result<Columns> {
     let infos = infos.ok_or_else(|| {
         parts
             .head
-            .broken("feature_infos", "a column is told in no known way")
+            .broken("feature_infos", "a column has an unrecognized format")
     })?;
     if infos.len() != count {
         return Err(parts
             .head
-            .broken("feature_infos", format!("they are not {count}")));
+            .broken("feature_infos", format!("expected {count} entries")));
     }
     let lengths: Vec<usize> = lists.iter().map(Labels::len).collect();
     let places = places(&infos, declared(parts.tail, &infos), &lengths)
@@ -120,7 +119,7 @@ pub(super) fn read(parts: &Parts<'_>, count: usize) -> Result<Columns> {
     Ok(Columns { inputs, codes })
 }
 
-/// The columns that hold the lists of categories, whose lengths are given. `None` if none do, or if it cannot be told which.
+/// Assigns category lists of the given lengths to columns. `None` if there is no assignment or it is ambiguous.
 fn places(infos: &[Info], declared: Vec<usize>, lengths: &[usize]) -> Option<Vec<usize>> {
     let fits = |column: usize, list: usize| infos[column].fits(lengths[list]);
     if declared.len() == lengths.len() {
@@ -130,7 +129,8 @@ fn places(infos: &[Info], declared: Vec<usize>, lengths: &[usize]) -> Option<Vec
             .all(|(list, column)| fits(*column, list));
         return all.then_some(declared);
     }
-    // Whole numbers can be declared as categories without being one of pandas, and ordered categories of pandas are numbers here.
+    // Integer columns can be declared categorical without being pandas categories, and ordered pandas categories are numeric
+    // here.
     let candidates = if declared.len() > lengths.len() {
         declared
     } else {
@@ -149,11 +149,11 @@ fn places(infos: &[Info], declared: Vec<usize>, lengths: &[usize]) -> Option<Vec
         }
     }
     last.reverse();
-    // The earliest and the latest columns that fit are the same only if no others do.
+    // The assignment is unique only if the earliest and latest matches agree.
     (first.len() == lengths.len() && first == last).then_some(first)
 }
 
-/// The columns with categories, as the parameters of the training name them or, in old files, as the columns show.
+/// The categorical columns, from the training parameters or, in old files, the feature infos.
 fn declared(tail: &str, infos: &[Info]) -> Vec<usize> {
     let line = tail
         .lines()

@@ -7,30 +7,30 @@ use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use super::text::{broken, unsupported};
 use crate::error::{ImportError, Result};
 
-/// The most categories of a model, so that a list of them does not fill the memory.
+/// Maximum categories per model, to bound memory.
 const CATEGORIES_MAX: usize = 1 << 20;
 
-/// How the line with the lists begins.
+/// Prefix of the line with the lists.
 const TITLE: &str = "pandas_categorical:";
 
 /// The categories of one column, by their position in the training data.
 #[derive(Debug, PartialEq)]
 pub(super) enum Labels {
-    /// Texts.
+    /// Strings.
     Texts(Vec<String>),
-    /// Numbers, and truths as 0 and 1.
+    /// Numbers, and booleans as 0 and 1.
     Numbers(Vec<f64>),
 }
 
 impl Labels {
-    /// The lists in the last line of a file; none if it has no such line or the data was no data frame.
+    /// Reads the lists from the last line; empty if there is no such line or training did not use a data frame.
     pub(super) fn read(tail: &str) -> Result<Vec<Labels>> {
         let last = tail.trim_end().lines().next_back().unwrap_or("");
         let Some(json) = last.strip_prefix(TITLE) else {
             if !last.is_empty() && TITLE.starts_with(last) {
                 return Err(broken(
                     "end",
-                    format!("there is only {last:?}: the file is cut off"),
+                    format!("there is only {last:?}: the file is truncated"),
                 ));
             }
             return Ok(Vec::new());
@@ -44,7 +44,7 @@ impl Labels {
             });
         }
         let lists: Option<Vec<Vec<Label>>> = serde_json::from_str(json)
-            .map_err(|error| broken("pandas_categorical", format!("it is no list of lists: {error}")))?;
+            .map_err(|error| broken("pandas_categorical", format!("it is not a list of lists: {error}")))?;
         lists.unwrap_or_default().into_iter().map(Labels::of).collect()
     }
 
@@ -58,7 +58,7 @@ impl Labels {
         }
         match (texts.is_empty(), numbers.is_empty()) {
             (false, false) => Err(unsupported(
-                "pandas categories of texts and numbers in one column",
+                "pandas categories of strings and numbers in one column",
             )),
             (_, true) => Ok(Labels::Texts(texts)),
             (true, false) => Ok(Labels::Numbers(numbers)),
@@ -92,7 +92,7 @@ impl Visitor<'_> for LabelVisitor {
     type Value = Label;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a text, a number or a truth")
+        formatter.write_str("a string, a number or a boolean")
     }
 
     fn visit_str<E: Error>(self, text: &str) -> std::result::Result<Label, E> {
@@ -104,13 +104,13 @@ impl Visitor<'_> for LabelVisitor {
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> std::result::Result<Label, E> {
-        // The sum makes -0 the same as 0.
+        // Adding 0 normalizes -0.
         Ok(Label::Number(number + 0.0))
     }
 
     fn visit_i64<E: Error>(self, number: i64) -> std::result::Result<Label, E> {
         let float = number as f64;
-        // Greater numbers share their float with others.
+        // Larger integers are not exact as floats.
         if number.unsigned_abs() > 1 << 53 {
             return Err(E::custom(format!("{number} has too many digits for a category")));
         }

@@ -1,4 +1,4 @@
-//! What the objective of a LightGBM model makes of its scores.
+//! Maps a LightGBM objective to its output transform.
 
 use covey_ml::forest::transform::Transform;
 
@@ -6,8 +6,7 @@ use super::text::{Fields, excerpt, unsupported, words};
 use crate::error::Result;
 use crate::model::Meaning;
 
-/// From the scores of a model with so many outputs to its answers. A model that was trained with a function of the user has no
-/// objective, and answers its scores.
+/// Returns the transform from raw scores to predictions. A model trained with a custom objective returns raw scores.
 pub(super) fn read(head: &Fields<'_>, outputs: usize) -> Result<(Transform, Meaning)> {
     let line = head.get("objective").unwrap_or("custom");
     let name = words(line).next().unwrap_or("custom");
@@ -53,7 +52,7 @@ fn logistic(head: &Fields<'_>, line: &str) -> Result<Transform> {
     let steepness = setting(line, "sigmoid").and_then(decimal);
     match steepness {
         Some(steepness) if steepness.is_finite() && steepness > 0.0 => Ok(Transform::Logistic { steepness }),
-        _ => Err(head.broken("objective", "its sigmoid is no number above 0")),
+        _ => Err(head.broken("objective", "its sigmoid is not a positive number")),
     }
 }
 
@@ -64,11 +63,11 @@ fn setting<'a>(line: &'a str, name: &str) -> Option<&'a str> {
     found.map(|(_, value)| value)
 }
 
-/// A number, read digit by digit as the library reads its settings. The result can differ in the last bit from the nearest one.
+/// Parses a number digit by digit, as LightGBM does for settings. The result can be one ULP off the nearest float.
 fn decimal(text: &str) -> Option<f64> {
     let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    // The library writes six digits. Up to fifteen, every number here but the results is exact.
+    // LightGBM writes six digits. Up to fifteen, all intermediate values are exact.
     let digits = whole.len() + fraction.len();
     let exponent: i32 = exponent.parse().ok()?;
     if digits > 15 || exponent.abs() > 15 {

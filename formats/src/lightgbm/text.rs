@@ -1,7 +1,6 @@
-//! The text of a LightGBM model: its parts, their `name=value` lines, and the numbers in them.
+//! Parses a LightGBM text model into sections, `name=value` lines and numbers.
 //!
-//! Nothing is copied, and nothing is reserved that the text does not hold: a line is cut into numbers only up to the count that
-//! belongs there.
+//! Parsing is zero-copy and allocations are bounded by the input: a line is parsed only up to the expected count.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -9,13 +8,13 @@ use std::str::FromStr;
 use crate::error::{ImportError, Result};
 use crate::model::Format;
 
-/// The most lines that the head or a tree has; LightGBM writes at most 22.
+/// Maximum lines in the header or a tree; LightGBM writes at most 22.
 const FIELDS_MAX: usize = 64;
 
-/// The lines that follow the last tree: the second is of versions up to 2.2.
+/// Markers that follow the last tree. Versions up to 2.2 use the second.
 const ENDS: [&str; 2] = ["\nend of trees", "\nfeature importances:"];
 
-/// The refusal of a damaged file.
+/// The error for a corrupt file.
 pub(super) fn broken(place: impl Into<String>, reason: impl Into<String>) -> ImportError {
     ImportError::Broken {
         format: Format::Lightgbm.name(),
@@ -24,7 +23,7 @@ pub(super) fn broken(place: impl Into<String>, reason: impl Into<String>) -> Imp
     }
 }
 
-/// The refusal of what cannot be computed as the library does.
+/// The error for an unsupported feature.
 pub(super) fn unsupported(what: impl Into<String>) -> ImportError {
     ImportError::Unsupported {
         format: Format::Lightgbm.name(),
@@ -32,7 +31,7 @@ pub(super) fn unsupported(what: impl Into<String>) -> ImportError {
     }
 }
 
-/// The start of a text that may be very long, for a message.
+/// Quotes and truncates a string for a message.
 pub(super) fn excerpt(text: &str) -> String {
     let mut start: String = text.chars().take(40).collect();
     if start.len() < text.len() {
@@ -41,7 +40,7 @@ pub(super) fn excerpt(text: &str) -> String {
     format!("`{start}`")
 }
 
-/// A model file, cut into its parts.
+/// A model file, split into sections.
 pub(super) struct Parts<'a> {
     /// The lines before the trees.
     pub head: Fields<'a>,
@@ -54,17 +53,17 @@ pub(super) struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    /// Finds the parts, and refuses a file that is not there to its end before anything is made from it.
+    /// Splits the file into sections, rejecting a truncated file before building anything.
     pub(super) fn of(text: &'a str) -> Result<Parts<'a>> {
         let end = ENDS.iter().find_map(|end| text.find(end));
         let Some(end) = end else {
-            return Err(broken("end", "there is no `end of trees`: the file is cut off"));
+            return Err(broken("end", "there is no `end of trees`: the file is truncated"));
         };
         let (body, tail) = text.split_at(end + 1);
         if tail.contains("\nparameters:") && !tail.contains("\nend of parameters") {
             return Err(broken(
                 "end",
-                "there is no `end of parameters`: the file is cut off",
+                "there is no `end of parameters`: the file is truncated",
             ));
         }
         let start = body.find("\nTree=").map_or(body.len(), |start| start + 1);
@@ -109,9 +108,9 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// The `name=value` lines of one part.
+/// The `name=value` lines of one section.
 pub(super) struct Fields<'a> {
-    /// What they belong to, for messages.
+    /// The section name, for messages.
     place: String,
     values: BTreeMap<&'a str, &'a str>,
 }
@@ -132,28 +131,28 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// The refusal of a field.
+    /// The error for an invalid field.
     pub(super) fn broken(&self, name: &str, reason: impl Into<String>) -> ImportError {
         broken(format!("{}, {name}", self.place), reason)
     }
 
-    /// The value of a field that may be missing.
+    /// Returns an optional field.
     pub(super) fn get(&self, name: &str) -> Option<&'a str> {
         self.values.get(name).copied()
     }
 
-    /// The value of a field that has to be there.
+    /// Returns a required field.
     pub(super) fn text(&self, name: &str) -> Result<&'a str> {
         self.get(name)
             .ok_or_else(|| self.broken(name, "the line is missing"))
     }
 
-    /// The number of a field that has to be there.
+    /// Parses a required field as a number.
     pub(super) fn number<T: FromStr>(&self, name: &str) -> Result<T> {
         self.parse(name, self.text(name)?.trim())
     }
 
-    /// Exactly so many numbers of a field that has to be there.
+    /// Parses a required field as exactly `count` numbers.
     pub(super) fn numbers<T: FromStr>(&self, name: &str, count: usize) -> Result<Vec<T>> {
         let mut rest = self.text(name)?;
         let numbers = self.take(name, &mut rest, count)?;
@@ -161,17 +160,17 @@ impl<'a> Fields<'a> {
         Ok(numbers)
     }
 
-    /// Refuses a field with more numbers than were taken.
+    /// Rejects a field with trailing numbers.
     pub(super) fn end(&self, name: &str, mut rest: &str) -> Result<()> {
         match next_word(&mut rest) {
             None => Ok(()),
             Some(word) => {
-                Err(self.broken(name, format!("there are more numbers, from {} on", excerpt(word))))
+                Err(self.broken(name, format!("there are extra numbers, starting at {}", excerpt(word))))
             }
         }
     }
 
-    /// The next numbers of a field, cut off from the rest of its line.
+    /// Consumes the next `count` numbers of a field.
     pub(super) fn take<T: FromStr>(&self, name: &str, rest: &mut &str, count: usize) -> Result<Vec<T>> {
         let mut numbers = Vec::with_capacity(count.min(rest.len() / 2 + 1));
         while numbers.len() < count {
@@ -186,16 +185,16 @@ impl<'a> Fields<'a> {
 
     fn parse<T: FromStr>(&self, name: &str, word: &str) -> Result<T> {
         word.parse()
-            .map_err(|_| self.broken(name, format!("{} is no number that fits", excerpt(word))))
+            .map_err(|_| self.broken(name, format!("{} is not a valid number", excerpt(word))))
     }
 }
 
-/// The words of a line, which any number of spaces separate.
+/// Splits a line on runs of spaces.
 pub(super) fn words(line: &str) -> impl Iterator<Item = &str> {
     line.split(' ').filter(|word| !word.is_empty())
 }
 
-/// Cuts the next word off a line.
+/// Consumes the next word of a line.
 fn next_word<'a>(line: &mut &'a str) -> Option<&'a str> {
     let start = line.trim_start_matches(' ');
     let (word, rest) = start.split_once(' ').unwrap_or((start, ""));

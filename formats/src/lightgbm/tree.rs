@@ -1,7 +1,7 @@
 //! One tree of a LightGBM model.
 //!
-//! The library goes left on `value <= threshold`, reads every value within `[-ZERO, ZERO]` as 0, and a missing one as 0 too unless
-//! the node says otherwise. The plain form only knows `value < threshold`, so thresholds are moved until both agree on every value.
+//! LightGBM goes left on `value <= threshold`, treats values in `[-ZERO, ZERO]` as 0, and treats missing values as 0 unless the
+//! node says otherwise. Our forest has only `value < threshold`, so thresholds are adjusted to agree on every value.
 
 use covey_ml::forest::categories::{CATEGORY_MAX, Categories};
 use covey_ml::forest::tree::{Leaf, Node, Rule, Split, Tree, ZERO};
@@ -9,14 +9,14 @@ use covey_ml::forest::tree::{Leaf, Node, Rule, Split, Tree, ZERO};
 use super::text::{Fields, unsupported};
 use crate::error::{ImportError, Result};
 
-/// The most leaves of a tree: the greatest `num_leaves` that the library takes.
+/// Maximum leaves per tree: LightGBM's limit on `num_leaves`.
 const LEAVES_MAX: usize = 131_072;
 
 /// Bits of `decision_type`.
 const CATEGORICAL: u8 = 1;
 const DEFAULT_LEFT: u8 = 2;
 
-/// What a split takes for missing: bits 2 and 3 of `decision_type`.
+/// What a split treats as missing: bits 2 and 3 of `decision_type`.
 #[derive(Clone, Copy, PartialEq)]
 enum Missing {
     /// Nothing: NaN is read as 0.
@@ -61,7 +61,7 @@ pub(super) fn read(fields: &Fields<'_>, columns: usize, output: u32) -> Result<T
     })
 }
 
-/// The training rows that came to each node, in the order of [`splits`]; none if the file does not say it.
+/// The training rows that reached each node, in the order of [`splits`]; empty if the file omits them.
 fn cover(fields: &Fields<'_>, leaves: usize) -> Result<Vec<f64>> {
     let known = |name| fields.get(name).is_some_and(|line| !line.trim().is_empty());
     match leaves {
@@ -75,7 +75,7 @@ fn cover(fields: &Fields<'_>, leaves: usize) -> Result<Vec<f64>> {
     }
 }
 
-/// Adds the nodes with children. Leaf `i` of the file becomes node `leaves - 1 + i`, so that all leaves come last.
+/// Adds the split nodes. Leaf `i` of the file becomes node `leaves - 1 + i`, so that all leaves come last.
 fn splits(fields: &Fields<'_>, leaves: usize, nodes: &mut Vec<Node>) -> Result<()> {
     let count = leaves - 1;
     let columns: Vec<u32> = fields.numbers("split_feature", count)?;
@@ -127,7 +127,7 @@ fn number_split(split: Split, threshold: f64, missing: Missing, default_left: bo
         ..split
     };
     if threshold == f64::INFINITY {
-        // Every value goes left, infinity too, which is below no number. So no value is below, and the children change places.
+        // Every value goes left, including infinity, which no `<` test allows. Use a test that never holds and swap the children.
         return Split {
             rule: Rule::Below(f64::NEG_INFINITY),
             missing_left: !missing_left,
@@ -195,14 +195,14 @@ impl<'a> Children<'a> {
     }
 }
 
-/// The sets of categories of a tree, in the order of the splits that they belong to.
+/// A tree's category sets, in split order.
 struct CategorySets<'a> {
     fields: &'a Fields<'a>,
     /// Set `i` has the words from boundary `i` to the next one.
     boundaries: Vec<u32>,
-    /// The words that no split has taken yet: bit `c % 32` of word `c / 32` is set if category `c` is in the set.
+    /// The unconsumed words: bit `c % 32` of word `c / 32` is set if category `c` is in the set.
     words: &'a str,
-    /// The number of the next set.
+    /// The index of the next set.
     next: usize,
 }
 
@@ -230,7 +230,7 @@ impl<'a> CategorySets<'a> {
         })
     }
 
-    /// The set of the next split on categories, whose threshold is the number of the set.
+    /// Consumes the set of the next categorical split, whose threshold is the set's index.
     fn take(&mut self, threshold: f64) -> Result<Categories> {
         let [start, end] = match self.boundaries.get(self.next..self.next + 2) {
             Some(&[start, end]) if self.next as f64 == threshold => [start, end],
@@ -256,7 +256,7 @@ impl<'a> CategorySets<'a> {
         Ok(Categories::of(categories))
     }
 
-    /// Refuses sets that no split has taken.
+    /// Rejects sets that no split uses.
     fn end(&self) -> Result<()> {
         if self.next + 1 < self.boundaries.len() {
             return Err(self
@@ -267,7 +267,7 @@ impl<'a> CategorySets<'a> {
     }
 }
 
-/// Adds leaves that hold a linear function of the row; a leaf whose function has no terms is the constant of it.
+/// Adds linear leaves. A leaf with no terms becomes a constant.
 fn linear_leaves(
     fields: &Fields<'_>,
     columns: usize,

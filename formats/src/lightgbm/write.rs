@@ -1,7 +1,7 @@
-//! Writes boosted trees of Covey as a text model of LightGBM.
+//! Exports Covey's boosted trees as a LightGBM text model.
 //!
-//! Invariant: LightGBM's raw scores are those of Covey to the last bit, for numbers that are finite or missing. It adds the leaves in the
-//! same order, and the first tree has what the scores begin with, as in its own models.
+//! Invariant: LightGBM's raw scores are bit-identical to Covey's for finite or missing inputs. It sums the leaves in the same
+//! order, and the first tree includes the base score, as in its own models.
 
 use std::fmt::{Display, Write as _};
 
@@ -15,17 +15,17 @@ use covey_ml::model::parameters::Parameters;
 
 use crate::error::ExportError;
 
-/// `decision_type` of a number whose missing values go right; of one whose go left; of a category.
+/// `decision_type` values: numeric with missing values going right or left, and categorical.
 const MISSING_RIGHT: u8 = 8;
 const MISSING_LEFT: u8 = 10;
 const CATEGORY: u8 = 1;
-/// The counts of a tree's rows add up to about this. LightGBM explains by their proportions.
+/// Approximate total row count of a tree. LightGBM's explanations use only the proportions.
 const ROWS: f64 = 1e9;
 
 /// Writes a model.
 ///
 /// # Errors
-/// [`ExportError`] if it does not add up trees, or corrects their answers.
+/// [`ExportError`] unless the model is uncalibrated boosted trees.
 pub fn write_lightgbm(model: &Artifact) -> Result<String, ExportError> {
     let forest = match &model.parameters {
         Parameters::Grown(forest) if forest.averaged == 0 && forest.calibration.is_none() => forest,
@@ -82,7 +82,7 @@ pub fn write_lightgbm(model: &Artifact) -> Result<String, ExportError> {
     ))
 }
 
-/// What LightGBM calls an objective, with the settings that its answers depend on.
+/// LightGBM's name for an objective, with the settings that affect predictions.
 fn objective(objective: Objective) -> String {
     match objective {
         Objective::Logistic => "binary sigmoid:1".to_owned(),
@@ -96,7 +96,7 @@ fn objective(objective: Objective) -> String {
     }
 }
 
-/// The lists of one tree, as LightGBM has them.
+/// One tree as LightGBM's parallel arrays.
 #[derive(Default)]
 struct Text {
     columns: Vec<u32>,
@@ -108,7 +108,7 @@ struct Text {
     values: Vec<f64>,
     leaf_cover: Vec<f64>,
     cover: Vec<f64>,
-    /// For each split on categories those that go left, 32 in a word.
+    /// For each categorical split, a bitset of the categories that go left.
     sets: Vec<Vec<u32>>,
 }
 
@@ -154,7 +154,7 @@ impl Text {
         text
     }
 
-    /// Adds the threshold and the kind of a question.
+    /// Appends a split's threshold and decision type.
     fn ask(&mut self, left: Left, bins: &ColumnBins) {
         let (threshold, decision) = match (left, bins) {
             (Left::UpTo { bin, missing }, ColumnBins::Numbers(cuts)) => {
@@ -163,7 +163,7 @@ impl Text {
                 (cut.map_or(f64::MAX, |cut| at_most(*cut)), decision)
             }
             (left, _) => {
-                // For LightGBM a category is its place among the names.
+                // LightGBM identifies a category by its index among the names.
                 let mut words = vec![0_u32; bins.texts().count() / 32 + 1];
                 for (place, (_, bin)) in bins.texts().enumerate() {
                     words[place / 32] |= u32::from(left.takes(bin.into())) << (place % 32);
@@ -184,7 +184,7 @@ impl Text {
         let zeros = spaced(self.columns.iter().map(|_| 0));
         let mut lines = format!("num_leaves={}\nnum_cat={sets}\n", self.values.len());
         let mut line = |name: &str, words: String| {
-            writeln!(lines, "{name}={words}").expect("a string takes all that is written");
+            writeln!(lines, "{name}={words}").expect("writing to a String cannot fail");
         };
         line("split_feature", spaced(&self.columns));
         line("split_gain", zeros.clone());
@@ -212,7 +212,7 @@ impl Text {
     }
 }
 
-/// The greatest number below a cut. LightGBM reads numbers near zero as 0.
+/// The largest value below a cut. LightGBM treats values near zero as 0.
 fn at_most(cut: f64) -> f64 {
     if (-ZERO..=0.0).contains(&cut) {
         return -ZERO;
@@ -220,7 +220,7 @@ fn at_most(cut: f64) -> f64 {
     cut.next_down()
 }
 
-/// The shortest text that is read as the same number.
+/// The shortest representation that round-trips.
 fn shortest(number: &f64) -> String {
     format!("{number:?}")
 }

@@ -1,4 +1,4 @@
-//! The functions between the layers of neural networks.
+//! Neural network activation functions.
 
 use super::elementwise::floating;
 use super::function::{eigen_exp, ln_1p, logistic, tanh};
@@ -52,7 +52,7 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
     compute.map(Some)
 }
 
-/// A function that is only known in `float`.
+/// An activation that supports only `float`.
 fn single(function: impl Fn(f32) -> f32 + Send + Sync + 'static) -> Done<Compute> {
     let compute = floating(function, |_| f64::NAN)?;
     Ok(Box::new(move |inputs, meter| {

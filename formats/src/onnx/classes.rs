@@ -1,12 +1,12 @@
-//! The names of the classes that the answers of a graph belong to, found by following its values back.
+//! Finds a graph's class names by tracing its outputs backward.
 
 use super::message::{Graph, Node, tensor};
 use super::tensor::{Done, Tensor, Values};
 
-/// How many operators are followed.
+/// Maximum number of operators to trace.
 const STEPS_MAX: usize = 16;
 
-/// The classes that an output names, be it the label or the answers for all classes.
+/// The class names behind a label or probability output.
 pub(super) fn of(graph: &Graph<'_>, output: &str) -> Done<Option<Vec<String>>> {
     let mut value = output;
     for _ in 0..STEPS_MAX {
@@ -28,7 +28,7 @@ pub(super) fn of(graph: &Graph<'_>, output: &str) -> Done<Option<Vec<String>>> {
             return Ok(Some(names));
         }
         match (node.operator, node.inputs.first()) {
-            // The label of the greatest score is picked from a list of all.
+            // The label with the highest score is picked from the class list.
             ("ArrayFeatureExtractor", Some(list)) => return constant(graph, list),
             ("Identity" | "Cast" | "Reshape" | "Squeeze" | "Flatten", Some(input)) => value = input,
             _ => return Ok(None),
@@ -37,7 +37,7 @@ pub(super) fn of(graph: &Graph<'_>, output: &str) -> Done<Option<Vec<String>>> {
     Ok(None)
 }
 
-/// The names that an encoder gives to the positions of the classes.
+/// The names that a `LabelEncoder` maps class indices to.
 fn named(node: &Node<'_>) -> Done<Option<Vec<String>>> {
     if node.operator != "LabelEncoder" || !node.has("values_strings") {
         return Ok(None);

@@ -28,7 +28,7 @@ fn cast(node: &Node<'_>) -> Done<Compute> {
         let input = inputs.only()?;
         meter.fill(&input.shape)?;
         let values = match (&input.values, to) {
-            // Between floating-point numbers and texts nothing may be rounded twice.
+            // Parse strings directly to the target type to avoid double rounding.
             (Values::Text(list), 1) => Values::Float(parse(list, meter)?),
             (Values::Text(list), 11) => Values::Double(parse(list, meter)?),
             (Values::Text(list), 6 | 7) => Values::Int(parse(list, meter)?),
@@ -38,7 +38,7 @@ fn cast(node: &Node<'_>) -> Done<Compute> {
     })
 }
 
-/// Numbers as others. Every `float` is a `double`, and rounding it back changes nothing.
+/// Converts between numeric types. `float` round-trips exactly through `double`.
 fn numbers<T>(values: &Values, from_double: fn(f64) -> T, from_int: fn(i64) -> T) -> Done<Vec<T>> {
     Ok(match values {
         Values::Float(list) => list.iter().map(|value| from_double(f64::from(*value))).collect(),
@@ -49,7 +49,7 @@ fn numbers<T>(values: &Values, from_double: fn(f64) -> T, from_int: fn(i64) -> T
     })
 }
 
-/// Without its fraction. What does not fit is the least number, as the processor gives it to ONNX Runtime.
+/// Truncates toward zero. Out-of-range values become `i64::MIN`, as with the CPU instruction that ONNX Runtime uses.
 fn whole(value: f64) -> i64 {
     const END: f64 = 9_223_372_036_854_775_808.0;
     if (-END..END).contains(&value) {
@@ -72,7 +72,7 @@ fn parse<T: std::str::FromStr + Default>(texts: &[Arc<str>], meter: &Meter) -> D
         Ok(number) => Ok(number),
         Err(_) if meter.trial => Ok(T::default()),
         Err(_) => Err(Fault::Row(covey_ml::Error::Setting {
-            name: "a text of a row",
+            name: "a string input",
             value: format!("{text:?}"),
             expected: "a number",
         })),
@@ -80,7 +80,7 @@ fn parse<T: std::str::FromStr + Default>(texts: &[Arc<str>], meter: &Meter) -> D
     numbers.collect()
 }
 
-/// `Clip`, whose limits were attributes before version 11 and are inputs since. NaN stays.
+/// `Clip`, whose limits were attributes before version 11 and are inputs since. NaN is preserved.
 fn clip(node: &Node<'_>) -> Done<Compute> {
     let (least, greatest) = (node.float("min")?, node.float("max")?);
     one(move |inputs, meter| {

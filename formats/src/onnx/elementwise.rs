@@ -1,4 +1,4 @@
-//! Operators that compute each element from the elements at its place: arithmetic, comparisons, functions, choices.
+//! Element-wise operators: arithmetic, comparisons, math functions and selection.
 
 use super::function;
 use super::message::Node;
@@ -71,11 +71,11 @@ fn sign_f32(x: f32) -> f32 {
     }
 }
 
-/// How the elements of an operand are repeated to fill a shape.
+/// How an operand is broadcast to a shape.
 enum Spread {
-    /// Each element stands at its own place.
+    /// No broadcasting.
     Same,
-    /// The elements follow each other again and again.
+    /// The elements repeat cyclically.
     Cycle(usize),
     Places(Vec<usize>),
 }
@@ -101,7 +101,7 @@ impl Spread {
     }
 }
 
-/// Two operands matched to one shape.
+/// Two operands broadcast to a common shape.
 struct Pair {
     shape: Vec<usize>,
     size: usize,
@@ -145,10 +145,10 @@ fn arithmetic(
                 let all = pair.map(left, right, |left, right| whole(*left, *right));
                 match all.into_iter().collect() {
                     Some(all) => Values::Int(all),
-                    None => return wrong("a whole number overflows or is divided by zero"),
+                    None => return wrong("integer overflow or division by zero"),
                 }
             }
-            (left, right) => return wrong(format!("it takes no {} with {}", left.kind(), right.kind())),
+            (left, right) => return wrong(format!("cannot combine {} with {}", left.kind(), right.kind())),
         };
         Ok(Tensor::new(pair.shape, values))
     };
@@ -179,12 +179,12 @@ fn power(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
             3.0 if alone => base * base * base,
             _ => base.powf(f64::from(*exponent)),
         })),
-        other => return wrong(format!("it takes no {}", other.kind())),
+        other => return wrong(format!("it does not accept {}", other.kind())),
     };
     Ok(Tensor::new(pair.shape, values))
 }
 
-/// Compares numbers, truth values or texts.
+/// Compares numbers, booleans or strings.
 fn compare(holds: fn(Order<'_>, Order<'_>) -> bool) -> Done<Compute> {
     one(move |inputs, meter| {
         let (left, right) = (inputs.get(0)?, inputs.get(1)?);
@@ -205,13 +205,13 @@ fn compare(holds: fn(Order<'_>, Order<'_>) -> bool) -> Done<Compute> {
             (Values::Text(left), Values::Text(right)) => pair.map(left, right, |left, right| {
                 holds(Order::Text(left), Order::Text(right))
             }),
-            (left, right) => return wrong(format!("it compares no {} with {}", left.kind(), right.kind())),
+            (left, right) => return wrong(format!("cannot compare {} with {}", left.kind(), right.kind())),
         };
         Ok(Tensor::new(pair.shape, Values::Bool(values)))
     })
 }
 
-/// A value that is compared with one of its kind.
+/// A comparison operand. Only equal variants are compared.
 #[derive(PartialEq, PartialOrd)]
 enum Order<'a> {
     Number(f64),
@@ -250,7 +250,7 @@ fn is_nan(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
     let values = match &input.values {
         Values::Float(list) => list.iter().map(|value| value.is_nan()).collect(),
         Values::Double(list) => list.iter().map(|value| value.is_nan()).collect(),
-        other => return wrong(format!("it takes no {}", other.kind())),
+        other => return wrong(format!("it does not accept {}", other.kind())),
     };
     Ok(Tensor::new(input.shape.clone(), Values::Bool(values)))
 }
@@ -283,7 +283,7 @@ fn choose(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
     Ok(Tensor::new(shape, values))
 }
 
-/// Computes every number for itself.
+/// An element-wise unary operator.
 fn each(
     single: impl Fn(f32) -> f32 + Send + Sync + 'static,
     double: impl Fn(f64) -> f64 + Send + Sync + 'static,
@@ -297,7 +297,7 @@ fn each(
             Values::Double(list) => Values::Double(list.iter().map(|value| double(*value)).collect()),
             Values::Int(list) => match list.iter().map(|value| whole(*value)).collect() {
                 Some(list) => Values::Int(list),
-                None => return wrong("it takes no whole numbers, or not this one"),
+                None => return wrong("its integer input is unsupported or overflows"),
             },
             other => return wrong(format!("it takes numbers, not {}", other.kind())),
         };
@@ -305,7 +305,7 @@ fn each(
     })
 }
 
-/// Computes every floating-point number for itself.
+/// An element-wise unary operator for floating-point types.
 pub(super) fn floating(
     single: impl Fn(f32) -> f32 + Send + Sync + 'static,
     double: impl Fn(f64) -> f64 + Send + Sync + 'static,

@@ -1,14 +1,14 @@
-//! Writes the messages of ONNX: a graph of operators with its weights.
+//! Encodes ONNX protobuf messages: a graph of operators and its weights.
 //!
-//! Invariant: a message is whole when it is put into another one, so a graph is written from the inside out.
+//! Invariant: a message is complete before it is embedded in another, so a graph is written from the inside out.
 
-/// Types of elements.
+/// Element types.
 pub(super) const FLOAT: i64 = 1;
 pub(super) const INT: i64 = 7;
 pub(super) const TEXT: i64 = 8;
 pub(super) const DOUBLE: i64 = 11;
 
-/// The fields of a message that grows.
+/// A message under construction.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Message(pub(super) Vec<u8>);
 
@@ -72,7 +72,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// An operator of ONNX itself.
+    /// An operator in the default domain.
     pub(super) fn new(operator: &str, inputs: &[&str], output: &str) -> Node {
         let message = Message::default().texts(1, inputs.iter().copied());
         let message = message.bytes(2, output.as_bytes()).bytes(3, output.as_bytes());
@@ -81,7 +81,7 @@ impl Node {
         }
     }
 
-    /// An operator of the domain for classical models.
+    /// An operator in the `ai.onnx.ml` domain.
     pub(super) fn classical(operator: &str, inputs: &[&str], output: &str) -> Node {
         let Node { message } = Node::new(operator, inputs, output);
         Node {
@@ -121,14 +121,14 @@ impl Node {
         self.with(name, 8, |attribute| attribute.texts(9, values))
     }
 
-    /// A list of `double`, which has no attribute of its own.
+    /// A list of `double`, stored as a tensor because no such attribute type exists.
     pub(super) fn doubles(self, name: &str, values: &[f64]) -> Node {
         let list = tensor(name, &[values.len() as i64], raw_doubles(values));
         self.with(name, 4, |attribute| attribute.bytes(5, &list.0))
     }
 }
 
-/// A graph that grows from its inputs to its outputs.
+/// A graph under construction.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Graph {
     nodes: Message,
@@ -141,7 +141,7 @@ impl Graph {
         self.nodes = std::mem::take(&mut self.nodes).bytes(1, &node.message.0);
     }
 
-    /// Adds a constant list of whole numbers.
+    /// Adds a constant list of integers.
     pub(super) fn ints(&mut self, name: &str, values: &[i64]) {
         let raw = values.iter().flat_map(|value| value.to_le_bytes()).collect();
         self.constant(&tensor(name, &[values.len() as i64], (INT, raw)));
@@ -162,7 +162,7 @@ impl Graph {
         self.end(11, name, (element, Some(1)));
     }
 
-    /// Declares an output with so many columns; `None` for one value per row.
+    /// Declares an output with `columns` columns; `None` for one value per row.
     pub(super) fn output(&mut self, name: &str, element: i64, columns: Option<i64>) {
         self.end(12, name, (element, columns));
     }
@@ -179,7 +179,7 @@ impl Graph {
         self.ends = std::mem::take(&mut self.ends).bytes(number, &end.0);
     }
 
-    /// The whole model.
+    /// Encodes the complete model.
     pub(super) fn model(self) -> Vec<u8> {
         let Graph {
             nodes,

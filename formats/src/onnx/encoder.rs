@@ -28,7 +28,7 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
 enum Keys {
     Int(HashMap<i64, usize>),
     Text(HashMap<Arc<str>, usize>),
-    /// By their bits; all NaN are one key, if any is, and so are both zeros.
+    /// Keyed by bits. All NaNs are one key, and so are both zeros.
     Float(HashMap<u32, usize>),
 }
 
@@ -49,7 +49,7 @@ impl Keys {
         }
     }
 
-    /// The position of the key that each element is; `None` for those that are none.
+    /// The key index of each element, or `None` if it is not a key.
     fn find(&self, values: &Values) -> Done<Vec<Option<usize>>> {
         Ok(match (self, values) {
             (Keys::Int(keys), Values::Int(list)) => {
@@ -75,7 +75,7 @@ fn bits(value: f32) -> u32 {
     }
 }
 
-/// A column for each category, 1 in that of the element. Numbers lose their fraction first.
+/// One-hot encodes each element. Numbers are truncated to integers first.
 fn one_hot(node: &Node<'_>) -> Done<Compute> {
     let (ints, texts) = (node.ints("cats_int64s")?, node.texts("cats_strings")?);
     let count = ints.len().max(texts.len());
@@ -105,7 +105,7 @@ fn one_hot(node: &Node<'_>) -> Done<Compute> {
                 None => {
                     let value = each_type!(&input.values, list => list[position..=position].to_vec());
                     return Err(Fault::Row(covey_ml::Error::Setting {
-                        name: "a category of a row",
+                        name: "a categorical input",
                         value: format!("{value:?}"),
                         expected: "one that the model was trained with",
                     }));
@@ -145,7 +145,7 @@ fn label_encoder(node: &Node<'_>) -> Done<Compute> {
     if keys.len() != values.len() {
         return wrong(format!("{} keys and {} values", keys.len(), values.len()));
     }
-    // The default stands after the values.
+    // The default is appended to the values.
     let default = values.len();
     match (
         &mut values,
@@ -158,7 +158,7 @@ fn label_encoder(node: &Node<'_>) -> Done<Compute> {
         (Values::Text(list), None) => list.push(node.text("default_string")?.unwrap_or("_Unused").into()),
         (Values::Int(list), None) => list.push(node.int("default_int64")?.unwrap_or(-1)),
         (Values::Float(list), None) => list.push(node.float("default_float")?.unwrap_or(-0.0)),
-        _ => return unsupported("LabelEncoder with a default of another type than its values"),
+        _ => return unsupported("LabelEncoder whose default and values differ in type"),
     }
     if values.len() <= default {
         return wrong("its default is empty");
@@ -166,7 +166,7 @@ fn label_encoder(node: &Node<'_>) -> Done<Compute> {
     lookup(Keys::of(&keys)?, values, default)
 }
 
-/// The first version: between texts and their positions.
+/// Version 1, which maps strings to their indices.
 fn old_label_encoder(node: &Node<'_>) -> Done<Compute> {
     let classes: Vec<Arc<str>> = node
         .texts("classes_strings")?

@@ -1,15 +1,15 @@
-//! Transcendental functions in `float` as ONNX Runtime computes them on processors with fused multiply-add.
+//! Transcendental functions in `float` as ONNX Runtime computes them on CPUs with fused multiply-add.
 //!
 //! Its own library (MLAS) has `exp`, the logistic function, `tanh` and softmax; `ln` comes from Eigen. The coefficients are theirs, and
-//! every step is rounded where they round, so the answers have the same bits. Where ONNX Runtime calls the C library, `f32::exp` and
+//! every step is rounded where they round, so the results are bit-identical. Where ONNX Runtime calls the C library, `f32::exp` and
 //! `f32::ln` do, too.
 
 /// `left * right + added`, rounded once.
 ///
-/// The product of two `f32` is exact in `f64`, and the sum rounded to `f64` and then to `f32` is the right one unless the first rounding
-/// has made it a tie. Only then the function of the C library is asked, which costs a call.
+/// The product of two `f32` is exact in `f64`, and rounding the sum to `f64` and then `f32` is correct unless the first rounding
+/// creates a tie. Only then is the slower C library function called.
 pub(super) fn fused(left: f32, right: f32, added: f32) -> f32 {
-    /// The bits of an `f64` that an `f32` does not have, and what they are in a tie.
+    /// The mantissa bits that `f32` drops, and their value in a tie.
     const CUT: u64 = (1 << 29) - 1;
     const TIE: u64 = 1 << 28;
     let sum = f64::from(left) * f64::from(right) + f64::from(added);
@@ -32,7 +32,7 @@ fn polynomial<const N: usize>(x: f32, coefficients: [f32; N]) -> f32 {
 /// `exp` as MLAS computes it with AVX-512.
 #[allow(clippy::excessive_precision)]
 pub(super) fn exp(x: f32) -> f32 {
-    // Adding and subtracting this rounds to a whole number.
+    // Adding and subtracting this rounds to an integer.
     const ROUND: f32 = 12_582_912.0;
     const LOWEST: f32 = -103.972_084_045_4;
     if x == f32::INFINITY {
@@ -57,7 +57,7 @@ pub(super) fn exp(x: f32) -> f32 {
 
 /// `value * 2^power`, rounded once.
 fn scale(value: f32, power: f32) -> f32 {
-    // The powers of `exp` lie between -150 and the infinite; 2^1023 is infinite as `f32`, too.
+    // The exponent ranges from -150 to infinity; 2^1023 already overflows `f32`.
     let power = power.clamp(-1022.0, 1023.0) as i64;
     let factor = f64::from_bits(((power + 1023) as u64) << 52);
     (f64::from(value) * factor) as f32
@@ -111,7 +111,7 @@ pub(super) fn tanh(x: f32) -> f32 {
     x * polynomial(square, over) / polynomial(square, under)
 }
 
-/// Between `-limit` and `limit`; NaN stays.
+/// Clamps to `-limit..=limit`, preserving NaN.
 fn clamp(x: f32, limit: f32) -> f32 {
     if x.is_nan() { x } else { x.clamp(-limit, limit) }
 }
@@ -202,7 +202,7 @@ pub(super) fn softmax(row: &mut [f32]) {
     }
 }
 
-/// The sum of a row that lies at an even address, as Eigen computes it with vectors of four.
+/// Sums an aligned row in four lanes, as Eigen does.
 pub(super) fn sum(row: &[f32]) -> f32 {
     let (vectors, rest) = row.as_chunks::<4>();
     let add = |left: [f32; 4], right: &[f32; 4]| std::array::from_fn(|lane| left[lane] + right[lane]);

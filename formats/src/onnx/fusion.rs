@@ -1,11 +1,11 @@
-//! What ONNX Runtime joins before it computes, where that changes the order or the number of roundings.
+//! ONNX Runtime's operator fusions that change the order or number of roundings.
 //!
-//! It rewrites a graph when it loads it. Most of that gives the same bits; these rewritings do not:
+//! It rewrites a graph on load. Most rewrites are bit-identical, but these are not:
 //!
-//! - a constant row added to a product of matrices is what the products are added to, not the other way round (`Gemm`);
-//! - a normalisation after a product changes the weights instead of the answers;
-//! - `1 / x * y` is `y / x`;
-//! - a product of numbers that are all multiplied or divided by one number is scaled at its end, which is not imitated.
+//! - a constant bias added to a matrix product becomes the initial accumulator (`Gemm`);
+//! - a batch normalization after a product is folded into the weights;
+//! - `1 / x * y` becomes `y / x`;
+//! - a scalar factor on a product is applied at the end, which is not reproduced here.
 
 use std::collections::HashMap;
 
@@ -14,15 +14,15 @@ use super::operator::unsupported;
 use super::product::FUSED;
 use super::tensor::{Done, Tensor, Values};
 
-/// The values seen so far that a later operator may be joined with. All are made for one operator only.
+/// Values that a later operator may be fused with. Each has exactly one consumer.
 #[derive(Debug)]
 pub(super) struct Fusions<'a> {
     uses: HashMap<&'a str, usize>,
-    /// Products with their two sides, of which the second is a constant matrix.
+    /// Matrix products and their operands, where the second is constant.
     products: HashMap<&'a str, [&'a str; 2]>,
-    /// The numbers that `1 / x` was taken of.
+    /// The `x` of each `1 / x`.
     inverses: HashMap<&'a str, &'a str>,
-    /// Values that were multiplied by one number.
+    /// Values multiplied by a scalar.
     scaled: HashMap<&'a str, f32>,
 }
 
@@ -34,7 +34,7 @@ fn single(constant: Option<&Tensor>) -> Option<f32> {
     }
 }
 
-/// Whether multiplying by it rounds nothing.
+/// Whether multiplying by `scale` is exact.
 fn is_exact(scale: f32) -> bool {
     scale.is_normal() && scale.to_bits() & 0x007F_FFFF == 0
 }
@@ -54,7 +54,7 @@ impl<'a> Fusions<'a> {
         }
     }
 
-    /// The operator that ONNX Runtime computes instead of this one and the one before it.
+    /// Returns the fused operator that replaces `node` and its predecessor, if any.
     pub(super) fn join<'t>(
         &mut self,
         node: &Node<'a>,
@@ -97,7 +97,7 @@ impl<'a> Fusions<'a> {
         Ok(None)
     }
 
-    /// Remembers what a later operator may be joined with.
+    /// Records `node` as a fusion candidate.
     fn note<'t>(&mut self, node: &Node<'a>, constant: impl Fn(&str) -> Option<&'t Tensor>) -> Done<()> {
         let ([first, second], [output]) = (&node.inputs[..], &node.outputs[..]) else {
             return Ok(());
@@ -109,7 +109,7 @@ impl<'a> Fusions<'a> {
         let scaled = self.scaled.contains_key(first) && node.operator == "MatMul";
         let divided = self.products.contains_key(first) && node.operator == "Div";
         if scaled || divided && scale.is_some_and(|scale| !is_exact(scale)) {
-            return unsupported("MatMul of which one side or the answer is scaled by a number");
+            return unsupported("MatMul with an operand or result scaled by a constant");
         }
         if self.uses.get(output) != Some(&1) {
             return Ok(());

@@ -16,7 +16,7 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
     compute.map(Some)
 }
 
-/// The position that an index means, which counts from the end if it is negative.
+/// Resolves an index. Negative values count from the end.
 fn index_of(index: i64, length: usize) -> Done<usize> {
     let from_start = if index < 0 { index + length as i64 } else { index };
     let found = usize::try_from(from_start).ok().filter(|index| *index < length);
@@ -46,7 +46,7 @@ fn gather(inputs: &Inputs<'_>, meter: &Meter, axis: i64) -> Done<Tensor> {
     Ok(Tensor::new(shape, data.values.pick(&places)))
 }
 
-/// Columns of rows, or elements of a single row, by their numbers.
+/// Selects columns, or elements of a single row, by index.
 fn extract_features(inputs: &Inputs<'_>, meter: &Meter) -> Done<Tensor> {
     let (data, columns) = (inputs.get(0)?, inputs.get(1)?);
     let Some((width, before)) = data.shape.split_last() else {
@@ -99,7 +99,7 @@ fn gather_elements(inputs: &Inputs<'_>, meter: &Meter, axis: i64) -> Done<Tensor
     Ok(Tensor::new(indices.shape.clone(), data.values.pick(&places)))
 }
 
-/// `Slice`, whose numbers were attributes before version 10 and are inputs since.
+/// `Slice`, whose bounds were attributes before version 10 and are inputs since.
 fn slice(node: &Node<'_>) -> Done<Compute> {
     let attributes = [
         node.ints("starts")?,
@@ -137,7 +137,7 @@ fn slice(node: &Node<'_>) -> Done<Compute> {
     })
 }
 
-/// The positions from a start to an end, which are cut to the length and count from its end if they are negative.
+/// The indices of a slice. Bounds are clamped to `length`, and negative ones count from the end.
 fn range((start, end, step): (i64, i64, i64), length: usize) -> Done<Vec<usize>> {
     let length = length as i64;
     let place = |value: i64| {

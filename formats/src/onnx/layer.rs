@@ -1,10 +1,10 @@
-//! The layers of neural networks that `tract` computes: convolutions, pooling, recurrent layers, normalisations and some functions.
+//! Neural network layers computed by `tract`: convolutions, pooling, recurrent layers, normalizations and some functions.
 //!
-//! `tract` is given one operator at a time, as a model of its own, so the rest of a graph keeps the arithmetic of ONNX Runtime. Its own
-//! differs from that in the last digits.
+//! `tract` runs each operator as a separate model, so the rest of the graph keeps ONNX Runtime's arithmetic. Its results differ
+//! in the last digits.
 //!
-//! Invariants: `tract` sees only what `allowed` has passed, and sizes that were counted before; a graph with such a layer is computed
-//! row by row, so a row's answer does not depend on its neighbours, and the shapes of the first row hold for all.
+//! Invariants: `tract` sees only what `allowed` accepts, and only sizes that were already budgeted; a graph with such a layer
+//! runs row by row, so rows are independent and the first row's shapes hold for all.
 
 mod allowed;
 mod cost;
@@ -24,7 +24,7 @@ use super::tensor::{Done, Fault, Meter, Tensor, Values, wrong};
 
 pub(super) use allowed::is_layer;
 
-/// The largest whole number among the inputs of a layer, such as what to pad or how often to repeat.
+/// Maximum value of an integer input, such as a padding or repeat count.
 const WHOLE_MAX: u64 = 1 << 16;
 
 pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> {
@@ -37,7 +37,7 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
     let layer = Layer {
         node: allowed::message(node)?,
         version: place.version,
-        // Of constants alone `tract` would compute the answer before its size is counted.
+        // With only constant inputs, `tract` would compute the result before its size is checked.
         weights: (0..node.inputs.len())
             .map(|input| input > 0 && place.constant(input).is_some())
             .collect(),
@@ -54,16 +54,16 @@ struct Layer {
     prepared: OnceLock<Prepared>,
 }
 
-/// A layer for the inputs of the first row.
+/// A layer compiled for the first row's inputs.
 struct Prepared {
     plan: Arc<TypedRunnableModel>,
     /// The shapes of the inputs that change from row to row.
     shapes: Vec<Vec<usize>>,
-    /// The whole numbers that the graph has computed for it.
+    /// The integer inputs that it was compiled for.
     settings: Vec<Tensor>,
 }
 
-/// The inputs of a layer with their names, by what is done with them.
+/// A layer's inputs, grouped by role.
 #[derive(Default)]
 struct Sorted<'a> {
     data: Vec<(&'a [usize], &'a [f32])>,
@@ -86,7 +86,7 @@ impl Layer {
         if !shapes.eq(&prepared.shapes) || !sorted.settings.iter().copied().eq(&prepared.settings) {
             return unsupported(format!("{} whose shapes depend on the row", self.node.op_type));
         }
-        // The functions of `tract` make a number of what is none.
+        // `tract` functions do not propagate NaN.
         let missing = |(_, numbers): &(_, &[f32])| numbers.iter().any(|number| number.is_nan());
         let missing = sorted.data.iter().any(missing);
         let mut made = ask(|| run(&prepared.plan, &sorted.data))?.into_iter();
@@ -155,7 +155,7 @@ impl Layer {
             }),
             ..Default::default()
         };
-        // What is no initializer becomes an input, in the order of the operator.
+        // Everything except initializers becomes an input, in operator order.
         let mut model = tract::onnx().parse(&message, None)?.model;
         for (input, (shape, _)) in sorted.data.iter().enumerate() {
             model.set_input_fact(
@@ -167,7 +167,7 @@ impl Layer {
         let mut shapes = Vec::new();
         for output in model.output_outlets()? {
             let shape = model.outlet_fact(*output)?.shape.as_concrete_finite()?;
-            let shape = shape.ok_or_else(|| std::io::Error::other("its inputs give its answer no shape"))?;
+            let shape = shape.ok_or_else(|| std::io::Error::other("its output shape cannot be inferred from its inputs"))?;
             shapes.push(shape.to_vec());
         }
         Ok((model, shapes))
@@ -210,7 +210,7 @@ fn run(
     outputs.iter().map(output).collect()
 }
 
-/// Asks `tract`, which answers some sizes that contradict each other with a panic.
+/// Calls `tract`, which panics on some inconsistent sizes.
 fn ask<T>(question: impl FnOnce() -> TractResult<T>) -> Done<T> {
     match catch_unwind(AssertUnwindSafe(question)) {
         Ok(answer) => answer.map_err(|error| Fault::Graph(error.root_cause().to_string())),

@@ -1,4 +1,4 @@
-//! Operators that arrange elements anew without computing with them.
+//! Operators that rearrange elements without arithmetic.
 
 use std::iter::repeat_n;
 
@@ -10,7 +10,7 @@ use super::tensor::{
 
 pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
     let compute = match node.operator {
-        // `Dropout` changes something only in training.
+        // `Dropout` is a no-op at inference.
         "Identity" | "Dropout" => one(|inputs, meter| shaped(inputs, meter, |input| Ok(input.shape.clone()))),
         "Reshape" => {
             let keeps_zero = node.int("allowzero")?.unwrap_or(0) != 0;
@@ -43,17 +43,17 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
     compute.map(Some)
 }
 
-/// The first input with another shape of the same size.
+/// Reshapes the first input without changing its size.
 fn shaped(inputs: &Inputs<'_>, meter: &Meter, shape: impl Fn(&Tensor) -> Done<Vec<usize>>) -> Done<Tensor> {
     let input = inputs.get(0)?;
     let shape = shape(input)?;
     if meter.fill(&shape)? != input.values.len() {
-        return wrong(format!("the shape {:?} does not become {shape:?}", input.shape));
+        return wrong(format!("cannot reshape {:?} to {shape:?}", input.shape));
     }
     Ok(Tensor::new(shape, input.values.clone()))
 }
 
-/// 0 keeps a dimension, and -1 takes what is left.
+/// 0 keeps a dimension, and -1 is inferred.
 fn reshape(shape: &[usize], wanted: &[i64], keeps_zero: bool) -> Done<Vec<usize>> {
     let known = |(axis, size): (usize, &i64)| match *size {
         -1 => Some(1),
@@ -62,7 +62,7 @@ fn reshape(shape: &[usize], wanted: &[i64], keeps_zero: bool) -> Done<Vec<usize>
     };
     let sizes: Option<Vec<usize>> = wanted.iter().enumerate().map(known).collect();
     let Some(mut sizes) = sizes else {
-        return wrong(format!("the shape {shape:?} does not become {wanted:?}"));
+        return wrong(format!("cannot reshape {shape:?} to {wanted:?}"));
     };
     if let Some(open) = wanted.iter().position(|size| *size == -1) {
         let rest = sizes
@@ -182,7 +182,7 @@ fn concat(node: &Node<'_>) -> Done<Compute> {
                 for input in &inputs {
                     match &input.values {
                         Values::$kind(list) => lists.push((list, list.len() / blocks.max(1))),
-                        other => return wrong(format!("it joins {} to others", other.kind())),
+                        other => return wrong(format!("cannot concatenate {} with other types", other.kind())),
                     }
                 }
                 let mut joined = Vec::with_capacity(shape.iter().product());
@@ -205,7 +205,7 @@ fn concat(node: &Node<'_>) -> Done<Compute> {
     })
 }
 
-/// `Split` into parts of the sizes that an input or attribute gives, else into equal ones.
+/// `Split`, with sizes from an input or attribute, or else into equal parts.
 fn split(node: &Node<'_>) -> Done<Compute> {
     let axis = node.int("axis")?.unwrap_or(0);
     let sizes = node.ints("split")?;
@@ -271,7 +271,7 @@ fn constant_of_shape(node: &Node<'_>) -> Done<Compute> {
     let value = node.tensor("value")?;
     let value = value.map_or(Values::Float(vec![0.0]), |tensor| tensor.values);
     if value.len() != 1 {
-        return wrong("its value is no single element");
+        return wrong("its value is not a single element");
     }
     one(move |inputs, meter| {
         let Some(shape) = sizes(inputs.only()?)? else {
@@ -297,7 +297,7 @@ fn constant(node: &Node<'_>) -> Done<Compute> {
         let values = node.ints("value_ints")?;
         Tensor::ints(vec![values.len()], values)
     } else {
-        return unsupported("a Constant that is no tensor, float or int");
+        return unsupported("a Constant that is not a tensor, float or int");
     };
     one(move |_, meter| {
         meter.fill(&value.shape)?;

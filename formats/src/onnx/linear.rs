@@ -14,7 +14,7 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
     }
 }
 
-/// Weights for some targets, and what is added to each.
+/// Weights and an intercept per target.
 struct Linear {
     matrix: Matrix,
     intercepts: Vec<f32>,

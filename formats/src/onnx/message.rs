@@ -4,17 +4,17 @@ use super::tensor::{Tensor, Values, shape_size};
 use super::wire::{Fields, Ints, Malformed, Value, doubles, each_text, floats, ints, split, text, texts};
 use crate::error::{ImportError, Result};
 
-/// The largest number of operators, values or inputs of a graph.
+/// Maximum number of operators, values or inputs of a graph.
 const PARTS_MAX: usize = 1 << 16;
 
-/// The largest number of dimensions of an input or output.
+/// Maximum number of dimensions of an input or output.
 const DIMENSIONS_MAX: usize = 8;
 
 /// `ModelProto`.
 #[derive(Debug)]
 pub(super) struct Model<'a> {
     pub(super) graph: Graph<'a>,
-    /// The version of the operators of each domain.
+    /// The opset version of each domain.
     pub(super) versions: Vec<(&'a str, i64)>,
 }
 
@@ -22,20 +22,20 @@ pub(super) struct Model<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Graph<'a> {
     pub(super) nodes: Vec<Node<'a>>,
-    /// Names with the messages of their tensors.
+    /// Initializer names and their encoded tensors.
     pub(super) initializers: Vec<(&'a str, &'a [u8])>,
     pub(super) inputs: Vec<ValueInfo<'a>>,
     pub(super) outputs: Vec<ValueInfo<'a>>,
 }
 
-/// `NodeProto`: an operator and what it is applied to.
+/// `NodeProto`: an operator and its operands.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Node<'a> {
     pub(super) inputs: Vec<&'a str>,
     pub(super) outputs: Vec<&'a str>,
     pub(super) operator: &'a str,
     pub(super) domain: &'a str,
-    /// Names with the messages of the attributes.
+    /// Attribute names and their encoded messages.
     attributes: Vec<(&'a str, &'a [u8])>,
 }
 
@@ -43,9 +43,9 @@ pub(super) struct Node<'a> {
 #[derive(Debug, Default)]
 pub(super) struct ValueInfo<'a> {
     pub(super) name: &'a str,
-    /// The type of the elements, as in `TensorProto.DataType`; 0 if it is no tensor.
+    /// The type of the elements, as in `TensorProto.DataType`; 0 if it is not a tensor.
     pub(super) element: i64,
-    /// Its dimensions if it has a shape; `None` where one is open.
+    /// Its dimensions if it has a shape; `None` where one is dynamic.
     pub(super) shape: Option<Vec<Option<i64>>>,
 }
 
@@ -61,7 +61,7 @@ fn malformed(place: &str) -> impl Fn(Malformed) -> ImportError {
     move |Malformed(reason)| broken(place, reason)
 }
 
-/// The text of a field that is there at most once.
+/// Reads a singular string field.
 fn last_text(message: &[u8], number: u32) -> std::result::Result<&str, Malformed> {
     each_text(message, number).last().unwrap_or(Ok(""))
 }
@@ -177,7 +177,7 @@ impl<'a> Node<'a> {
         Ok(node)
     }
 
-    /// Another operator with the attributes and outputs of this one.
+    /// Copies the node with a different operator and inputs.
     pub(super) fn replaced(&self, operator: &'a str, inputs: Vec<&'a str>) -> Node<'a> {
         Node {
             inputs,
@@ -249,7 +249,7 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The numbers of an attribute; none if the node does not have it.
+    /// The floats of an attribute; empty if it is absent.
     pub(super) fn floats(&self, name: &str) -> Result<Vec<f32>> {
         let message = self.attribute(name).unwrap_or_default();
         floats(message, 7).map_err(malformed("an attribute"))
@@ -265,12 +265,12 @@ impl<'a> Node<'a> {
         texts(message, 9).map_err(malformed("an attribute"))
     }
 
-    /// The whole numbers of an attribute, however many, read as they are needed.
+    /// Lazily iterates over an attribute's integers, with no length limit.
     pub(super) fn each_int(&self, name: &str) -> Ints<'a> {
         Ints::of(self.attribute(name).unwrap_or_default(), 8)
     }
 
-    /// The texts of an attribute, however many, read as they are needed.
+    /// Lazily iterates over an attribute's strings, with no length limit.
     pub(super) fn each_text(
         &self,
         name: &str,
@@ -322,7 +322,7 @@ impl<'a> ValueInfo<'a> {
     }
 }
 
-/// Reads a `TensorProto`. Its elements have to be in the file, as many as its dimensions say.
+/// Reads a `TensorProto`. Its elements must be inline and match its dimensions.
 pub(super) fn tensor(bytes: &[u8]) -> Result<Tensor> {
     let place = format!("tensor {:?}", last_text(bytes, 8).unwrap_or_default());
     let fault = malformed(&place);
@@ -352,12 +352,12 @@ pub(super) fn tensor(bytes: &[u8]) -> Result<Tensor> {
         Some(shape) if declared == Some(values.len()) => Ok(Tensor { shape, values }),
         _ => Err(broken(
             &place,
-            format!("it has {} elements, not those of its dimensions", values.len()),
+            format!("it has {} elements, which does not match its dimensions", values.len()),
         )),
     }
 }
 
-/// The elements of a tensor, from its raw bytes or the field of its type; `None` for a type that is not served.
+/// The elements of a tensor, from its raw bytes or the field of its type; `None` for an unsupported type.
 fn elements(
     message: &[u8],
     element: i64,

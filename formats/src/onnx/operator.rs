@@ -1,4 +1,4 @@
-//! Which operators there are, and what they are made of.
+//! Operator dispatch and shared operator types.
 
 use super::message::Node;
 use super::tensor::{Done, Fault, Meter, Tensor, wrong};
@@ -8,10 +8,10 @@ use super::{
 };
 use crate::error::ImportError;
 
-/// An operator with its attributes: from inputs to outputs.
+/// An operator with its attributes bound.
 pub(super) type Compute = Box<dyn Fn(&Inputs<'_>, &Meter) -> Done<Vec<Tensor>> + Send + Sync>;
 
-/// The inputs of an operator. Some may be left out.
+/// An operator's inputs. Optional ones may be absent.
 #[derive(Debug)]
 pub(super) struct Inputs<'a>(pub(super) Vec<Option<&'a Tensor>>);
 
@@ -32,22 +32,22 @@ impl<'a> Inputs<'a> {
         self.get(0)
     }
 
-    /// All inputs, of which none may be left out.
+    /// All inputs, which must all be present.
     pub(super) fn all(&self) -> Done<Vec<&'a Tensor>> {
         (0..self.0.len()).map(|position| self.get(position)).collect()
     }
 }
 
-/// What an operator has to know of the place where it stands.
+/// The context in which an operator is compiled.
 #[derive(Debug)]
 pub(super) struct Place<'a> {
-    /// The version of the operators of its domain.
+    /// The opset version of its domain.
     pub(super) version: i64,
     /// The inputs that are the same for all rows.
     pub(super) constants: Vec<Option<&'a Tensor>>,
-    /// What reading the file may still use.
+    /// The remaining import budget.
     pub(super) meter: &'a Meter,
-    /// Whether it stands in a graph that is part of another.
+    /// Whether it is in a subgraph.
     pub(super) nested: bool,
     /// Whether the graph takes `double`.
     pub(super) double: bool,
@@ -72,7 +72,7 @@ pub(super) fn one(
     Ok(Box::new(move |inputs, meter| Ok(vec![compute(inputs, meter)?])))
 }
 
-/// What is not computed here, by its name.
+/// The error for an unsupported feature.
 pub(super) fn unsupported<T>(what: impl Into<String>) -> Done<T> {
     Err(Fault::Unsupported(what.into()))
 }

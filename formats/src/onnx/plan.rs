@@ -1,9 +1,8 @@
-//! A graph as a list of operators in an order in which each finds its inputs computed.
+//! Compiles a graph to a topologically sorted list of operators.
 //!
-//! Only what the wanted outputs need is read, and what is the same for all rows is computed once, when the file is read.
+//! Only operators that the requested outputs need are read, and constants are folded on import.
 //!
-//! Invariant: a plan that was read has no cycle, and every value that a step takes is a constant, an input or the output of an earlier
-//! step.
+//! Invariant: a plan is acyclic, and every step input is a constant, a graph input or the output of an earlier step.
 
 use std::collections::HashMap;
 
@@ -15,9 +14,9 @@ use crate::error::{ImportError, Result};
 
 /// A graph, ready to compute its outputs from its inputs.
 pub(super) struct Plan {
-    /// The places of the inputs; `None` for those that nothing needs.
+    /// The slot of each input; `None` if it is unused.
     inputs: Vec<Option<usize>>,
-    /// The constants at their places; `None` where other values will stand.
+    /// Constants by slot; `None` for slots filled at run time.
     constants: Vec<Option<Tensor>>,
     steps: Vec<Step>,
     outputs: Vec<usize>,
@@ -28,9 +27,9 @@ struct Step {
     name: String,
     compute: Compute,
     inputs: Vec<Option<usize>>,
-    /// Where its outputs go, as many as are needed.
+    /// The slots of the outputs that are used.
     outputs: Vec<Option<usize>>,
-    /// The values that no later step takes.
+    /// Slots that no later step uses.
     gone: Vec<usize>,
 }
 
@@ -68,7 +67,7 @@ impl<'a, 'b> Sources<'a, 'b> {
         for (place, node) in graph.nodes.iter().enumerate() {
             for name in node.outputs.iter().filter(|name| !name.is_empty()) {
                 if by_name.insert(*name, Source::Node(place)).is_some() {
-                    return wrong(format!("the value {name:?} is made twice"));
+                    return wrong(format!("the value {name:?} is defined twice"));
                 }
             }
         }
@@ -78,11 +77,11 @@ impl<'a, 'b> Sources<'a, 'b> {
     fn find(&self, name: &str) -> Done<Source> {
         match self.by_name.get(name) {
             Some(source) => Ok(*source),
-            None => wrong(format!("nothing makes the value {name:?}")),
+            None => wrong(format!("no operator produces the value {name:?}")),
         }
     }
 
-    /// The nodes that the outputs need, each after those that it needs itself.
+    /// The nodes that the outputs depend on, in topological order.
     fn order(&self, outputs: &[&'a str]) -> Done<Vec<usize>> {
         #[derive(Clone, Copy, PartialEq)]
         enum Seen {
@@ -118,7 +117,7 @@ impl<'a, 'b> Sources<'a, 'b> {
                 {
                     let from = self.find(input)?;
                     if matches!(from, Source::Node(from) if seen[from] == Seen::Open) {
-                        return wrong(format!("the value {input:?} needs itself"));
+                        return wrong(format!("the value {input:?} depends on itself"));
                     }
                     if matches!(from, Source::Node(from) if seen[from] == Seen::No) {
                         need(input, &mut path)?;
@@ -131,7 +130,7 @@ impl<'a, 'b> Sources<'a, 'b> {
 }
 
 impl Plan {
-    /// Reads what these outputs of a graph need. `nested` says that it is part of another.
+    /// Compiles the part of a graph that `outputs` need. `nested` marks a subgraph.
     pub(super) fn read<'a>(
         (graph, nested): (&Graph<'a>, bool),
         versions: &[(&str, i64)],
@@ -171,14 +170,14 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Notes after which step each value is not needed any more, and drops the constants that no step takes.
+    /// Records each value's last use, and drops unused steps and constants.
     fn forget(&mut self) {
         let mut needed = vec![false; self.constants.len()];
         for output in &self.outputs {
             needed[*output] = true;
         }
         for step in self.steps.iter_mut().rev() {
-            // An operator that was joined with the next one is not needed itself.
+            // An operator that was fused into the next one is dead.
             if !step.outputs.iter().flatten().any(|place| needed[*place]) {
                 continue;
             }
@@ -198,7 +197,7 @@ impl Plan {
         }
     }
 
-    /// Computes the outputs from all inputs, also those that are not needed.
+    /// Computes the outputs. `inputs` must include the unused ones.
     pub(super) fn run(&self, inputs: &[Tensor], meter: &Meter) -> Done<Vec<Tensor>> {
         let start = meter.left();
         let mut values: Vec<Option<Tensor>> = vec![None; self.constants.len()];
@@ -237,7 +236,7 @@ impl Plan {
     }
 }
 
-/// A plan that grows operator by operator.
+/// Builds a plan one operator at a time.
 struct Builder<'a, 'b> {
     sources: &'b Sources<'a, 'b>,
     fusions: Fusions<'a>,
@@ -247,7 +246,7 @@ struct Builder<'a, 'b> {
 }
 
 impl<'a> Builder<'a, '_> {
-    /// The place of a value; that of an initializer is filled.
+    /// Returns a value's slot, loading it if it is an initializer.
     fn place(&mut self, name: &'a str) -> Done<usize> {
         if let Some(place) = self.places.get(name) {
             return Ok(*place);
@@ -289,7 +288,7 @@ impl<'a> Builder<'a, '_> {
         let same = |known: &str| known == node.domain || standard(known) && standard(node.domain);
         let Some((_, version)) = versions.iter().find(|(known, _)| same(known)) else {
             return wrong(format!(
-                "the file has no version of the operators of {:?}",
+                "the file has no opset version for {:?}",
                 node.domain
             ));
         };
@@ -331,7 +330,7 @@ impl<'a> Builder<'a, '_> {
     }
 }
 
-/// A fault as the refusal of a model.
+/// Converts an operator error to an import error.
 pub(super) fn refuse(fault: Fault, place: &str) -> ImportError {
     match fault {
         Fault::Graph(reason) => ImportError::Broken {
@@ -345,7 +344,7 @@ pub(super) fn refuse(fault: Fault, place: &str) -> ImportError {
     }
 }
 
-/// The answer of a computation outside any operator.
+/// Converts the result of a computation outside any operator.
 pub(super) fn checked<T>(done: Done<T>, place: &str) -> Result<T> {
     done.map_err(|fault| refuse(fault, place))
 }

@@ -1,8 +1,8 @@
-//! Products of matrices, added up in the order of ONNX Runtime.
+//! Matrix products, accumulated in ONNX Runtime's order.
 //!
-//! Its kernels add the products of an element one after another with fused multiply-add, a block of the inner dimension at a time, and
-//! then add the blocks. That holds for batches of rows; for a single row some of its operators take another order, so that a row alone
-//! and the same row among others can differ there in the last bit. Here the answer is always the one among others.
+//! Its kernels accumulate each element with fused multiply-add, one block of the inner dimension at a time, and then sum the
+//! blocks. For a single row some of its operators use a different order, which can change the last bit. Covey always returns the
+//! batched result.
 
 use super::function::fused;
 use super::message::Node;
@@ -19,10 +19,10 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
     compute.map(Some)
 }
 
-/// The name that a product with a normalisation after it gets here.
+/// The operator name for a product fused with a batch normalization.
 pub(super) const FUSED: &str = "Gemm with BatchNormalization";
 
-/// The right side of products, the same for many rows.
+/// The right-hand operand of a product, shared by many rows.
 #[derive(Debug)]
 pub(super) struct Matrix {
     /// The inner dimension.
@@ -30,12 +30,12 @@ pub(super) struct Matrix {
     pub(super) columns: usize,
     /// `inner` rows of `columns` numbers.
     values: Vec<f32>,
-    /// How many products are added before the next block begins.
+    /// Block size along the inner dimension.
     block: usize,
 }
 
 impl Matrix {
-    /// From `inner` rows of `columns` numbers. ONNX Runtime packs matrices that never change into blocks of their own.
+    /// From `inner` rows of `columns` numbers. ONNX Runtime packs constant matrices with a different block size.
     pub(super) fn new((inner, columns): (usize, usize), values: Vec<f32>, packed: bool) -> Matrix {
         Matrix {
             inner,
@@ -52,7 +52,7 @@ impl Matrix {
         Matrix::new((inner, columns), values, packed)
     }
 
-    /// Adds `scale` times the product of each row to the sums, which are as many as the columns for each row; `None` starts at nothing.
+    /// Adds `scale * rows * self` to `sums`, which has `columns` values per row. `None` starts from zero.
     pub(super) fn apply(&self, rows: &[f32], scale: f32, sums: Option<Vec<f32>>) -> Vec<f32> {
         let count = rows.len().checked_div(self.inner).unwrap_or(0);
         let begun = sums.is_some();
@@ -85,7 +85,7 @@ impl Matrix {
     }
 }
 
-/// The inner dimension, of which a product needs at least one.
+/// Rejects an empty inner dimension.
 fn some(inner: usize) -> Done<usize> {
     match inner {
         0 => wrong("a product of no columns"),
@@ -93,7 +93,7 @@ fn some(inner: usize) -> Done<usize> {
     }
 }
 
-/// The block of the inner dimension that ONNX Runtime chooses for a matrix that is not packed.
+/// The block size of the inner dimension that ONNX Runtime chooses for a matrix that is not packed.
 fn block(inner: usize, columns: usize) -> usize {
     let (mut block, mut width) = (128, 128);
     if columns < inner {
@@ -105,7 +105,7 @@ fn block(inner: usize, columns: usize) -> usize {
     block
 }
 
-/// `MatMul` of rows, however they are arranged, with one matrix or column.
+/// `MatMul` of a tensor of any rank with a matrix or vector.
 fn matmul(place: &Place<'_>) -> Done<Compute> {
     let fixed = place.constant(1).map(|right| matrix(right, false, true));
     let fixed = fixed.transpose()?.flatten();
@@ -179,11 +179,11 @@ fn double_products(rows: &[f64], weights: &[f64], (inner, columns): (usize, usiz
     products
 }
 
-/// A product with a normalisation after it, which ONNX Runtime moves into the matrix. The inputs are those of both.
+/// A product with a batch normalization folded into its weights, as in ONNX Runtime. Takes the inputs of both.
 fn normalised(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
     let column = |input: usize| match place.constant(input).map(|tensor| &tensor.values) {
         Some(Values::Float(list)) => Ok(list),
-        _ => unsupported("BatchNormalization of a product with other weights than float"),
+        _ => unsupported("BatchNormalization of a product with non-float weights"),
     };
     let (weights, scales, offsets, means, variances) =
         (column(1)?, column(2)?, column(3)?, column(4)?, column(5)?);
@@ -270,7 +270,7 @@ fn gemm(node: &Node<'_>, place: &Place<'_>) -> Done<Compute> {
 fn double_gemm(inputs: &Inputs<'_>, meter: &Meter, transposed: bool, factors: (f32, f32)) -> Done<Tensor> {
     let (left, right) = (inputs.get(0)?, inputs.get(1)?);
     let (Values::Double(rows), Values::Double(weights)) = (&left.values, &right.values) else {
-        return wrong("it multiplies double with others");
+        return wrong("it multiplies double by another type");
     };
     let ([count, width], [first, second]) = (&left.shape[..], &right.shape[..]) else {
         return wrong(format!("the shapes {:?} and {:?}", left.shape, right.shape));
@@ -318,7 +318,7 @@ fn double_gemm(inputs: &Inputs<'_>, meter: &Meter, transposed: bool, factors: (f
     Ok(Tensor::new(shape, Values::Double(sums)))
 }
 
-/// What a product is added to: `beta * C`, repeated to the shape.
+/// The initial accumulator: `beta * C`, broadcast to `shape`.
 fn start(added: &Tensor, beta: f32, shape: &[usize]) -> Done<Vec<f32>> {
     if broadcast(&added.shape, shape)? != shape {
         return wrong(format!("it adds {:?} to {shape:?}", added.shape));

@@ -1,4 +1,4 @@
-//! Operators that make one number of many: sums, means, products, extremes, and the normalisations that need them.
+//! Reductions (sums, means, products and extrema), and the normalizations built on them.
 
 use super::function;
 use super::message::Node;
@@ -41,10 +41,10 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
     compute.map(Some)
 }
 
-/// The numbers of which one is made.
+/// The values reduced to one output.
 struct Run {
     values: Vec<f32>,
-    /// Whether they lie one after another in memory, because the last dimension is reduced.
+    /// Whether they are contiguous, because the last dimension is reduced.
     last: bool,
 }
 
@@ -53,7 +53,7 @@ impl Run {
         self.values.iter().copied().reduce(combine).unwrap_or(0.0)
     }
 
-    /// The sum of a function, from the first to the last.
+    /// Sums `each` over the values, in order.
     fn sum(&self, each: impl Fn(f32) -> f32) -> f32 {
         self.values.iter().fold(0.0, |sum, value| sum + each(*value))
     }
@@ -100,7 +100,7 @@ fn reduce(node: &Node<'_>, combine: fn(&Run) -> f32) -> Done<Compute> {
     })
 }
 
-/// For each answer the positions of the elements that it is made of, in order.
+/// For each output, the offsets of the elements reduced into it, in order.
 fn runs(input: &Tensor, reduced: &[bool], meter: &Meter) -> Done<impl Iterator<Item = Vec<usize>> + use<>> {
     let kept = (0..reduced.len()).filter(|axis| !reduced[*axis]);
     let gone = (0..reduced.len()).filter(|axis| reduced[*axis]);
@@ -139,7 +139,7 @@ fn softmax(node: &Node<'_>, version: i64) -> Done<Compute> {
         let input = inputs.only()?;
         let axis = input.axis(axis)?;
         if axis + 1 != input.shape.len() {
-            return unsupported("Softmax over another dimension than the last");
+            return unsupported("Softmax over a dimension other than the last");
         }
         meter.fill(&input.shape)?;
         let width = input.shape[axis].max(1);
@@ -168,7 +168,7 @@ fn double_softmax(row: &mut [f64]) {
     row.iter_mut().for_each(|value| *value /= sum);
 }
 
-/// `LpNormalization`: each run divided by its length.
+/// `LpNormalization`: each run divided by its norm.
 fn normalize(node: &Node<'_>) -> Done<Compute> {
     let axis = node.int("axis")?.unwrap_or(-1);
     let power = node.int("p")?.unwrap_or(2);

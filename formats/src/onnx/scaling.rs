@@ -1,4 +1,4 @@
-//! The preparations of numbers among the operators for classical models: `Scaler`, `Imputer`, `Normalizer`, `Binarizer` and
+//! Numeric preprocessing operators in `ai.onnx.ml`: `Scaler`, `Imputer`, `Normalizer`, `Binarizer` and
 //! `FeatureVectorizer`.
 
 use super::message::Node;
@@ -51,7 +51,7 @@ fn scaler(node: &Node<'_>) -> Done<Compute> {
     })
 }
 
-/// Replaces one value, often NaN, by that of the column.
+/// Replaces one value, usually NaN, with the column's imputed value.
 fn imputer(node: &Node<'_>) -> Done<Compute> {
     let (floats, ints) = (
         node.floats("imputed_value_floats")?,
@@ -91,7 +91,7 @@ fn imputer(node: &Node<'_>) -> Done<Compute> {
     })
 }
 
-/// Divides each row by its greatest value, its sum or its length; a row of zeros stays.
+/// Divides each row by its maximum, L1 or L2 norm. A row of zeros is unchanged.
 fn normalizer(node: &Node<'_>) -> Done<Compute> {
     let norm = match node.text("norm")?.unwrap_or("MAX") {
         "MAX" => |row: &mut [f32]| {
@@ -156,7 +156,7 @@ fn binarizer(node: &Node<'_>) -> Done<Compute> {
     })
 }
 
-/// Puts the columns of all inputs side by side, each cut or filled with zeros to its declared width.
+/// Concatenates the columns of all inputs, each truncated or zero-padded to its declared width.
 fn vectorizer(node: &Node<'_>) -> Done<Compute> {
     let widths = node.ints("inputdimensions")?;
     let widths: Option<Vec<usize>> = widths.iter().map(|width| usize::try_from(*width).ok()).collect();
@@ -177,7 +177,7 @@ fn vectorizer(node: &Node<'_>) -> Done<Compute> {
         for (input, declared) in inputs.iter().zip(&widths) {
             let (own_rows, width) = input.table()?;
             if own_rows != rows || inputs.len() != widths.len() {
-                return wrong("its inputs differ in their rows, or its widths are too few");
+                return wrong("its inputs differ in row count, or do not match its widths");
             }
             let kept = width.min(*declared);
             let list = input.to_floats()?;

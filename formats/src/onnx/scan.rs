@@ -1,11 +1,11 @@
-//! `Scan`: a graph that is applied to one part of its inputs after another. The converted models of nearest neighbours measure with it.
+//! `Scan`: applies a subgraph to successive slices of its inputs. Converted nearest-neighbor models use it for distances.
 
 use super::message::Node;
 use super::operator::{Compute, Place, unsupported};
 use super::plan::Plan;
 use super::tensor::{Done, Meter, Tensor, around, size, wrong};
 
-/// What a step costs beside the elements that it computes, in elementary steps and in elements.
+/// Overhead per iteration, in elementary operations and in elements.
 const STEP_WORK: usize = 1 << 10;
 const STEP_CELLS: usize = 1 << 6;
 
@@ -34,7 +34,7 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
         .checked_sub(parts)
         .filter(|states| *states <= body.outputs.len())
     else {
-        return wrong("its body has other inputs than it");
+        return wrong("its inputs do not match those of its body");
     };
     let outputs: Vec<&str> = body.outputs.iter().map(|output| output.name).collect();
     if place.nested {
@@ -44,12 +44,12 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
     Ok(Some(Box::new(move |inputs, meter| {
         let inputs = inputs.all()?;
         if inputs.len() != states + parts || parts == 0 {
-            return wrong("its body has other inputs than it");
+            return wrong("its inputs do not match those of its body");
         }
         let (first, scanned) = inputs.split_at(states);
         let length = scanned[0].shape.first().copied().unwrap_or(0);
         if length == 0 || scanned.iter().any(|input| input.shape.first() != Some(&length)) {
-            return wrong("its inputs differ in length, or have none");
+            return wrong("its inputs differ in length, or are empty");
         }
         let mut taken: Vec<Tensor> = first.iter().map(|state| (*state).clone()).collect();
         let mut collected = Vec::new();
@@ -73,14 +73,14 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
     })))
 }
 
-/// One index of the first dimension.
+/// The slice at `index` along the first dimension.
 fn part(input: &Tensor, index: usize) -> Tensor {
     let (_, size) = around(&input.shape, 0);
     let places: Vec<usize> = (index * size..(index + 1) * size).collect();
     Tensor::new(input.shape[1..].to_vec(), input.values.pick(&places))
 }
 
-/// The outputs of all steps at one position, one after another.
+/// Stacks one output across all iterations.
 fn stack(steps: &[Vec<Tensor>], output: usize, meter: &Meter) -> Done<Tensor> {
     let first = &steps[0][output];
     let shape = [&[steps.len()], &first.shape[..]].concat();

@@ -1,4 +1,4 @@
-//! From the scores of a row to its answers: the transforms that the operators for classical models end with.
+//! The `post_transform` functions that `ai.onnx.ml` operators apply to a row's scores.
 
 use super::function;
 use super::message::Node;
@@ -29,7 +29,7 @@ impl Transform {
         }
     }
 
-    /// Changes the scores of a row that has several, with the functions of the C library.
+    /// Transforms a row of several scores, using C library functions.
     pub(super) fn apply(self, scores: &mut [f32]) {
         match self {
             Transform::None => {}
@@ -39,7 +39,7 @@ impl Transform {
         }
     }
 
-    /// Does the same as the linear and support vector operators do it, which take the functions of MLAS for it.
+    /// Like `apply`, but with the MLAS functions that the linear and SVM operators use.
     pub(super) fn apply_fast(self, scores: &mut [f32]) {
         match self {
             Transform::Logistic => {
@@ -52,7 +52,7 @@ impl Transform {
     }
 }
 
-/// The classes that a classifier names, by texts or by the whole numbers of this attribute.
+/// A classifier's labels: strings, or the integers in the attribute `ints`.
 pub(super) fn classes(node: &Node<'_>, ints: &str) -> Done<Values> {
     let texts = node.texts("classlabels_strings")?;
     Ok(match texts.is_empty() {
@@ -61,7 +61,7 @@ pub(super) fn classes(node: &Node<'_>, ints: &str) -> Done<Values> {
     })
 }
 
-/// The position of the first of the greatest scores.
+/// The index of the highest score. Ties go to the first.
 pub(super) fn winner(scores: &[f32]) -> usize {
     (1..scores.len()).fold(
         0,

@@ -1,4 +1,4 @@
-//! Operators that look for the greatest and the least, or run along a dimension: `ArgMax`, `ArgMin`, `TopK`, `CumSum`.
+//! Operators that search or accumulate along a dimension: `ArgMax`, `ArgMin`, `TopK`, `CumSum`.
 
 use std::cmp::Ordering;
 
@@ -19,7 +19,7 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
     compute.map(Some)
 }
 
-/// The numbers as `double`, which keeps the order of all others that occur.
+/// Converts to `double`, which preserves the order of the values that occur.
 fn numbers(tensor: &Tensor) -> Done<Vec<f64>> {
     match &tensor.values {
         Values::Float(list) => Ok(list.iter().map(|value| f64::from(*value)).collect()),
@@ -29,7 +29,7 @@ fn numbers(tensor: &Tensor) -> Done<Vec<f64>> {
     }
 }
 
-/// The position of the first number along an axis that none beats.
+/// The index of the first extremum along an axis.
 fn find(node: &Node<'_>, beats: fn(f64, f64) -> bool) -> Done<Compute> {
     let axis = node.int("axis")?.unwrap_or(0);
     let keeps = node.int("keepdims")?.unwrap_or(1) != 0;
@@ -63,7 +63,7 @@ fn find(node: &Node<'_>, beats: fn(f64, f64) -> bool) -> Done<Compute> {
     })
 }
 
-/// `TopK` of the last dimension: the values and their positions. Of equal ones the first is taken.
+/// `TopK` over the last dimension, returning values and indices. Ties go to the first.
 fn top(node: &Node<'_>) -> Done<Compute> {
     let (axis, largest) = (
         node.int("axis")?.unwrap_or(-1),
@@ -80,10 +80,10 @@ fn top(node: &Node<'_>) -> Done<Compute> {
         let length = input.shape[axis];
         let wanted = wanted.and_then(|wanted| usize::try_from(wanted).ok());
         let Some(wanted) = wanted.filter(|wanted| *wanted <= length && length > 0) else {
-            return wrong(format!("not so many of {length}"));
+            return wrong(format!("k is missing or out of range for length {length}"));
         };
         if axis + 1 != input.shape.len() {
-            return unsupported("TopK over another dimension than the last");
+            return unsupported("TopK over a dimension other than the last");
         }
         let mut shape = input.shape.clone();
         shape[axis] = wanted;

@@ -15,10 +15,10 @@ pub(super) fn read(node: &Node<'_>, _: &Place<'_>) -> Done<Option<Compute>> {
     }
 }
 
-/// After so many steps the probabilities of the pairs are coupled well enough.
+/// Maximum iterations of pairwise coupling.
 const COUPLING_STEPS: usize = 100;
 
-/// How near a row is to a support vector.
+/// The kernel function.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Kernel {
     Linear,
@@ -140,7 +140,7 @@ fn regressor(node: &Node<'_>) -> Done<Compute> {
     })
 }
 
-/// A classifier of pairs of classes.
+/// A one-vs-one classifier.
 struct Pairs {
     supports: Supports,
     /// The first support vector of each class, and the end.
@@ -148,7 +148,7 @@ struct Pairs {
     /// A row of weights for each class but one.
     coefficients: Vec<f32>,
     offsets: Vec<f32>,
-    /// For each pair what makes a probability of its score; empty if there are none.
+    /// Platt scaling parameters per pair; empty if the model has no probabilities.
     slopes: Vec<(f32, f32)>,
     classes: Values,
 }
@@ -249,7 +249,7 @@ impl Pairs {
     }
 
     /// Couples the probabilities of the pairs (Wu, Lin, Weng: "Probability estimates for multi-class classification by pairwise coupling",
-    /// 2004, second approach), with the numbers and the limits of ONNX Runtime.
+    /// 2004, second approach), with ONNX Runtime's constants and limits.
     fn probabilities(&self, scores: &[f32]) -> Vec<f32> {
         let count = self.classes.len();
         let mut wins = vec![vec![0.0_f32; count]; count];
@@ -275,7 +275,7 @@ impl Pairs {
     }
 }
 
-/// The probabilities `p` with the least `p' * weights * p`.
+/// The probabilities `p` that minimize `p' * weights * p`.
 fn couple(weights: &[Vec<f32>]) -> Vec<f32> {
     let count = weights.len();
     let enough = 0.005 / count as f32;
@@ -291,7 +291,7 @@ fn couple(weights: &[Vec<f32>]) -> Vec<f32> {
             .iter()
             .zip(&products)
             .fold(0.0, |sum, (answer, product)| sum + answer * product);
-        // NaN is never far, so that rows with missing numbers keep the answers of the beginning.
+        // NaN counts as converged, so rows with missing values keep the initial probabilities.
         if !products.iter().any(|product| (product - total).abs() >= enough) {
             break;
         }

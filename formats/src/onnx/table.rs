@@ -1,4 +1,4 @@
-//! Between the columns of rows and the tensors of a graph.
+//! Converts between frame columns and graph tensors.
 
 use std::ops::Range;
 
@@ -9,16 +9,16 @@ use super::tensor::{Tensor, Values};
 use crate::error::{ImportError, Result};
 use crate::model::{Input, InputKind};
 
-/// The most columns of all inputs.
+/// Maximum total input columns.
 const COLUMNS_MAX: usize = 1 << 16;
 
-/// An input of a graph, filled from columns that follow each other.
+/// A graph input, filled from consecutive columns.
 #[derive(Debug, Clone)]
 pub(super) struct Feed {
     name: String,
     kind: Kind,
     columns: Range<usize>,
-    /// The dimensions of one row, whose last changes fastest from column to column.
+    /// The shape of one row, filled in row-major order.
     row: Vec<usize>,
     /// Whether it takes one row at a time.
     pub(super) alone: bool,
@@ -34,11 +34,11 @@ enum Kind {
     Text,
 }
 
-/// How the inputs are filled.
+/// Maps graph inputs to columns.
 pub(super) fn feeds(inputs: &[ValueInfo<'_>]) -> Result<Vec<Feed>> {
     let unsupported = |input: &ValueInfo<'_>, what: &str| ImportError::Unsupported {
         format: "ONNX",
-        what: format!("{what}, as input {:?} has it,", input.name),
+        what: format!("{what}, as in input {:?},", input.name),
     };
     let mut feeds = Vec::new();
     let mut start = 0_usize;
@@ -56,7 +56,7 @@ pub(super) fn feeds(inputs: &[ValueInfo<'_>]) -> Result<Vec<Feed>> {
         };
         let size = |size: &Option<i64>| usize::try_from((*size)?).ok().filter(|size| *size > 0);
         let Some(row) = row.iter().map(size).collect::<Option<Vec<usize>>>() else {
-            return Err(unsupported(input, "an open number of columns"));
+            return Err(unsupported(input, "a dynamic number of columns"));
         };
         let alone = match *rows {
             None | Some(..=0) => false,
@@ -83,7 +83,7 @@ pub(super) fn feeds(inputs: &[ValueInfo<'_>]) -> Result<Vec<Feed>> {
     Ok(feeds)
 }
 
-/// Refuses columns that do not fit the inputs.
+/// Rejects columns that do not fit the inputs.
 pub(super) fn check(frame: &Frame, inputs: &[Input]) -> Result<()> {
     if frame.columns().len() != inputs.len() {
         return Err(ImportError::Rows(Error::Shape {
@@ -130,7 +130,7 @@ impl Feed {
         [&[rows], &self.row[..]].concat()
     }
 
-    /// Rows that are made up to find the shapes of a graph: small numbers, and empty texts.
+    /// Synthetic rows for shape inference: small numbers and empty strings.
     pub(super) fn invent(&self, rows: usize) -> Tensor {
         let width = self.columns.len();
         let size = rows * width;
@@ -145,7 +145,7 @@ impl Feed {
         Tensor::new(self.shape(rows), values)
     }
 
-    /// Some rows of a frame whose columns fit the inputs. A missing text is the empty one, for which ONNX has no other value.
+    /// Builds the tensor for some rows of a validated frame. A missing string becomes empty, because ONNX has no null.
     pub(super) fn fill(&self, frame: &Frame, rows: Range<usize>) -> Result<Tensor> {
         let columns = &frame.columns()[self.columns.clone()];
         let shape = self.shape(rows.len());
@@ -187,12 +187,12 @@ fn check_whole(name: &str, values: &[f64], start: usize) -> Result<()> {
             name: name.to_owned(),
             row: start + row,
             value: values[row],
-            expected: "a whole number",
+            expected: "an integer",
         })),
     }
 }
 
-/// The answers of some outputs side by side, row by row.
+/// Concatenates outputs into one row-major matrix.
 pub(super) fn join(outputs: &[Tensor], rows: usize) -> Result<Vec<f64>> {
     let mut parts = Vec::with_capacity(outputs.len());
     for output in outputs {

@@ -1,4 +1,4 @@
-//! The values between operators: arrays of numbers, truth values or texts with any number of dimensions.
+//! Tensors: n-dimensional arrays of numbers, booleans or strings.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::operator::Inputs;
 use crate::error::ImportError;
 
-/// The most dimensions of a tensor.
+/// Maximum tensor rank.
 pub(super) const RANK_MAX: usize = 8;
 
 /// The elements of a tensor.
@@ -16,7 +16,7 @@ pub(super) enum Values {
     Float(Vec<f32>),
     /// `double`.
     Double(Vec<f64>),
-    /// `int64`, and `int32`, whose overflow is not imitated.
+    /// `int64`, and `int32`, whose overflow is not emulated.
     Int(Vec<i64>),
     /// `bool`.
     Bool(Vec<bool>),
@@ -31,23 +31,23 @@ pub(super) struct Tensor {
     pub(super) values: Values,
 }
 
-/// Why an operator has no answer.
+/// An operator error.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Fault {
-    /// The graph is wrong, whatever the rows.
+    /// The graph is invalid for any input.
     Graph(String),
-    /// The graph asks for what is not computed here.
+    /// The graph uses an unsupported feature.
     Unsupported(String),
-    /// A row has a value that the model does not take.
+    /// A row has a value that the model does not accept.
     Row(covey_ml::Error),
-    /// The file was refused where a part of it was read.
+    /// Reading part of the file failed.
     Refused(ImportError),
 }
 
-/// The answer of a step of a computation.
+/// The result of an operator.
 pub(super) type Done<T> = Result<T, Fault>;
 
-/// A fault of the graph.
+/// The error for an invalid graph.
 pub(super) fn wrong<T>(reason: impl Into<String>) -> Done<T> {
     Err(Fault::Graph(reason.into()))
 }
@@ -88,7 +88,7 @@ impl Values {
         }
     }
 
-    /// The elements at these positions, which exist.
+    /// Gathers the elements at these offsets, which must be in bounds.
     pub(super) fn pick(&self, places: &[usize]) -> Values {
         fn pick<T: Clone>(list: &[T], places: &[usize]) -> Vec<T> {
             places.iter().map(|place| list[*place].clone()).collect()
@@ -112,7 +112,7 @@ impl Tensor {
         Tensor::new(shape, Values::Int(values))
     }
 
-    /// Rows and their width: a single dimension is one row.
+    /// The row count and width. A rank-1 tensor is one row.
     pub(super) fn table(&self) -> Done<(usize, usize)> {
         match self.shape[..] {
             [width] => Ok((1, width)),
@@ -138,21 +138,20 @@ impl Tensor {
         }
     }
 
-    /// The dimension that an axis means, which counts from the end if it is negative.
+    /// Resolves an axis. Negative values count from the end.
     pub(super) fn axis(&self, axis: i64) -> Done<usize> {
         axis_of(axis, self.shape.len())
     }
 }
 
-/// The dimension that an axis means among `rank`.
+/// Resolves an axis for a tensor of rank `rank`.
 pub(super) fn axis_of(axis: i64, rank: usize) -> Done<usize> {
     let from_start = if axis < 0 { axis + rank as i64 } else { axis };
     let found = usize::try_from(from_start).ok().filter(|axis| *axis < rank);
     found.ok_or_else(|| Fault::Graph(format!("axis {axis} of {rank} dimensions")))
 }
 
-/// The number of elements of a shape. Nothing if it has too many dimensions, or some of them without the others would have more elements
-/// than can be counted.
+/// The element count of a shape. `None` if the rank is too high or the product of its nonzero dimensions overflows.
 pub(super) fn shape_size(shape: &[usize]) -> Option<usize> {
     let product = |product: usize, size: &usize| product.checked_mul((*size).max(1));
     let most = shape
@@ -167,19 +166,19 @@ pub(super) fn around(shape: &[usize], axis: usize) -> (usize, usize) {
     (shape[..axis].iter().product(), shape[axis + 1..].iter().product())
 }
 
-/// What a computation may still use, so that no graph takes more time and memory than one that is worth serving.
+/// The remaining memory and work budget, which bounds the cost of a graph.
 #[derive(Debug)]
 pub(super) struct Meter {
     cells: Cell<usize>,
-    /// The fewest cells that were left at any time.
+    /// The low-water mark of `cells`.
     least: Cell<usize>,
     work: Cell<usize>,
-    /// Whether the rows are invented to find the shapes. Then no row is refused.
+    /// Whether this is the shape inference run on synthetic rows, in which no row is rejected.
     pub(super) trial: bool,
 }
 
 impl Meter {
-    /// Room for so many elements at a time, and for so many elementary steps.
+    /// A budget of `cells` live elements and `work` elementary operations.
     pub(super) fn new(cells: usize, work: usize, trial: bool) -> Meter {
         Meter {
             cells: Cell::new(cells),
@@ -189,12 +188,12 @@ impl Meter {
         }
     }
 
-    /// The number of elements of a shape that is about to be filled.
+    /// Reserves memory for a tensor of this shape and returns its element count.
     pub(super) fn fill(&self, shape: &[usize]) -> Done<usize> {
         let size = shape_size(shape);
         let left = size.and_then(|size| self.cells.get().checked_sub(size));
         let (Some(size), Some(left)) = (size, left) else {
-            return wrong(format!("its answer of shape {shape:?} would fill the memory"));
+            return wrong(format!("its output of shape {shape:?} would exceed the memory limit"));
         };
         self.cells.set(left);
         self.least.set(self.least.get().min(left));
@@ -202,7 +201,7 @@ impl Meter {
         Ok(size)
     }
 
-    /// Counts elementary steps.
+    /// Charges elementary operations.
     pub(super) fn work(&self, steps: usize) -> Done<()> {
         match self.work.get().checked_sub(steps) {
             Some(left) => {
@@ -213,7 +212,7 @@ impl Meter {
         }
     }
 
-    /// Counts a step for each element that an operator takes.
+    /// Charges one operation per input element.
     pub(super) fn count(&self, inputs: &Inputs<'_>) -> Done<()> {
         let elements = inputs.0.iter().flatten().map(|input| input.values.len());
         self.work(elements.sum::<usize>() + 1)
@@ -223,12 +222,12 @@ impl Meter {
         self.cells.get()
     }
 
-    /// Of what was filled since `left` cells were left, only so many are kept.
+    /// Releases all but `kept` of the cells reserved since `left` remained.
     pub(super) fn settle(&self, left: usize, kept: usize) {
         self.cells.set(left.saturating_sub(kept));
     }
 
-    /// The most elements that were held at a time, of `cells` at the start.
+    /// Peak live elements, given the initial budget `cells`.
     pub(super) fn most(&self, cells: usize) -> usize {
         cells - self.least.get()
     }
@@ -239,7 +238,7 @@ pub(super) fn size<'a>(tensors: impl IntoIterator<Item = &'a Tensor>) -> usize {
     tensors.into_iter().map(|tensor| tensor.values.len()).sum()
 }
 
-/// How two shapes are matched: a dimension of 1 is repeated.
+/// The broadcast shape of two operands.
 pub(super) fn broadcast(left: &[usize], right: &[usize]) -> Done<Vec<usize>> {
     let rank = left.len().max(right.len());
     let size = |shape: &[usize], axis: usize| {
@@ -255,7 +254,7 @@ pub(super) fn broadcast(left: &[usize], right: &[usize]) -> Done<Vec<usize>> {
     sizes.collect()
 }
 
-/// For every element of `shape`, in order, the position of the element of `from` that is repeated there.
+/// For each element of `shape`, the offset of the element of `from` that is broadcast to it.
 pub(super) fn places(from: &[usize], shape: &[usize]) -> Vec<usize> {
     let size: usize = shape.iter().product();
     if from == shape {
@@ -264,7 +263,7 @@ pub(super) fn places(from: &[usize], shape: &[usize]) -> Vec<usize> {
     let missing = shape.len() - from.len();
     let mut places = vec![0];
     let mut stride = 1;
-    // From the last dimension to the first: what is there is repeated for each index of the dimension before it.
+    // Working from the last dimension, repeat the offsets so far for each index of the preceding one.
     for axis in (0..shape.len()).rev() {
         let own = if axis < missing { 1 } else { from[axis - missing] };
         let step = if own == 1 { 0 } else { stride };

@@ -23,11 +23,11 @@ pub(super) fn read(node: &Node<'_>, place: &Place<'_>) -> Done<Option<Compute>> 
     }
 }
 
-/// Trees, and how rows are given to them.
+/// A compiled ensemble and its input mapping.
 struct Trees {
     kernel: Kernel,
     precision: Precision,
-    /// The columns that they read of their input.
+    /// The number of input columns used.
     columns: usize,
     /// See [`Draft`].
     exact: Vec<u32>,
@@ -45,7 +45,7 @@ impl Trees {
         }
     }
 
-    /// The number of rows and the sums of the leaves of each, as `double` and not rounded to what the operator answers.
+    /// The row count and each row's leaf sums, as unrounded `double`.
     fn margins(&self, input: &Tensor, meter: &Meter) -> Done<(usize, Vec<f64>)> {
         let (rows, width) = input.table()?;
         if width < self.columns {
@@ -56,7 +56,7 @@ impl Trees {
         let values: Vec<f64> = match (&input.values, self.precision) {
             (Values::Double(list), Precision::Double) => list.clone(),
             (Values::Double(_), _) | (_, Precision::Double) => {
-                return unsupported("trees of another precision than their input");
+                return unsupported("trees whose precision differs from their input");
             }
             _ => input.to_floats()?.into_iter().map(f64::from).collect(),
         };
@@ -101,7 +101,7 @@ fn regressor(node: &Node<'_>, double: bool) -> Done<Compute> {
     match node.text("aggregate_function")?.unwrap_or("SUM") {
         "SUM" => {}
         "AVERAGE" => draft.forest.divisor = draft.forest.trees.len() as f64,
-        other => return unsupported(format!("trees of which the {other} is taken")),
+        other => return unsupported(format!("trees with the aggregation {other}")),
     }
     finish(draft, Transform::read(node)?)
 }
@@ -125,7 +125,7 @@ fn joined(node: &Node<'_>) -> Done<Compute> {
     }
 }
 
-/// The operator of a regression. ONNX Runtime transforms nothing if there is one output.
+/// Builds a regression operator. ONNX Runtime skips the transform if there is one output.
 fn finish(draft: Draft, transform: Transform) -> Done<Compute> {
     let outputs = draft.forest.outputs();
     let trees = Trees::new(draft);
@@ -139,7 +139,7 @@ fn finish(draft: Draft, transform: Transform) -> Done<Compute> {
     })
 }
 
-/// How the scores of a classifier become those of its classes.
+/// How a classifier's scores map to its classes.
 #[derive(Debug, Clone, Copy)]
 enum Shape {
     /// More than two classes: each has its own.
@@ -186,7 +186,7 @@ fn classifier(node: &Node<'_>, double: bool) -> Done<Compute> {
         positive: !weights.negative,
         single: draft.forest.precision == Precision::Single,
     };
-    // Without a positive class of its own, ONNX Runtime answers 1 or 0 instead of the classes.
+    // Without a positive class of its own, ONNX Runtime returns 1 or 0 instead of the classes.
     let labels = match (&classes, alone) {
         (Values::Int(_), false) if outputs == 2 => Values::Int(vec![0, 1]),
         _ => classes,
@@ -206,7 +206,7 @@ fn classifier(node: &Node<'_>, double: bool) -> Done<Compute> {
     }))
 }
 
-/// From the sums of a classifier to its answers.
+/// Converts a classifier's leaf sums to class scores.
 #[derive(Debug)]
 struct Finish {
     shape: Shape,
@@ -226,7 +226,7 @@ impl Finish {
         if self.single { f64::from(sum as f32) } else { sum }
     }
 
-    /// The position of the label, and the answers for all classes.
+    /// Returns the label index and the scores of all classes.
     fn answer(&self, mut sums: Vec<f64>) -> (usize, Vec<f32>) {
         let Shape::Two { second } = self.shape else {
             for (sum, base) in sums.iter_mut().zip(&self.base) {
@@ -263,7 +263,7 @@ impl Finish {
         scores
     }
 
-    /// The answers for two classes from the score of the second.
+    /// Derives both class scores from that of the second class.
     fn both(&self, score: f64) -> Vec<f32> {
         if self.positive {
             return vec![self.add(1.0, -score) as f32, score as f32];

@@ -1,15 +1,15 @@
-//! The fields of a protobuf message, read in place.
+//! A zero-copy protobuf reader.
 //!
-//! A decoder that builds the messages first needs up to seventy times the memory of a file that declares millions of empty ones. This
-//! one copies nothing, so a file costs what is kept of it.
+//! A decoder that materializes messages needs up to 70 times the size of a file with millions of empty ones. With this reader,
+//! only retained data costs memory.
 
-/// Why bytes are no message that is read.
+/// A protobuf decoding error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Malformed(pub(super) &'static str);
 
-const TRUNCATED: Malformed = Malformed("it is truncated or no protobuf message");
+const TRUNCATED: Malformed = Malformed("it is truncated or not a protobuf message");
 
-/// The longest list that is collected.
+/// Maximum length of a collected list.
 const LIST_MAX: usize = 1 << 20;
 
 /// A value on the wire.
@@ -21,7 +21,7 @@ pub(super) enum Value<'a> {
     Fixed32([u8; 4]),
 }
 
-/// The fields of a message in their order, each with its number. Ends after the first fault.
+/// Iterates over a message's fields and their numbers. Stops after the first error.
 #[derive(Debug, Clone)]
 pub(super) struct Fields<'a> {
     rest: &'a [u8],
@@ -70,7 +70,7 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// The next number of seven bits a byte.
+/// Consumes a varint.
 pub(super) fn varint(bytes: &mut &[u8]) -> Result<u64, Malformed> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
@@ -90,7 +90,7 @@ fn take<'a, const N: usize>(bytes: &mut &'a [u8]) -> Result<&'a [u8; N], Malform
     Ok(taken)
 }
 
-/// The whole numbers of a repeated field, packed or one by one, read as they are needed. Ends after the first fault.
+/// Lazily iterates over a repeated integer field, packed or not. Stops after the first error.
 #[derive(Debug, Clone)]
 pub(super) struct Ints<'a> {
     fields: Fields<'a>,
@@ -129,7 +129,7 @@ impl Iterator for Ints<'_> {
     }
 }
 
-/// The texts of a repeated field, read as they are needed.
+/// Lazily iterates over a repeated string field.
 pub(super) fn each_text(message: &[u8], number: u32) -> impl Iterator<Item = Result<&str, Malformed>> {
     Fields::of(message).filter_map(move |field| match field {
         Ok((found, Value::Bytes(bytes))) if found == number => Some(text(bytes)),
@@ -155,7 +155,7 @@ pub(super) fn ints(message: &[u8], number: u32) -> Result<Vec<i64>, Malformed> {
     collect(Ints::of(message, number))
 }
 
-/// The values of a repeated text, at most [`LIST_MAX`].
+/// The values of a repeated `string`, at most [`LIST_MAX`].
 pub(super) fn texts(message: &[u8], number: u32) -> Result<Vec<&str>, Malformed> {
     collect(each_text(message, number))
 }
@@ -193,7 +193,7 @@ fn fixed<const N: usize, T>(
     Ok(values)
 }
 
-/// Numbers of `N` bytes, one after another.
+/// Decodes consecutive `N`-byte numbers.
 pub(super) fn split<const N: usize, T>(bytes: &[u8], read: fn([u8; N]) -> T) -> Result<Vec<T>, Malformed> {
     let (parts, rest) = bytes.as_chunks();
     if !rest.is_empty() {
@@ -202,7 +202,7 @@ pub(super) fn split<const N: usize, T>(bytes: &[u8], read: fn([u8; N]) -> T) -> 
     Ok(parts.iter().map(|part| read(*part)).collect())
 }
 
-/// Bytes as a text.
+/// Decodes a UTF-8 string.
 pub(super) fn text(bytes: &[u8]) -> Result<&str, Malformed> {
-    std::str::from_utf8(bytes).map_err(|_| Malformed("a name or text in it is no UTF-8"))
+    std::str::from_utf8(bytes).map_err(|_| Malformed("a name or string in it is not valid UTF-8"))
 }

@@ -1,7 +1,7 @@
-//! Writes trees of Covey as an ONNX model.
+//! Exports Covey's tree models to ONNX.
 //!
-//! Every feature is an input of its own, `double` or text. Trees compare and add as `double`; ONNX Runtime rounds their sum to `float`, so
-//! its answers are those of Covey to seven digits, for numbers that are finite or NaN and for texts. An empty text is a missing one.
+//! Each feature is a separate `double` or string input. Trees compare and sum as `double`, and ONNX Runtime rounds the sum to
+//! `float`, so predictions match Covey's to seven digits for strings and finite or NaN numbers. An empty string means missing.
 
 use covey_ml::boosting::bins::ColumnBins;
 use covey_ml::boosting::forest::GrownForest;
@@ -14,13 +14,13 @@ use covey_ml::{Artifact, Output};
 use super::encode::{DOUBLE, FLOAT, Graph, INT, Node, TEXT};
 use crate::error::ExportError;
 
-/// Names inside the graph begin with this, so that no feature has them.
+/// Prefix for internal graph names, to avoid collisions with feature names.
 const OWN: &str = "covey:";
 
-/// Writes a model. A classifier answers `label` and `probabilities`, others `prediction`.
+/// Writes a model. A classifier outputs `label` and `probabilities`, others `prediction`.
 ///
 /// # Errors
-/// [`ExportError`] if it is not made of trees that Covey has grown.
+/// [`ExportError`] unless it is a tree model trained by Covey.
 pub fn write_onnx(model: &Artifact) -> Result<Vec<u8>, ExportError> {
     let Parameters::Grown(forest) = &model.parameters else {
         return Err(ExportError {
@@ -61,7 +61,7 @@ pub fn write_onnx(model: &Artifact) -> Result<Vec<u8>, ExportError> {
     Ok(graph.model())
 }
 
-/// Declares the input of a feature, and returns the name of its numbers.
+/// Declares the input of a feature, and returns the name of its numeric column.
 fn column(graph: &mut Graph, (place, name): (usize, &str), bins: &ColumnBins) -> String {
     if matches!(bins, ColumnBins::Numbers(_)) {
         graph.input(name, DOUBLE);
@@ -71,7 +71,7 @@ fn column(graph: &mut Graph, (place, name): (usize, &str), bins: &ColumnBins) ->
     let (code, column) = (format!("{OWN}code {place}"), format!("{OWN}column {place}"));
     let known = bins.texts().filter(|(name, _)| !name.is_empty());
     let (codes, names): (Vec<f32>, Vec<&str>) = known.map(|(name, bin)| (f32::from(bin - 1), name)).unzip();
-    // An encoder without entries is refused.
+    // An encoder without entries is rejected.
     let (codes, names) = if names.is_empty() {
         (vec![f32::NAN], vec![""])
     } else {
@@ -86,7 +86,7 @@ fn column(graph: &mut Graph, (place, name): (usize, &str), bins: &ColumnBins) ->
     column
 }
 
-/// Adds the probabilities of all classes and the label of the greatest: its name, or else its number.
+/// Adds the class probabilities and the most probable label: its name, or else its index.
 fn classes(graph: &mut Graph, (forest, names): (&GrownForest, &[String]), taken: &[&str]) {
     let (label, probabilities) = (free("label", taken), free("probabilities", taken));
     let classes = i64::from(forest.objective.classes());
@@ -150,7 +150,7 @@ fn positive(graph: &mut Graph, forest: &GrownForest) {
             graph.add(Node::new("Sigmoid", &["covey:moved"], "covey:positive"));
         }
         Some(Calibration::Isotonic { margins, shares }) => {
-            // A tree finds the line: where it begins, its height there, and its slope.
+            // A tree selects the line segment: its start, its value there and its slope.
             let mut lists = Lists::default();
             lists.lines(margins, shares);
             graph.add(Node::new("Cast", &["covey:scores"], "covey:margins").int("to", DOUBLE));
@@ -180,7 +180,7 @@ fn free(name: &str, taken: &[&str]) -> String {
     name
 }
 
-/// All trees in the lists of the operator.
+/// All trees as the operator's parallel arrays.
 #[derive(Debug, Default)]
 struct Lists {
     trees: Vec<i64>,
@@ -205,7 +205,7 @@ impl Lists {
     }
 
     fn add(&mut self, number: i64, tree: &GrownTree, columns: &[ColumnBins]) {
-        // Further nodes for sets of categories come after those of the tree.
+        // Extra nodes for category sets follow the tree's own nodes.
         let mut next = tree.nodes.len() as i64;
         for (place, node) in tree.nodes.iter().enumerate() {
             let place = place as i64;
@@ -243,7 +243,7 @@ impl Lists {
         }
     }
 
-    /// Adds a tree of depth log n that finds the line between two points for a number: its beginning, height and slope.
+    /// Adds a binary search tree that returns the start, value and slope of the segment that contains a margin.
     fn lines(&mut self, margins: &[f64], shares: &[f64]) {
         let last = margins.len();
         let line = |place: usize| match place {
@@ -257,7 +257,7 @@ impl Lists {
                 [margins[place - 1], shares[place - 1], rise / run]
             }
         };
-        // Each entry is a node with the lines among which it still has to choose.
+        // Each entry is a node and its remaining range of segments.
         let (mut open, mut next) = (vec![(0, 0..last + 1)], 1);
         while let Some((node, range)) = open.pop() {
             if range.len() == 1 {
@@ -302,7 +302,7 @@ impl Lists {
         self.failed.push(failed);
     }
 
-    /// The operator.
+    /// Builds the operator.
     fn node(self, (input, output): (&str, &str), start: &[f64]) -> Node {
         let node = Node::classical("TreeEnsembleRegressor", &[input], output);
         let node = node
@@ -326,10 +326,10 @@ impl Lists {
     }
 }
 
-/// A set of categories as steps through their codes: below each end they belong to it or not. After the last end none does, and neither
-/// does a missing one, which is below no end.
+/// Encodes a category set as runs of codes: each run's end and whether it is in the set. Codes after the last run are not in the
+/// set, and neither are missing values.
 fn steps(left: Left) -> Vec<(f64, bool)> {
-    // Bin 0 is for missing texts, and the first category has bin 1.
+    // Bin 0 is for missing values, and the first category has bin 1.
     let is_member = |code: usize| left.takes(code + 1);
     let ends = (1..256).filter(|code| is_member(*code) != is_member(code - 1));
     ends.map(|code| (code as f64, is_member(code - 1))).collect()

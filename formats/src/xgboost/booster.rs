@@ -1,4 +1,4 @@
-//! The boosters `gbtree` and `dart`, whose answers are the margins.
+//! The `gbtree` and `dart` boosters, which produce margins.
 
 use covey_ml::forest::{Forest, Precision};
 
@@ -8,10 +8,10 @@ use super::tree::Trees;
 use super::{broken, excerpt, unsupported};
 use crate::error::Result;
 
-/// Reads a booster with so many columns, which begins with the margins `base`.
+/// Reads a booster with `columns` inputs and base margins `base`.
 ///
 /// # Errors
-/// [`crate::ImportError`] if it is damaged or no ensemble of trees.
+/// [`crate::ImportError`] if it is corrupt or not a tree ensemble.
 pub(super) fn read(
     booster: Booster,
     version: Version,
@@ -54,7 +54,7 @@ pub(super) fn read(
     Ok(forest)
 }
 
-/// What the leaves of each tree are multiplied by.
+/// The scale factor of each tree's leaves.
 fn weights(model: &Model) -> Result<Vec<f32>> {
     let (trees, outputs, weights) = (model.trees.len(), model.tree_info.len(), model.weight_drop.len());
     if trees == 0 {

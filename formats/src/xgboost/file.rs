@@ -1,4 +1,4 @@
-//! What a model file holds, as far as answers depend on it. XGBoost writes many numbers as texts.
+//! The parts of a model file that affect predictions. XGBoost writes many numbers as strings.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -29,7 +29,7 @@ pub(super) struct Learner {
     pub(super) objective: Objective,
 }
 
-/// What Python's interfaces leave in a file.
+/// Attributes written by the Python interfaces.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct Attributes {
     /// The round at which early stopping found the best score, counted from 0.
@@ -77,7 +77,7 @@ pub(super) struct Model {
     /// The first output of each tree.
     #[serde(default)]
     pub(super) tree_info: Vec<u32>,
-    /// The weights of the trees, where `dart` is no booster of its own: since 3.4.
+    /// Tree weights since 3.4, where `dart` is no longer a separate booster.
     #[serde(default)]
     pub(super) weight_drop: Vec<f32>,
     #[serde(default)]
@@ -103,7 +103,7 @@ pub(super) struct Names {
     pub(super) enc: Vec<Encoding>,
 }
 
-/// The categories of a feature in the order of their codes: numbers, or the bytes of texts that end at `offsets`.
+/// The categories of a feature in the order of their codes: numbers, or the bytes of strings that end at `offsets`.
 #[derive(Debug, Deserialize)]
 pub(super) struct Encoding {
     pub(super) offsets: Option<Vec<u32>>,
@@ -152,7 +152,7 @@ pub(super) struct NodeParameters {
     pub(super) size_leaf_vector: u32,
 }
 
-/// A truth value, which newer versions write as 0 or 1.
+/// A boolean, which newer versions write as 0 or 1.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Flag(pub(super) bool);
 
@@ -163,7 +163,7 @@ impl<'de> Deserialize<'de> for Flag {
             type Value = Flag;
 
             fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                formatter.write_str("a truth value")
+                formatter.write_str("a boolean")
             }
 
             fn visit_bool<E: Error>(self, value: bool) -> Result<Flag, E> {
@@ -181,7 +181,7 @@ impl<'de> Deserialize<'de> for Flag {
     }
 }
 
-/// A number that is written as a text.
+/// Deserializes a number written as a string.
 fn quoted<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,
@@ -189,5 +189,5 @@ where
 {
     let text = String::deserialize(deserializer)?;
     text.parse()
-        .map_err(|error| D::Error::custom(format!("{:?} is no number here: {error}", excerpt(&text))))
+        .map_err(|error| D::Error::custom(format!("{:?} is not a valid number: {error}", excerpt(&text))))
 }

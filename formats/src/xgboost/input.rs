@@ -10,14 +10,14 @@ use crate::model::{Input, InputKind};
 pub(super) struct Inputs {
     /// Their names and kinds.
     pub(super) inputs: Vec<Input>,
-    /// What replaces numbers, if some of them are categories.
+    /// Code mappings for numeric categories, if any.
     pub(super) codes: Option<Codes>,
 }
 
 /// Reads the inputs.
 ///
 /// # Errors
-/// [`crate::ImportError`] if the categories are damaged, also by XGBoost itself.
+/// [`crate::ImportError`] if the categories are corrupt, including by an XGBoost bug.
 pub(super) fn read(learner: &Learner, version: Version) -> Result<Inputs> {
     let booster = &learner.gradient_booster;
     let trees = booster.gbtree.as_ref().map(|booster| &booster.model);
@@ -35,10 +35,10 @@ pub(super) fn read(learner: &Learner, version: Version) -> Result<Inputs> {
         if encoding.offsets.is_some() {
             let place = format!("feature {column}");
             let texts =
-                texts(encoding).ok_or_else(|| broken(&place, "its categories are cut off or overlap"))?;
-            // The names were divided by their numbers of characters, not of bytes, and the last bytes were left out.
+                texts(encoding).ok_or_else(|| broken(&place, "its categories are truncated or overlap"))?;
+            // These versions split names by character count instead of byte count, and dropped the trailing bytes.
             if version < [3, 4, 0] && !texts.iter().all(|text| text.is_ascii()) {
-                let what = "categories that are not ASCII, which versions before 3.4 save damaged,";
+                let what = "categories that are not ASCII, which versions before 3.4 corrupt on save,";
                 return Err(unsupported(format!("{what} in {place}")));
             }
             if !texts.is_empty() {
@@ -55,10 +55,10 @@ pub(super) fn read(learner: &Learner, version: Version) -> Result<Inputs> {
     Ok(Inputs { inputs, codes })
 }
 
-/// Categories that are texts; nothing if they do not follow each other in the bytes.
+/// Decodes string categories; `None` if their offsets are invalid.
 fn texts(encoding: &Encoding) -> Option<Vec<String>> {
     let bytes: Vec<u8> = encoding.values.iter().map(|byte| *byte as u8).collect();
-    // Texts that overlap could take much more memory than the file.
+    // Overlapping strings could take much more memory than the file.
     let offsets = encoding
         .offsets
         .as_deref()

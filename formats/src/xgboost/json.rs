@@ -1,4 +1,4 @@
-//! Reads the pieces of a JSON document as XGBoost writes it, which has `NaN` and `Infinity` among its numbers.
+//! Tokenizes XGBoost's JSON dialect, which allows `NaN` and `Infinity`.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ pub(super) struct Json<'a> {
     open: Vec<Open>,
 }
 
-/// A container that was begun.
+/// An unclosed array or object.
 struct Open {
     end: u8,
     place: Place,
@@ -36,13 +36,13 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// The next byte that is no space.
+    /// The next non-whitespace byte.
     fn peek(&mut self) -> Result<u8, Fault> {
         loop {
             match self.bytes.get(self.at) {
                 Some(b' ' | b'\t' | b'\r' | b'\n') => self.at += 1,
                 Some(byte) => return Ok(*byte),
-                None => return Err(Fault::new("the document is cut off")),
+                None => return Err(Fault::new("the document is truncated")),
             }
         }
     }
@@ -51,7 +51,7 @@ impl<'a> Json<'a> {
         let byte = self.peek()?;
         if byte != expected {
             let (expected, byte) = (char::from(expected), char::from(byte));
-            return Err(Fault::new(format!("{expected:?} should be here, not {byte:?}")));
+            return Err(Fault::new(format!("expected {expected:?}, found {byte:?}")));
         }
         self.at += 1;
         Ok(())
@@ -76,7 +76,7 @@ impl<'a> Json<'a> {
         }
     }
 
-    /// A quoted text. What has escapes is left to `serde_json`.
+    /// Reads a quoted string, delegating escapes to `serde_json`.
     fn text(&mut self) -> Result<Cow<'a, str>, Fault> {
         self.expect(b'"')?;
         let first = self.at;
@@ -89,7 +89,7 @@ impl<'a> Json<'a> {
                     self.at += 2;
                 }
                 Some(_) => self.at += 1,
-                None => return Err(Fault::new("a text is cut off")),
+                None => return Err(Fault::new("unterminated string")),
             }
         }
         self.at += 1;
@@ -123,7 +123,7 @@ impl<'a> Json<'a> {
         Ok(token)
     }
 
-    /// Numbers with a point or an exponent are rounded from their digits, once.
+    /// Parses floats directly to `f32` to avoid double rounding.
     fn number(&self, word: &str, rest: &[u8]) -> Result<Token<'a>, Fault> {
         let digits = word.strip_prefix('-').unwrap_or(word);
         if digits.starts_with(|first: char| first.is_ascii_digit()) {
@@ -135,7 +135,7 @@ impl<'a> Json<'a> {
             }
         }
         let start = String::from_utf8_lossy(&rest[..rest.len().min(16)]);
-        Err(Fault::new(format!("{start:?} begins no value")))
+        Err(Fault::new(format!("expected a value, found {start:?}")))
     }
 }
 

@@ -12,16 +12,16 @@ use crate::model::Answers;
 /// A linear model.
 #[derive(Debug, Clone)]
 pub(crate) struct Linear {
-    /// From margins to answers.
+    /// Maps margins to predictions.
     pub(crate) transform: Transform,
-    /// What each output begins with.
+    /// The initial value of each output.
     start: Vec<f32>,
     /// The weights of the first column for all outputs, then those of the second, and so on.
     weights: Vec<f32>,
 }
 
 impl Linear {
-    /// Reads a booster with so many columns, whose outputs begin with the margins `base`.
+    /// Reads a booster with `columns` inputs and base margins `base`.
     ///
     /// # Errors
     /// [`crate::ImportError::Broken`] if a weight is missing or not finite.
@@ -41,7 +41,7 @@ impl Linear {
         })
     }
 
-    /// The answers for rows that are given column by column. Missing numbers are left out.
+    /// Predicts rows given as columns. Missing values are skipped.
     pub(crate) fn predict(&self, columns: &[Cow<'_, [f64]>], rows: usize) -> Answers {
         let width = self.start.len();
         let mut values = Vec::with_capacity(rows * width);

@@ -1,4 +1,4 @@
-//! What an objective does with margins, and how it reads `base_score`, as the version that wrote the file does it.
+//! Each objective's output transform and `base_score` handling, by XGBoost version.
 
 use covey_ml::forest::link::Link;
 use covey_ml::forest::transform::Transform;
@@ -9,27 +9,27 @@ use super::{broken, excerpt, parse, unsupported};
 use crate::error::Result;
 use crate::model::Meaning;
 
-/// The least distance of a probability from 0 and 1: XGBoost's `kRtEps`.
+/// The minimum distance of a probability from 0 and 1: XGBoost's `kRtEps`.
 const PROBABILITY_MIN: f32 = 1e-6;
 
-/// From an answer to its margin.
+/// Maps a prediction to its margin.
 type Margin = fn(f32) -> f32;
 
-/// An objective of a version.
+/// An objective as implemented by a given version.
 pub(super) struct Objective {
-    /// From margins to answers.
+    /// Maps margins to predictions.
     pub(super) transform: Transform,
-    /// What the answers mean together.
+    /// How to interpret the outputs.
     pub(super) meaning: Meaning,
-    /// From an answer to its margin.
+    /// Maps a prediction to its margin.
     margin: Margin,
 }
 
 impl Objective {
-    /// The objective of that name for so many outputs.
+    /// Looks up an objective for a model with `outputs` outputs.
     ///
     /// # Errors
-    /// [`crate::ImportError::Unsupported`] if its answers cannot be computed.
+    /// [`crate::ImportError::Unsupported`] if the objective is not supported.
     pub(super) fn named(name: &str, version: Version, outputs: usize) -> Result<Objective> {
         let single = outputs == 1;
         let probability = if single {
@@ -78,10 +78,10 @@ impl Objective {
         })
     }
 
-    /// The margin with which each output begins. `scores` is one number for all, or since version 3.1 a list: `[5E-1]`.
+    /// The base margin of each output. `scores` is one number for all, or since version 3.1 a list: `[5E-1]`.
     ///
     /// # Errors
-    /// [`crate::ImportError::Broken`] if there is none for an output, or it is none of the answers that the objective can give.
+    /// [`crate::ImportError::Broken`] if an output has no base score, or it is outside the objective's range.
     pub(super) fn base(&self, scores: &str, outputs: usize) -> Result<Vec<f64>> {
         let json = Json::new(scores.as_bytes());
         let mut scores: Vec<f32> = if scores.starts_with('[') {
@@ -98,7 +98,7 @@ impl Objective {
             let start = &scores[..scores.len().min(4)];
             return Err(broken(
                 "base_score",
-                format!("{start:?} are no base for {outputs} outputs"),
+                format!("{start:?} is not a valid base for {outputs} outputs"),
             ));
         }
         Ok(margins)
@@ -109,7 +109,7 @@ fn logit(probability: f32) -> f32 {
     -(1.0 / probability - 1.0).ln()
 }
 
-/// A probability that is none becomes NaN.
+/// Returns NaN for an invalid probability.
 fn bounded_logit(probability: f32) -> f32 {
     if !(0.0..=1.0).contains(&probability) {
         return f32::NAN;

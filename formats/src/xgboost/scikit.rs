@@ -1,4 +1,4 @@
-//! What scikit-learn's interface leaves in a file: that it wrote it, its parameters, and up to version 1.7 the labels.
+//! Metadata written by the scikit-learn interface: its parameters and, up to version 1.7, the labels.
 
 use serde::Deserialize;
 
@@ -7,7 +7,7 @@ use super::json::Json;
 use super::{broken, parse, unsupported};
 use crate::error::Result;
 
-/// What the interface left.
+/// The scikit-learn interface's metadata.
 #[derive(Debug, Default)]
 pub(super) struct Scikit {
     /// The number of rounds up to the best one.
@@ -36,10 +36,10 @@ enum Label {
 }
 
 impl Scikit {
-    /// Reads the attributes of a file. Without the interface's own one, `Booster.predict` uses all rounds.
+    /// Reads a file's attributes. Without the `scikit_learn` attribute, `Booster.predict` uses all rounds.
     ///
     /// # Errors
-    /// [`crate::ImportError`] if an attribute is not as the interface writes it, or has a meaning that is not followed here.
+    /// [`crate::ImportError`] if an attribute is malformed or not supported.
     pub(super) fn read(attributes: Attributes) -> Result<Scikit> {
         let Some(notes) = attributes.scikit_learn else {
             return Ok(Scikit::default());
@@ -50,13 +50,13 @@ impl Scikit {
         });
         let notes: Notes = parse("scikit_learn", Json::new(notes.as_bytes()))?;
         if let Some(missing) = notes.missing.filter(|missing| !missing.is_nan()) {
-            return Err(unsupported(format!("{missing} in the place of missing numbers")));
+            return Err(unsupported(format!("{missing} as the missing value")));
         }
         let rounds = rounds.transpose()?;
         Ok(Scikit { rounds, notes })
     }
 
-    /// How many trees answer.
+    /// The number of trees used for prediction.
     ///
     /// # Errors
     /// [`crate::ImportError::Broken`] if the best round is not in the model.
@@ -81,7 +81,7 @@ impl Scikit {
             .ok_or_else(|| broken("best_iteration", format!("{trees} trees do not reach it")))
     }
 
-    /// The names of the answers.
+    /// The output names.
     pub(super) fn outputs(&self, outputs: usize) -> Vec<String> {
         if outputs == 1 {
             return vec!["prediction".to_owned()];

@@ -1,6 +1,6 @@
-//! The pieces of a document, whether it is written as JSON or as UBJSON, and what serde makes of them.
+//! Tokens shared by JSON and UBJSON, and a serde deserializer over them.
 //!
-//! Invariant: containers nest at most [`DEPTH_MAX`] deep, and nothing is reserved for a length that the document only claims.
+//! Invariant: containers nest at most [`DEPTH_MAX`] deep, and declared lengths never cause preallocation.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -11,36 +11,36 @@ use serde::forward_to_deserialize_any;
 /// How deep containers may nest. XGBoost writes nine levels.
 pub(super) const DEPTH_MAX: usize = 64;
 
-/// A piece of a document.
+/// A document token.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Token<'a> {
-    /// Nothing.
+    /// Null.
     Null,
-    /// A truth value.
+    /// A boolean.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Integer(i64),
     /// A number, rounded to `f32` as XGBoost does.
     Number(f32),
-    /// A text or the key of an object.
+    /// A string or object key.
     Text(Cow<'a, str>),
     /// An array begins.
     Array,
-    /// An object begins: keys and values follow in turns.
+    /// An object begins: keys and values alternate.
     Object,
     /// The innermost array or object ends.
     End,
 }
 
-/// Reads the pieces of a document one after another.
+/// A stream of tokens.
 pub(super) trait Source<'a> {
-    /// The next piece.
+    /// The next token.
     fn token(&mut self) -> Result<Token<'a>, Fault>;
     /// The number of bytes that were read.
     fn position(&self) -> usize;
 }
 
-/// Why a document cannot be read.
+/// A document parse error.
 #[derive(Debug, PartialEq)]
 pub(super) struct Fault(pub(super) String);
 
@@ -60,14 +60,14 @@ impl std::error::Error for Fault {}
 
 impl de::Error for Fault {
     fn custom<T: fmt::Display>(reason: T) -> Fault {
-        // It may quote a text of any length.
+        // It may quote a string of any length.
         Fault(reason.to_string().chars().take(200).collect())
     }
 }
 
-/// Makes serde's values of the pieces.
+/// A serde deserializer over tokens.
 pub(super) struct Reader<'a, S> {
-    /// Where the pieces come from.
+    /// The token stream.
     pub(super) source: S,
     ahead: Option<Token<'a>>,
 }
@@ -84,7 +84,7 @@ impl<'a, S: Source<'a>> Reader<'a, S> {
         }
     }
 
-    /// Whether the innermost container ends here; its end is then read.
+    /// Consumes the end of the innermost container, if it is next.
     fn ends(&mut self) -> Result<bool, Fault> {
         let token = self.token()?;
         if token == Token::End {
@@ -172,7 +172,7 @@ impl<'r, 'a, S: Source<'a>> Container<'r, 'a, S> {
         Container { reader, ended: false }
     }
 
-    /// Refuses what the visitor left unread.
+    /// Rejects values that the visitor left unread.
     fn close<T>(mut self, value: T) -> Result<T, Fault> {
         if self.ends()? {
             return Ok(value);

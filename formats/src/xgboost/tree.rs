@@ -1,5 +1,5 @@
-//! From a tree in the file to one of the plain form. The nodes are laid out anew from the root, so those that pruning deleted are
-//! left out, and a parent comes before its children.
+//! Converts an XGBoost tree to a forest tree. Nodes are reordered from the root, which drops pruned nodes and puts parents before
+//! their children.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +8,18 @@ use covey_ml::forest::tree::{Leaf, Node, Rule, Split, Tree};
 
 use super::file;
 
-/// The sets of categories of a model take at most so many bytes.
+/// Maximum total size of a model's category sets.
 const CATEGORIES_BYTES_MAX: u64 = 32 << 20;
 
 /// Reads the trees of a model, one after another.
 pub(super) struct Trees {
     outputs: usize,
-    /// What the sets of categories take so far.
+    /// The size of the category sets so far.
     categories_bytes: u64,
 }
 
 impl Trees {
-    /// Reads the trees of a model with so many outputs.
+    /// Creates a reader for a model with `outputs` outputs.
     pub(super) fn new(outputs: usize) -> Trees {
         Trees {
             outputs,
@@ -30,7 +30,7 @@ impl Trees {
     /// Reads a tree whose leaves begin at `output` and are multiplied by `weight`.
     ///
     /// # Errors
-    /// What is wrong with which node.
+    /// Describes the invalid node.
     pub(super) fn read(&mut self, file: &file::Tree, output: u32, weight: f32) -> Result<Tree, String> {
         check_lengths(file)?;
         let width = file.tree_param.size_leaf_vector.max(1);
@@ -48,7 +48,7 @@ impl Trees {
             values: Vec::new(),
             cover: Vec::new(),
         };
-        // The places of the nodes in the file, in their new order.
+        // The indices of the nodes in the file, in their new order.
         let mut order = vec![0];
         let mut reached = vec![false; file.left_children.len()];
         while let Some(&place) = order.get(tree.nodes.len()) {
@@ -142,19 +142,19 @@ fn leaf(file: &file::Tree, place: usize, width: usize) -> Option<&[f32]> {
     values.get(first..first.checked_add(width)?)
 }
 
-/// The places of both children. XGBoost finds the right one beside the left one, whatever the file says.
+/// The indices of both children. XGBoost assumes that the right child follows the left, whatever the file says.
 fn children(file: &file::Tree, place: usize) -> Result<[usize; 2], String> {
     let (left, right) = (file.left_children[place], file.right_children[place]);
     let nodes = file.left_children.len();
     match usize::try_from(left) {
         Ok(first) if first + 1 < nodes && i64::from(right) == i64::from(left) + 1 => Ok([first, first + 1]),
         Ok(_) | Err(_) => Err(format!(
-            "node {place} has children {left} and {right}, which are no neighbours among {nodes} nodes"
+            "node {place} has children {left} and {right}, which are not adjacent among {nodes} nodes"
         )),
     }
 }
 
-/// A split whose children are at `left` and beside it.
+/// A split whose children are at `left` and `left + 1`.
 fn split(file: &file::Tree, place: usize, left: u32, set: Option<Categories>) -> Result<Node, String> {
     let mut split = Split {
         column: file.split_indices[place],
@@ -166,7 +166,7 @@ fn split(file: &file::Tree, place: usize, left: u32, set: Option<Categories>) ->
     };
     match (file.split_type.get(place).copied().unwrap_or(0), set) {
         (0, None) => {}
-        // XGBoost sends the categories of the set to the right, and the plain form to the left.
+        // XGBoost sends the categories of the set to the right, and our forest to the left.
         (1, Some(set)) => {
             split.rule = Rule::Among(set);
             split.missing_left = !split.missing_left;

@@ -1,4 +1,4 @@
-//! Reads the pieces of a UBJSON document: lengths are checked against the bytes that are left before anything is read.
+//! Tokenizes UBJSON. Lengths are checked against the remaining bytes before anything is read.
 
 use std::borrow::Cow;
 
@@ -11,14 +11,14 @@ pub(super) struct Ubjson<'a> {
     open: Vec<Open>,
 }
 
-/// A container that was begun.
+/// An unclosed array or object.
 #[derive(Clone, Copy)]
 struct Open {
     /// An object, else an array.
     object: bool,
-    /// The values that are left, if the document says how many there are; else an end marker follows.
+    /// The remaining values if the container has a count; otherwise an end marker closes it.
     left: Option<usize>,
-    /// The type of all values, if the document names it once.
+    /// The element type, for a typed container.
     marker: Option<u8>,
     /// Whether a key was read and its value was not.
     keyed: bool,
@@ -49,7 +49,7 @@ impl<'a> Ubjson<'a> {
         let bytes = self.take(N)?;
         bytes
             .try_into()
-            .map_err(|_| Fault::new("the document is cut off"))
+            .map_err(|_| Fault::new("the document is truncated"))
     }
 
     fn marker(&mut self) -> Result<u8, Fault> {
@@ -57,7 +57,7 @@ impl<'a> Ubjson<'a> {
         Ok(marker)
     }
 
-    /// The marker, if it is the next one.
+    /// Consumes `marker` if it is next.
     fn follows(&mut self, marker: u8) -> bool {
         let found = self.bytes.get(self.at) == Some(&marker);
         self.at += usize::from(found);
@@ -81,7 +81,7 @@ impl<'a> Ubjson<'a> {
             b'{' => self.begin(true)?,
             _ => {
                 let marker = char::from(marker);
-                return Err(Fault::new(format!("{marker:?} begins no value")));
+                return Err(Fault::new(format!("expected a value, found {marker:?}")));
             }
         })
     }
@@ -90,11 +90,11 @@ impl<'a> Ubjson<'a> {
         let marker = self.marker()?;
         if !b"iUIlL".contains(&marker) {
             let marker = char::from(marker);
-            return Err(Fault::new(format!("{marker:?} begins no length")));
+            return Err(Fault::new(format!("expected a length, found {marker:?}")));
         }
         match self.value(marker)? {
             Token::Integer(length) if length >= 0 => Ok(usize::try_from(length).unwrap_or(usize::MAX)),
-            other => Err(Fault::new(format!("{other:?} is no length"))),
+            other => Err(Fault::new(format!("{other:?} is not a valid length"))),
         }
     }
 
@@ -114,10 +114,10 @@ impl<'a> Ubjson<'a> {
         } else {
             None
         };
-        // Only numbers have their type named once: a value then takes at least one byte.
+        // Typed containers must be numeric, so that each value takes at least one byte.
         if let Some(marker) = marker.filter(|marker| !b"iUIlLdD".contains(marker)) {
             let marker = char::from(marker);
-            return Err(Fault::new(format!("there is no array of {marker:?}")));
+            return Err(Fault::new(format!("unsupported typed array of {marker:?}")));
         }
         let left = if self.follows(b'#') {
             Some(self.length()?)
@@ -125,7 +125,7 @@ impl<'a> Ubjson<'a> {
             None
         };
         if marker.is_some() && left.is_none() {
-            return Err(Fault::new("an array with one type has no length"));
+            return Err(Fault::new("a typed array has no length"));
         }
         let rest = self.bytes.len() - self.at;
         if let Some(left) = left.filter(|left| *left > rest) {
@@ -232,13 +232,13 @@ mod tests {
     #[test]
     fn a_length_is_a_number() {
         let texts = b"S".repeat(1_000_000);
-        assert_eq!(tokens(&texts).unwrap_err().0, "'S' begins no length");
+        assert_eq!(tokens(&texts).unwrap_err().0, "expected a length, found 'S'");
     }
 
     #[test]
     fn values_without_bytes_have_no_array_of_one_type() {
         let refused = tokens(b"[$Z#l\x3b\x9a\xca\x00").unwrap_err();
-        assert!(refused.0.contains("no array of 'Z'"), "{refused}");
+        assert!(refused.0.contains("unsupported typed array of 'Z'"), "{refused}");
     }
 
     #[test]

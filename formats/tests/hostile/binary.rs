@@ -1,4 +1,4 @@
-//! UBJSON and protobuf as parts.
+//! Parses UBJSON and protobuf into mutable document trees.
 
 use crate::document::{Bond, Part};
 use crate::random::Random;
@@ -7,7 +7,7 @@ const OBJECT: Bond = Bond::Joined("{", "", "}");
 const ARRAY: Bond = Bond::Joined("[", "", "]");
 const MEMBER: Bond = Bond::Joined("", "", "");
 
-/// Whole numbers that a reader may stumble over.
+/// Edge-case integers.
 const NUMBERS: [u64; 16] = [
     0,
     1,
@@ -26,7 +26,7 @@ const NUMBERS: [u64; 16] = [
     i64::MAX as u64,
     u64::MAX,
 ];
-/// Numbers with a fraction, likewise.
+/// Edge-case floats.
 const FLOATS: [f32; 10] = [
     0.0,
     -0.0,
@@ -72,14 +72,14 @@ fn ubjson_value(rest: &mut &[u8], marker: u8, mut bytes: Vec<u8>) -> Part {
     Part::Bytes(bytes)
 }
 
-/// A text with the number of its bytes.
+/// A length-prefixed string.
 fn text(rest: &mut &[u8]) -> Vec<u8> {
     let (mut bytes, length) = length(rest);
     bytes.extend(take(rest, length));
     bytes
 }
 
-/// A length, as it stands there and as a number.
+/// A length, both encoded and decoded.
 fn length(rest: &mut &[u8]) -> (Vec<u8>, usize) {
     let marker = take(rest, 1)[0];
     let digits = match marker {
@@ -135,7 +135,7 @@ fn ubjson_object(rest: &mut &[u8]) -> Part {
     Part::Group(OBJECT, parts)
 }
 
-/// A number or a text. Numbers in an array of one type have no marker, and keep their length.
+/// An edge-case number or string. Numbers in a typed array have no marker and keep their width.
 pub(crate) fn odd_ubjson(random: &mut Random, old: &[u8]) -> Vec<u8> {
     let (number, float) = (*random.one(&NUMBERS), *random.one(&FLOATS));
     match (old.len(), random.below(8)) {
@@ -152,7 +152,7 @@ pub(crate) fn odd_ubjson(random: &mut Random, old: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The parts of a protobuf message. Texts that could be messages are taken for messages, which are written as they were.
+/// Parses a protobuf message. Strings that parse as messages are treated as such, and re-encode unchanged.
 pub(crate) fn protobuf(file: &[u8]) -> Part {
     Part::Group(MEMBER, fields(file).expect("a sample is a message"))
 }
@@ -190,7 +190,7 @@ fn fields(mut rest: &[u8]) -> Option<Vec<Part>> {
     Some(parts)
 }
 
-/// The same field with another content.
+/// The same field with an edge-case value.
 pub(crate) fn odd_field(random: &mut Random, old: &[u8]) -> Vec<u8> {
     let mut content = old;
     let Ok(key) = prost::encoding::decode_varint(&mut content) else {

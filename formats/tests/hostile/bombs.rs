@@ -1,4 +1,4 @@
-//! Files whose few bytes make much: found by changing models at random, or by reading the code with that in mind.
+//! Small files that expand enormously, found by fuzzing or code review.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use covey_ml::{Column, Frame};
 use crate::document::Part;
 use crate::{binary, budget, samples};
 
-/// The parts of the first group that has such bytes among them.
+/// The children of the first group that contains bytes ending in `end`.
 fn group<'a>(part: &'a mut Part, end: &[u8]) -> Option<&'a mut Vec<Part>> {
     let Part::Group(_, parts) = part else {
         return None;
@@ -33,7 +33,7 @@ fn trees_of_one_node_a_thousand_times_do_not_fill_the_memory() {
     let root = root.unwrap().clone();
     roots.extend(vec![root; 200_000]);
     let refused = budget::refusal(model.file());
-    assert!(refused.contains("has nodes of other trees"), "{refused}");
+    assert!(refused.contains("shares nodes with other trees"), "{refused}");
 }
 
 #[test]

@@ -1,10 +1,10 @@
-//! What a file may cost: a second of computing and 64 MiB, counted by the allocator.
+//! The budget per file: one second of CPU time and 64 MiB, as counted by the allocator.
 //!
-//! Both are counted for the thread alone, so that tests beside it and a busy machine change nothing.
+//! Both are measured per thread, so parallel tests and machine load do not affect them.
 
 #![allow(
     unsafe_code,
-    reason = "an allocator is unsafe by its trait; this one hands every call to the system's"
+    reason = "GlobalAlloc is an unsafe trait; every call is forwarded to the system allocator"
 )]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 
 use covey_formats::{ImportError, ImportedModel};
 
-/// The longest time.
+/// Maximum CPU time.
 const TIME_MAX: Duration = Duration::from_secs(1);
-/// The most memory.
+/// Maximum memory.
 const BYTES_MAX: usize = 64 << 20;
-/// The longest refusal, in characters.
+/// Maximum error message length, in characters.
 const WORDS_MAX: usize = 400;
 
 thread_local! {
@@ -26,7 +26,7 @@ thread_local! {
     static MOST: Cell<isize> = const { Cell::new(0) };
 }
 
-/// Counts what the thread holds. A list that grows counts twice while it is copied.
+/// Counts the thread's live bytes. A growing vector counts twice while it is copied.
 struct Counting;
 
 #[global_allocator]
@@ -42,13 +42,13 @@ fn count(bytes: isize) {
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: the caller keeps the contract of `alloc`.
+        // SAFETY: the caller upholds the contract of `alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
-        // SAFETY: the caller keeps the contract of `alloc_zeroed`.
+        // SAFETY: the caller upholds the contract of `alloc_zeroed`.
         unsafe { System.alloc_zeroed(layout) }
     }
 
@@ -59,17 +59,17 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// How long this thread has computed, whatever else the machine does; since the start where the system does not tell.
+/// This thread's CPU time, or the wall time since `start` if the OS does not report it.
 fn computed(start: Instant) -> Duration {
     let times = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanoseconds = times.split(' ').next().and_then(|time| time.parse().ok());
     nanoseconds.map_or_else(|| start.elapsed(), Duration::from_nanos)
 }
 
-/// What the work gives.
+/// Runs `work` within the budget.
 ///
 /// # Errors
-/// What it took, if that is too much.
+/// Describes the usage if it exceeds the budget.
 pub(crate) fn within<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     let start = Instant::now();
     let before = computed(start);
@@ -77,7 +77,7 @@ pub(crate) fn within<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     MOST.set(held);
     let result = work();
     let bytes = usize::try_from(MOST.get() - held).unwrap_or(0);
-    // Reading the time takes longer than reading a small file, so it is only asked again if it matters.
+    // Reading the time takes longer than reading a small file, so it is only read again if it matters.
     if start.elapsed() > TIME_MAX {
         let time = computed(start).saturating_sub(before);
         if time > TIME_MAX {
@@ -93,26 +93,26 @@ pub(crate) fn within<T>(work: impl FnOnce() -> T) -> Result<T, String> {
 /// Reads a file within the limits.
 ///
 /// # Errors
-/// What it took, if that is too much, or the refusal, if it is not in few words.
+/// If the budget is exceeded or the error message is too long.
 pub(crate) fn read(file: &[u8]) -> Result<covey_formats::Result<ImportedModel>, String> {
     let read = within(|| ImportedModel::read(file))?;
     match &read {
         Err(error) if error.to_string().chars().count() > WORDS_MAX => {
-            Err(format!("it is refused in many words: {error}"))
+            Err(format!("the error message is too long: {error}"))
         }
-        Err(error @ ImportError::Rows(_)) => Err(format!("the refusal speaks of rows: {error}")),
+        Err(error @ ImportError::Rows(_)) => Err(format!("import failed with a row error: {error}")),
         _ => Ok(read),
     }
 }
 
-/// The words in which a file is refused.
+/// Returns the error message for an invalid file.
 ///
 /// # Panics
-/// If it is read, or not refused within the limits.
+/// If the file is accepted or exceeds the budget.
 pub(crate) fn refusal(file: impl AsRef<[u8]>) -> String {
     match read(file.as_ref()) {
         Ok(Err(error)) => error.to_string(),
-        Ok(Ok(model)) => panic!("it is read as a model of {}", model.format),
+        Ok(Ok(model)) => panic!("the file was accepted as a {} model", model.format),
         Err(reason) => panic!("{reason}"),
     }
 }

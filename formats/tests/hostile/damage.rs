@@ -1,4 +1,4 @@
-//! What happens to files on their way: cut off, emptied, filled with zeros, ends of lines changed.
+//! Accidental corruption: truncated, empty or zero-filled files, and changed line endings.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ fn all() -> impl Iterator<Item = (PathBuf, Vec<u8>)> {
     paths.map(|path| (path.clone(), fs::read(path).unwrap()))
 }
 
-/// What a model is and answers, as text.
+/// A model's inputs, outputs and predictions, as a string.
 fn read(file: &[u8]) -> String {
     let model = ImportedModel::read(file).unwrap();
     let answers = model.predict(&fuzz::frame(&model, &mut Random(1)));
@@ -43,7 +43,7 @@ fn the_parts_of_a_document_make_the_same_model() {
     }
 }
 
-/// Where a file has all that it needs. Behind it, some files that are cut off are as good as whole ones.
+/// The end of the required data. A file truncated after it may still be valid.
 fn end(path: &Path, file: &[u8]) -> usize {
     match path.extension().unwrap().to_str().unwrap() {
         // LightGBM itself writes files that end after the trees.
@@ -52,7 +52,7 @@ fn end(path: &Path, file: &[u8]) -> usize {
             let end = file.windows(trees.len()).position(|part| part == trees);
             end.expect("the trees have an end")
         }
-        // After the graph stand versions of operators, of which some are not needed.
+        // Opset versions follow the graph, and not all are needed.
         "onnx" => binary::end_of(file, 7),
         _ => file.trim_ascii_end().len(),
     }
@@ -68,7 +68,7 @@ fn a_model_that_is_cut_off_anywhere_is_refused() {
                 budget::read(&file[..cut]).unwrap_or_else(|reason| panic!("{}: {reason}", path.display()));
             assert!(
                 refused.is_err(),
-                "{} is read without its end from byte {cut} on",
+                "{} was accepted when truncated at byte {cut}",
                 path.display()
             );
         }
@@ -108,7 +108,7 @@ fn what_is_no_model_is_refused_as_such() {
     for file in files {
         let refused = budget::refusal(file);
         assert!(
-            refused.starts_with("the file is no model of XGBoost"),
+            refused.starts_with("the file is not an XGBoost"),
             "{refused}"
         );
     }

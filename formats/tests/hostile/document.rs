@@ -1,37 +1,37 @@
-//! A document as a tree of parts, so that it can be changed and still be a document.
+//! A document tree for structure-aware mutation.
 
 use crate::random::Random;
 
-/// How often a part is put into itself, at the most.
+/// Maximum nesting added by one mutation.
 const NESTED_MAX: usize = 100;
-/// What a repeated part may grow to, in bytes.
+/// Maximum size of a repeated part, in bytes.
 const REPEATED_MAX: usize = 1 << 17;
 
 /// A part of a document.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Part {
-    /// A number, a text or a key, as it stands in the file.
+    /// An encoded number, string or key.
     Bytes(Vec<u8>),
-    /// Other parts, and what holds them together.
+    /// Child parts and their framing.
     Group(Bond, Vec<Part>),
 }
 
-/// What holds parts together.
+/// How a group's parts are encoded.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Bond {
-    /// What stands before the first, between each two, and after the last.
+    /// A prefix, separator and suffix.
     Joined(&'static str, &'static str, &'static str),
-    /// An array of UBJSON whose length comes first, and before it the type of its values if they have one.
+    /// A counted UBJSON array, with an optional element type.
     Counted(Option<u8>),
-    /// The protobuf field with this key, whose length in bytes comes first.
+    /// A length-delimited protobuf field with this key.
     Field(u64),
 }
 
-/// Makes bytes that a reader may stumble over in the place of others.
+/// Replaces bytes with an edge-case value.
 pub(crate) type Odd = fn(&mut Random, &[u8]) -> Vec<u8>;
 
 impl Part {
-    /// The file.
+    /// Serializes the document.
     pub(crate) fn file(&self) -> Vec<u8> {
         let mut file = Vec::new();
         self.write(&mut file);
@@ -71,7 +71,7 @@ impl Part {
         }
     }
 
-    /// About how many bytes it has.
+    /// Approximate size in bytes.
     fn size(&self) -> usize {
         match self {
             Part::Bytes(bytes) => bytes.len() + 1,
@@ -79,7 +79,7 @@ impl Part {
         }
     }
 
-    /// Whether a search for any part ends with this one.
+    /// Whether a random descent stops here.
     fn ends(&self, random: &mut Random) -> bool {
         match self {
             Part::Group(_, parts) if !parts.is_empty() => random.below(4) == 0,
@@ -87,7 +87,7 @@ impl Part {
         }
     }
 
-    /// Any part. Those with few neighbours are found as often as those of a long list.
+    /// Picks a random part. Short lists are chosen as often as long ones.
     fn any(&self, random: &mut Random) -> &Part {
         match self {
             Part::Group(_, parts) if !self.ends(random) => random.one(parts).any(random),
@@ -108,7 +108,7 @@ impl Part {
         }
     }
 
-    /// Changes one part: into odd bytes, a part of another document, or itself with its parts changed.
+    /// Mutates one part: inserts an edge case, splices from `other` or rearranges its children.
     pub(crate) fn change(&mut self, random: &mut Random, other: &Part, odd: Odd) {
         match self.any_mut(random) {
             Part::Bytes(bytes) if random.below(4) > 0 => *bytes = odd(random, bytes),

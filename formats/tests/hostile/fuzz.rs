@@ -1,7 +1,7 @@
-//! Changes models at random and reads them.
+//! Fuzzes the importers with mutated models.
 //!
-//! A changed file whose answer is of a new kind (other words of a refusal, another shape of the model) is kept and changed further,
-//! so that the search goes on behind the first checks. What is found is written to the build's folder, with its reason.
+//! A mutant with a new kind of outcome (a new error message or model shape) joins the corpus, so that fuzzing gets past the first
+//! checks. Failures are written to the target directory, with their reason.
 
 use std::collections::{BTreeMap, HashSet};
 use std::env;
@@ -17,21 +17,21 @@ use crate::document::{Odd, Part};
 use crate::random::Random;
 use crate::{binary, budget, json, samples};
 
-/// How long each format is tried, in seconds; 1 if it is not set.
+/// Seconds to fuzz each format; defaults to 1.
 const SECONDS: &str = "COVEY_FUZZ_SECONDS";
-/// What the changes follow from; 1 if it is not set.
+/// The random seed; defaults to 1.
 const SEED: &str = "COVEY_FUZZ_SEED";
-/// After so many files the changes must have reached behind the first checks, however long they take.
+/// The fuzzer must get past the first checks within this many files, however long they take.
 const FILES_MAX: u64 = 20_000;
-/// The most documents that are kept of each sort.
+/// Maximum corpus entries of each kind.
 const KEPT_MAX: usize = 200;
-/// The largest of them.
+/// Maximum size of a corpus entry.
 const KEPT_BYTES_MAX: usize = 1 << 15;
-/// So many letters tell one kind of answer from another.
+/// Number of letters that distinguish kinds of outcome.
 const KIND_MAX: usize = 60;
-/// Rows are made for at most so many columns.
+/// Models with more columns are not scored.
 const COLUMNS_MAX: usize = 1 << 12;
-/// The numbers of a row.
+/// Input values.
 const NUMBERS: [f64; 12] = [
     0.0,
     f64::NAN,
@@ -47,7 +47,7 @@ const NUMBERS: [f64; 12] = [
     4_294_967_296.0,
 ];
 
-/// What is changed, and how.
+/// A fuzz target.
 struct Target {
     name: &'static str,
     samples: Vec<PathBuf>,
@@ -56,10 +56,10 @@ struct Target {
 }
 
 fn setting(name: &str) -> u64 {
-    env::var(name).map_or(1, |value| value.parse().expect("a whole number"))
+    env::var(name).map_or(1, |value| value.parse().expect("an integer"))
 }
 
-/// What kind of answer a text is: its first letters, up to what comes from the file.
+/// Classifies an outcome by its first letters, up to any quoted file content.
 fn kind(text: &str) -> String {
     let own = text.split(['"', '`']).next().unwrap_or_default();
     own.chars()
@@ -68,13 +68,13 @@ fn kind(text: &str) -> String {
         .collect()
 }
 
-/// The documents that are changed further.
+/// The documents to mutate.
 struct Kept {
-    /// Those of the repository, the smallest first.
+    /// Samples from the repository, smallest first.
     samples: Vec<Part>,
-    /// Those that were read.
+    /// Mutants that were accepted.
     models: Vec<Part>,
-    /// Those that were refused in new words.
+    /// Mutants that were rejected with a new message.
     refused: Vec<Part>,
 }
 
@@ -90,7 +90,7 @@ impl Kept {
         }
     }
 
-    /// One of them: most often a small one that was whole, seldom one that was refused.
+    /// Picks a document, favoring small samples and rarely choosing a rejected mutant.
     fn one(&self, random: &mut Random) -> &Part {
         match random.below(8) {
             0 if !self.refused.is_empty() => random.one(&self.refused),
@@ -116,7 +116,7 @@ impl Kept {
     }
 }
 
-/// Changes files until the time is over, and on a slow machine until they have reached behind the first checks.
+/// Fuzzes until the time is up or, on a slow machine, until it gets past the first checks.
 fn fuzz(target: &Target) {
     let (seed, time) = (setting(SEED), Duration::from_secs(setting(SECONDS)));
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
@@ -128,7 +128,7 @@ fn fuzz(target: &Target) {
     let is_deep = |scored: u64, kinds: usize| scored > 0 && kinds > 10;
     while start.elapsed() < time || (files < FILES_MAX && !is_deep(scored, kinds.len())) {
         let (document, file) = changed(&kept, target.odd, &mut random);
-        // If the process dies of it, the file is still there.
+        // Save the input in case the process crashes.
         fs::write(&last, &file).unwrap();
         files += 1;
         let answer = catch_unwind(AssertUnwindSafe(|| answer(&file, &mut random.clone())));
@@ -152,15 +152,15 @@ fn fuzz(target: &Target) {
         }
     }
     let (name, kinds) = (target.name, kinds.len());
-    println!("{name}: seed {seed}, {files} files, {scored} of them scored rows, {kinds} kinds of answers");
+    println!("{name}: seed {seed}, {files} files, {scored} of them scored rows, {kinds} kinds of outcome");
     assert!(finds.is_empty(), "{finds:#?}");
     assert!(
         is_deep(scored, kinds),
-        "the changes reach behind the first checks"
+        "the fuzzer gets past the first checks"
     );
 }
 
-/// A changed document and its file; no document if the file was changed further.
+/// Returns a mutated document and its bytes; no document if the bytes were also scrambled.
 fn changed(kept: &Kept, odd: Odd, random: &mut Random) -> (Option<Part>, Vec<u8>) {
     let mut document = kept.one(random).clone();
     for _ in 0..=random.below(4) / 2 {
@@ -178,10 +178,10 @@ fn changed(kept: &Kept, odd: Odd, random: &mut Random) -> (Option<Part>, Vec<u8>
 fn words(panic: &(dyn std::any::Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied())
-        .unwrap_or("without words")
+        .unwrap_or("no message")
 }
 
-/// Changes bytes without regard to what they mean.
+/// Mutates bytes without regard to structure.
 fn scramble(random: &mut Random, file: &mut Vec<u8>) {
     for _ in 0..=random.below(4) {
         if file.is_empty() {
@@ -198,10 +198,10 @@ fn scramble(random: &mut Random, file: &mut Vec<u8>) {
     }
 }
 
-/// What becomes of a file.
+/// Imports and scores a file, and describes the outcome.
 ///
 /// # Errors
-/// The reason, if it costs too much, or is read and does not score rows.
+/// If it exceeds the budget, or is accepted but cannot score rows.
 fn answer(file: &[u8], random: &mut Random) -> Result<String, String> {
     let model = match budget::read(file)? {
         Ok(model) => model,
@@ -215,10 +215,10 @@ fn answer(file: &[u8], random: &mut Random) -> Result<String, String> {
     let answers = budget::within(|| model.predict(&frame)).map_err(|reason| format!("scoring: {reason}"))?;
     match answers {
         Ok(answers) if answers.width == outputs && answers.values.len() == outputs * frame.rows() => {}
-        Ok(answers) => return Err(format!("{} answers for {outputs} outputs", answers.values.len())),
-        // An operator can refuse a value that no other row had.
+        Ok(answers) => return Err(format!("{} values for {outputs} outputs", answers.values.len())),
+        // An operator can reject a value that no other row had.
         Err(_) if model.format == Format::Onnx => {}
-        Err(error) => return Err(format!("it is read and refuses rows: {error}")),
+        Err(error) => return Err(format!("it is accepted but rejects rows: {error}")),
     }
     let size = |count: usize| "x".repeat(count.ilog2() as usize);
     Ok(format!(

@@ -1,4 +1,4 @@
-//! JSON as parts, and the text of LightGBM.
+//! Parses JSON and LightGBM text into mutable document trees.
 
 use crate::document::{Bond, Part};
 use crate::random::Random;
@@ -10,7 +10,7 @@ const LINES: Bond = Bond::Joined("", "\n", "");
 const LINE: Bond = Bond::Joined("", "=", "");
 const WORDS: Bond = Bond::Joined("", " ", "");
 
-/// What stands in the place of a value or word.
+/// Edge-case replacements for a value or word.
 const VALUES: [&str; 36] = [
     "0",
     "1",
@@ -104,7 +104,7 @@ fn group(rest: &mut &[u8], bond: Bond, close: u8) -> Part {
     Part::Group(bond, parts)
 }
 
-/// A value, now and then in quotes, as XGBoost has its numbers.
+/// An edge-case value, sometimes quoted like XGBoost's numbers.
 pub(crate) fn odd(random: &mut Random, old: &[u8]) -> Vec<u8> {
     let value = *random.one(&VALUES);
     if old.starts_with(b"\"") && !value.starts_with('"') && random.below(4) > 0 {
@@ -126,7 +126,7 @@ pub(crate) fn lines(file: &[u8]) -> Part {
     Part::Group(LINES, lines.collect())
 }
 
-/// A word, now and then with a setting of the old one.
+/// An edge-case word that keeps any `name:` prefix of the old one.
 pub(crate) fn odd_word(random: &mut Random, old: &[u8]) -> Vec<u8> {
     let value = *random.one(&VALUES);
     match old.iter().position(|byte| *byte == b':') {

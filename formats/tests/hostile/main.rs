@@ -1,7 +1,7 @@
-//! Damaged and hostile files of every format: each is refused in words, within a second and 64 MiB, and what is read scores rows.
+//! Corrupt and malicious files of every format are rejected within a second and 64 MiB, and accepted files can score rows.
 //!
-//! `fuzz` changes the committed models at random, for a second a format or as long as `make fuzz SECONDS=600` says; `damage` has
-//! what happens to files, and `bombs` those whose few bytes promise much.
+//! `fuzz` mutates the committed models for one second per format, or longer with `make fuzz SECONDS=600`. `damage` covers
+//! accidental corruption, and `bombs` covers small files that expand enormously.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -17,7 +17,7 @@ mod random;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The committed models of a format with that ending, in order.
+/// The committed models of a format with the given suffix, sorted.
 fn samples(format: &str, ending: &str) -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/data")

@@ -1,11 +1,11 @@
-//! Numbers that look random and follow from a seed: SplitMix64.
+//! The SplitMix64 pseudorandom number generator.
 
-/// The numbers of a seed.
+/// The generator state.
 #[derive(Debug, Clone)]
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    /// Any number.
+    /// The next random number.
     pub(crate) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -13,12 +13,12 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below the end, which is not 0.
+    /// A number below `end`, which must be nonzero.
     pub(crate) fn below(&mut self, end: usize) -> usize {
         (self.next() % end as u64) as usize
     }
 
-    /// One of a list that is not empty.
+    /// A random element of a nonempty list.
     pub(crate) fn one<'a, T>(&mut self, list: &'a [T]) -> &'a T {
         &list[self.below(list.len())]
     }

@@ -1,4 +1,4 @@
-//! Graphs that would take much more time or memory than their file.
+//! Graphs whose time or memory cost is far larger than their file.
 
 use crate::message::{AttributeProto, GraphProto, TensorProto, file, floats, ints, matrix, node};
 use crate::refused;
@@ -91,7 +91,7 @@ fn a_scan_of_a_million_steps_is_stopped() {
     ];
     refused(
         &file(vec![constant, scan], vec![size]),
-        &["would fill the memory"],
+        &["would exceed the memory limit"],
     );
 }
 

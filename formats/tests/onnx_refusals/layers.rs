@@ -1,4 +1,4 @@
-//! Layers that `tract` would answer wrongly, or at any cost.
+//! Layers that `tract` would compute incorrectly or at unbounded cost.
 
 use crate::message::{AttributeProto, TensorProto, file, floats, ints, node};
 use crate::refused;
@@ -71,12 +71,12 @@ fn layers_that_would_take_too_much_are_refused_before_they_are_computed() {
     let repeats = vec![ints("repeats", vec![60_000, 60_000])];
     refused(
         &layer("Tile", &[2, 2], repeats, Vec::new()),
-        &["Tile", "fill the memory"],
+        &["Tile", "exceed the memory limit"],
     );
     let window = vec![weights("w", &[1, 1, 40, 40])];
     refused(
         &layer("Conv", &[1, 1, 500, 500], window, Vec::new()),
-        &["Conv", "fill the memory"],
+        &["Conv", "exceed the memory limit"],
     );
     let window = vec![sizes("kernel_shape", &[400, 400])];
     refused(

@@ -1,4 +1,4 @@
-//! Broken and hostile ONNX files are refused clearly, at once, and without filling the memory.
+//! Corrupt and malicious ONNX files are rejected with clear errors, in bounded time and memory.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -13,7 +13,7 @@ use budget::refusal;
 use covey_formats::{ImportError, ImportedModel};
 use message::{AttributeProto, GraphProto, file, floats, ints, matrix, node};
 
-/// Asserts that a file is refused in words that have these parts.
+/// Asserts that a file is rejected with a message that contains all `parts`.
 fn refused(file: &[u8], parts: &[&str]) {
     let words = refusal(file);
     assert!(parts.iter().all(|part| words.contains(part)), "{words}");
@@ -47,7 +47,7 @@ fn what_is_declared_and_not_there_takes_no_memory() {
     let shape = ints("s", vec![1_000_000_000, 3]);
     refused(
         &file(vec![node("ConstantOfShape", &["s"], "y")], vec![shape.clone()]),
-        &["fill the memory"],
+        &["exceed the memory limit"],
     );
     refused(
         &file(vec![node("Expand", &["x", "s"], "y")], vec![shape]),
@@ -67,7 +67,7 @@ fn a_graph_that_grows_without_end_is_stopped() {
     let mut nodes = vec![node("Identity", &["x"], "v0")];
     nodes.extend((0..60).map(doubled));
     nodes.push(node("Identity", &["v60"], "y"));
-    refused(&file(nodes, Vec::new()), &["Concat", "fill the memory"]);
+    refused(&file(nodes, Vec::new()), &["Concat", "exceed the memory limit"]);
 }
 
 #[test]
@@ -87,17 +87,17 @@ fn a_cycle_and_a_missing_value_are_named() {
         node("Neg", &["a"], "b"),
         node("Neg", &["b"], "y"),
     ];
-    refused(&file(cycle, Vec::new()), &["needs itself"]);
+    refused(&file(cycle, Vec::new()), &["depends on itself"]);
     refused(
         &file(vec![node("Neg", &["y"], "y")], Vec::new()),
-        &["needs itself"],
+        &["depends on itself"],
     );
     refused(
         &file(vec![node("Neg", &["z"], "y")], Vec::new()),
-        &["nothing makes", "\"z\""],
+        &["no operator produces", "\"z\""],
     );
     let twice = vec![node("Neg", &["x"], "y"), node("Abs", &["x"], "y")];
-    refused(&file(twice, Vec::new()), &["made twice"]);
+    refused(&file(twice, Vec::new()), &["defined twice"]);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn what_is_not_computed_is_refused_by_name() {
         vec![node("NonZero", &["x"], "z"), node("Neg", &["x"], "y")],
         Vec::new(),
     ));
-    assert!(read.is_ok(), "no answer needs the operator");
+    assert!(read.is_ok(), "no output needs the operator");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The messages of the official `onnx.proto`, as far as the tests write them, and small graphs made of them.
+//! The subset of `onnx.proto` that the tests write, and builders for small graphs.
 
 use prost::Message;
 
@@ -114,7 +114,7 @@ pub(crate) struct DimensionProto {
     pub(crate) dim_value: Option<i64>,
 }
 
-/// A matrix of `float` with so many columns.
+/// A matrix of `float` with `columns` columns.
 pub(crate) fn matrix(name: &str, columns: i64) -> ValueInfoProto {
     let dimension = |dim_value| DimensionProto { dim_value };
     let shape = TensorShapeProto {

@@ -1,4 +1,4 @@
-//! Trees, whole and damaged.
+//! Valid and corrupt tree ensembles.
 
 use covey_formats::ImportedModel;
 use covey_ml::{Column, Frame};
@@ -147,5 +147,5 @@ fn sets_of_one_large_category_do_not_fill_the_memory() {
             }
         }
     });
-    refused(&file, &["sets of categories would fill the memory"]);
+    refused(&file, &["category sets would exceed the memory limit"]);
 }

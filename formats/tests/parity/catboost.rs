@@ -1,4 +1,4 @@
-//! CatBoost's models, as `catboost_models.py` writes them. Sums are the same in every bit, answers as `f32`.
+//! CatBoost models from `catboost_models.py`. Margins are bit-identical, and predictions match as `f32`.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::steps::{Largest, same};
 use crate::{Compared, files};
 
-/// Rows for a model, with what the library answers. Numbers that are not finite are missing.
+/// Input rows and the library's predictions. Non-finite numbers are null.
 #[derive(Deserialize)]
 struct Known {
     columns: Vec<KnownColumn>,
@@ -53,7 +53,7 @@ fn numbers(rows: &[Vec<Option<f64>>]) -> Vec<f64> {
         .collect()
 }
 
-/// Compares the models of a folder.
+/// Compares the models in a directory.
 pub(crate) fn compare(folder: &Path) -> Vec<Compared> {
     let models = files(folder, ".rows.json").into_iter().map(|path| {
         let known: Known = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();

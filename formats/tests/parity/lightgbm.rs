@@ -1,4 +1,4 @@
-//! LightGBM's models, as `lightgbm_models.py` writes them. Scores are the same in every bit, answers as `f32`.
+//! LightGBM models from `lightgbm_models.py`. Raw scores are bit-identical, and predictions match as `f32`.
 
 use std::fs;
 use std::path::Path;
@@ -10,11 +10,11 @@ use serde::Deserialize;
 use crate::steps::{Largest, same};
 use crate::{Compared, files};
 
-/// Rows for a model, with what the library answers. Numbers are words of one text.
+/// Input rows and the library's predictions. Numbers are space-separated strings.
 #[derive(Deserialize)]
 struct Known {
     columns: Vec<KnownColumn>,
-    /// The answers before the objective.
+    /// Raw scores, before the objective's transform.
     raw: String,
     answers: String,
 }
@@ -46,7 +46,7 @@ impl Known {
     }
 }
 
-/// Compares the models of a folder. Some of versions before 2.3 cannot be told apart from others and are refused.
+/// Compares the models in a directory. Some from versions before 2.3 are ambiguous and are rejected.
 pub(crate) fn compare(folder: &Path) -> Vec<Compared> {
     files(folder, ".txt")
         .iter()

@@ -1,7 +1,7 @@
-//! Every model answers here as its own library answers.
+//! Predictions match those of each model's own library.
 //!
-//! The scripts of this folder train models and write them with rows and the library's answers. A small set is in the repository, so
-//! that the test needs no Python; `make parity` writes a large one and prints the table that `docs/benchmarks/model-import.md` shows.
+//! The scripts in this directory train models and save them with rows and the library's predictions. A small set is committed, so
+//! the test needs no Python; `make parity` generates a large one and prints the table in `docs/benchmarks/model-import.md`.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -17,25 +17,25 @@ use std::{env, fs};
 use covey_formats::Format;
 use steps::Largest;
 
-/// Names a folder with a folder for each library and version: `xgboost-3.2.0`.
+/// Names a directory with one subdirectory per library version, such as `xgboost-3.2.0`.
 const FOLDER: &str = "COVEY_PARITY_DIR";
 
-/// A model beside its library.
+/// A model's results compared with its library.
 struct Compared {
     name: String,
     rows: usize,
-    /// How far the margins differ, if the library tells them.
+    /// The margin difference, if the library reports margins.
     margins: Option<Largest>,
-    /// That of the answers.
+    /// The prediction difference.
     answers: Largest,
-    /// Whether both are as near as they have to be.
+    /// Whether both are within tolerance.
     good: bool,
 }
 
-/// Compares the models of a folder.
+/// Compares the models in a directory.
 type Compare = fn(&Path) -> Vec<Compared>;
 
-/// The libraries, with the names of their folders.
+/// The libraries to compare with.
 const LIBRARIES: [(Format, &str, Compare); 5] = [
     (Format::Xgboost, "XGBoost", xgboost::compare),
     (Format::Lightgbm, "LightGBM", lightgbm::compare),
@@ -44,7 +44,7 @@ const LIBRARIES: [(Format, &str, Compare); 5] = [
     (Format::Onnx, "tract beside ONNX Runtime", onnx::compare_layers),
 ];
 
-/// The files of a folder whose name has that ending, in order.
+/// The files in a directory with the given suffix, sorted.
 fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
     let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let mut files: Vec<PathBuf> = files
@@ -55,7 +55,7 @@ fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
     files
 }
 
-/// The folders of a library with their versions: those that the environment names, else the one of the repository.
+/// A library's fixture directories by version, from the environment or else the repository.
 fn folders(format: Format) -> Vec<(String, PathBuf)> {
     let Some(folder) = env::var_os(FOLDER) else {
         let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
@@ -109,5 +109,5 @@ fn every_model_answers_as_its_library_does() {
     println!("\n| library | models | rows | margins | answers |\n|---|---|---|---|---|");
     table.iter().for_each(|line| println!("{line}"));
     assert!(table.len() >= LIBRARIES.len(), "every library has models");
-    assert!(wrong.is_empty(), "these answer otherwise: {wrong:#?}");
+    assert!(wrong.is_empty(), "predictions differ: {wrong:#?}");
 }

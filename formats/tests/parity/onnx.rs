@@ -1,4 +1,4 @@
-//! Models of scikit-learn and others as ONNX, with the answers of ONNX Runtime, as `onnx_models.py` writes them.
+//! ONNX models from scikit-learn and others, with ONNX Runtime's predictions, as written by `onnx_models.py`.
 
 use std::fs;
 use std::path::Path;
@@ -34,7 +34,7 @@ fn frame(written: &Value) -> Frame {
     Frame::new(columns.collect()).unwrap()
 }
 
-/// Compares the models of a folder that Covey's own operators compute.
+/// Compares the models in a directory that Covey's own operators compute.
 pub(crate) fn compare(folder: &Path) -> Vec<Compared> {
     let own = files(folder, ".onnx")
         .into_iter()
@@ -52,7 +52,7 @@ fn has_layers(path: &Path) -> bool {
     path.file_name().unwrap().to_string_lossy().starts_with("layers_")
 }
 
-/// Whether numbers agree to so many digits, or to so many decimal places where they are below 1.
+/// Whether numbers agree to `digits` digits, or decimal places if they are below 1.
 fn near(actual: &[f64], expected: &[f64], digits: i64) -> bool {
     let allowed = |expected: f64| expected.abs().max(1.0) / 10_f64.powi(digits as i32);
     let mut pairs = actual.iter().zip(expected);
@@ -66,7 +66,7 @@ fn one(path: &Path) -> Compared {
     assert_eq!(model.format, Format::Onnx);
     let written = fs::read(path.with_extension("json")).unwrap();
     let written: Value = serde_json::from_slice(&written).unwrap();
-    // The classes, if the file has them in its answers.
+    // Check the class names if the fixture has them.
     if let Some(names) = written["names"].as_array() {
         let names: Vec<&str> = names.iter().map(|name| name.as_str().unwrap()).collect();
         assert_eq!(model.outputs, names, "{name}: the classes");
@@ -74,7 +74,7 @@ fn one(path: &Path) -> Compared {
     let frame = frame(&written);
     let texts = frame.columns().iter().filter(|column| column.texts().is_ok());
     let inputs = model.inputs.iter().filter(|input| input.kind == InputKind::Text);
-    assert_eq!(inputs.count(), texts.count(), "{name}: the inputs that are texts");
+    assert_eq!(inputs.count(), texts.count(), "{name}: string inputs");
     let answers = model.predict(&frame);
     let answers = answers.unwrap_or_else(|error| panic!("{name}: {error}"));
     let rows = written["answers"].as_array().unwrap().iter();

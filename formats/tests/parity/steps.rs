@@ -1,8 +1,8 @@
-//! How far two numbers lie apart, in steps from one `f32` to the next.
+//! Distance between numbers in `f32` units in the last place (ULPs).
 
 use std::fmt;
 
-/// The largest difference between two lists, and where it is. Missing numbers are equal.
+/// The largest difference between two lists, and where it is. NaNs compare equal.
 #[derive(Debug, Default)]
 pub(crate) struct Largest {
     pub(crate) steps: u64,
@@ -12,7 +12,7 @@ pub(crate) struct Largest {
 
 impl Largest {
     pub(crate) fn of(actual: &[f64], expected: &[f64]) -> Largest {
-        assert_eq!(actual.len(), expected.len(), "there are as many answers");
+        assert_eq!(actual.len(), expected.len(), "lengths differ");
         let pairs = actual.iter().copied().zip(expected.iter().copied()).enumerate();
         let all = pairs.map(|(place, pair)| Largest {
             steps: between(pair.0, pair.1),
@@ -29,7 +29,7 @@ impl fmt::Display for Largest {
         let Largest { steps, place, pair } = self;
         write!(
             formatter,
-            "number {place} is {:e}, not {:e}: {steps} steps",
+            "number {place} is {:e}, not {:e}: {steps} ULPs",
             pair.0, pair.1
         )
     }

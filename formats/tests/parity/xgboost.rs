@@ -1,4 +1,4 @@
-//! XGBoost's models, as `xgboost_models.py` writes them. Its numbers are `f32`, and here they are the same.
+//! XGBoost models from `xgboost_models.py`. Results are `f32` and must be identical.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::steps::Largest;
 use crate::{Compared, files};
 
-/// Rows for a model, with what the library answers.
+/// Input rows and the library's predictions.
 #[derive(Deserialize)]
 struct Case {
     model: String,
@@ -41,7 +41,7 @@ impl Case {
     }
 }
 
-/// Compares the models of a folder.
+/// Compares the models in a directory.
 pub(crate) fn compare(folder: &Path) -> Vec<Compared> {
     let cases = files(folder, ".case").into_iter().map(|path| {
         let case: Case = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
@@ -55,7 +55,7 @@ pub(crate) fn compare(folder: &Path) -> Vec<Compared> {
             .values
             .iter()
             .all(|answer| *answer == f64::from(*answer as f32));
-        assert!(single, "{}: answers are single numbers", case.model);
+        assert!(single, "{}: predictions are exact f32 values", case.model);
         let margins = model.into_margins().predict(&frame).unwrap();
         let margins = Largest::of(&margins.values, &case.margins);
         let answers = Largest::of(&answers.values, &case.answers);

@@ -1,7 +1,6 @@
-//! The algorithms that a job may name: one row for each, with its hyper-parameters and their defaults, which are those of the
-//! common libraries.
+//! The catalog of algorithms, with their hyperparameters. Defaults match the common libraries.
 //!
-//! A new algorithm is a row here, a variant of [`Algorithm`] with its ranges, and its fitting.
+//! A new algorithm needs an entry here, an [`Algorithm`] variant with range checks, and a fitting implementation.
 
 mod boosted;
 mod forest;
@@ -17,36 +16,36 @@ pub(super) use boosted::{GRADIENT_BOOSTING, GRADIENT_BOOSTING_REGRESSION};
 pub(super) use forest::{DECISION_TREE, RANDOM_FOREST};
 use given::Settings;
 
-/// The description of an algorithm, which is fixed before any data are seen.
+/// The static description of an algorithm.
 #[derive(Debug)]
 pub struct Known {
     /// The name in jobs, messages and metrics.
     pub name: &'static str,
-    /// The hyper-parameters with their defaults.
+    /// Numeric hyperparameters and their defaults.
     pub parameters: &'static [(&'static str, f64)],
-    /// The hyper-parameters that are words.
+    /// String hyperparameters.
     pub words: &'static [Word],
-    /// Other names of hyper-parameters, each with the one that it stands for.
+    /// Pairs of an alias and its canonical hyperparameter name.
     pub aliases: &'static [(&'static str, &'static str)],
-    /// What its predictions mean.
+    /// How to interpret its predictions.
     pub output: Output,
     /// The unit in which its progress is reported.
     pub progress: &'static str,
     make: Make,
-    /// How clusters with nodes of release 0.1 make it, if otherwise.
+    /// The constructor used while a cluster has 0.1 nodes, if it differs.
     make_before: Option<Make>,
 }
 
-/// A hyper-parameter that is a word.
+/// A string hyperparameter.
 #[derive(Debug, Clone, Copy)]
 pub struct Word {
     /// Its name.
     pub name: &'static str,
-    /// What it is by default.
+    /// The default value.
     pub default: &'static str,
-    /// The words that it can be, and other names of these; the first column has the names, the second what they stand for.
+    /// Pairs of an accepted value and its canonical form.
     pub one_of: &'static [(&'static str, &'static str)],
-    /// What can be given, for people.
+    /// Describes the accepted values, for error messages.
     pub expected: &'static str,
 }
 
@@ -135,18 +134,18 @@ pub(super) static K_MEANS: Known = Known {
 type Make = fn(&Settings) -> Result<Algorithm>;
 
 impl Algorithm {
-    /// The algorithm of that name; hyper-parameters that are not given have their defaults.
+    /// Builds an algorithm by name, with defaults for omitted hyperparameters.
     ///
     /// # Errors
-    /// [`Error::UnknownAlgorithm`], [`Error::UnknownParameter`], [`Error::NotWhole`], and what [`Algorithm::check`] refuses.
+    /// [`Error::UnknownAlgorithm`], [`Error::UnknownParameter`], [`Error::NotWhole`], and errors from [`Algorithm::check`].
     pub fn named(name: &str, given: &BTreeMap<String, f64>, seed: u64) -> Result<Self> {
         Self::made(name, (given, &BTreeMap::new()), seed, |known| known.make)
     }
 
-    /// The same with hyper-parameters that are words, such as `objective`.
+    /// Like [`Algorithm::named`], with string hyperparameters such as `objective`.
     ///
     /// # Errors
-    /// As [`Algorithm::named`], and [`Error::Setting`] for a word that is none of its own.
+    /// As [`Algorithm::named`], and [`Error::Setting`] for an invalid string value.
     pub fn worded(
         name: &str,
         numbers: &BTreeMap<String, f64>,
@@ -156,7 +155,7 @@ impl Algorithm {
         Self::made(name, (numbers, words), seed, |known| known.make)
     }
 
-    /// The same as clusters with nodes of release 0.1 train it.
+    /// Like [`Algorithm::named`], for a cluster that has 0.1 nodes.
     ///
     /// # Errors
     /// As [`Algorithm::named`].
@@ -283,7 +282,7 @@ mod tests {
             format!("objective is 3: {names}"),
             "learning_rate is high: must be a number".to_owned(),
             "gradient_boosting has no parameter `objectiv`".to_owned(),
-            "group_column is not given: objective=lambdarank needs the column whose values tell queries apart".to_owned(),
+            "group_column is not given: objective=lambdarank needs the column that identifies queries".to_owned(),
             "group_column is search: needs objective=lambdarank".to_owned(),
             "objective is mae: is given twice, under two of its names".to_owned(),
         ];

@@ -1,4 +1,4 @@
-//! What an algorithm learns when its label column turns out to hold texts: the classes with these names.
+//! Adapts an algorithm to a string label column, whose values are class names.
 
 use super::{Algorithm, GROWN_LEAVES_MAX};
 use crate::boosting::objective::Objective;
@@ -7,7 +7,7 @@ use crate::classes;
 use crate::error::{Error, Result};
 
 impl Algorithm {
-    /// The names of its classes; none if these are numbers.
+    /// The class names; empty for numeric labels.
     pub fn classes(&self) -> &[String] {
         match self {
             Algorithm::Named { classes, .. } => classes,
@@ -16,7 +16,7 @@ impl Algorithm {
         }
     }
 
-    /// The same for any rows, if it is tried out or dated: what a model says of itself.
+    /// The algorithm without its fold and holdout wrappers, as recorded in a model.
     pub(crate) fn untried(&self) -> &Algorithm {
         match self {
             Algorithm::Tried { algorithm, .. } | Algorithm::Dated { algorithm, .. } => algorithm.untried(),
@@ -24,10 +24,10 @@ impl Algorithm {
         }
     }
 
-    /// The same for classes with these names.
+    /// Adapts the algorithm to these class names.
     ///
     /// # Errors
-    /// [`Error::Setting`] if it learns numbers, or another number of classes was set, and what [`Algorithm::check`] refuses.
+    /// [`Error::Setting`] if it needs numeric labels or a different class count was set, and errors from [`Algorithm::check`].
     pub(crate) fn naming(self, classes: Vec<String>) -> Result<Algorithm> {
         let mut algorithm = match self {
             Algorithm::Tried { algorithm, fold } => {
@@ -57,13 +57,13 @@ impl Algorithm {
 fn learns_numbers(algorithm: &Algorithm) -> Error {
     Error::Setting {
         name: "label",
-        value: format!("a column of texts, and the algorithm {}", algorithm.known().name),
-        expected: "texts are classes; choose gradient_boosting, random_forest, decision_tree, logistic_regression or naive_bayes, \
-                   or a label of numbers",
+        value: format!("a string column, but the algorithm is {}", algorithm.known().name),
+        expected: "strings are classes; choose gradient_boosting, random_forest, decision_tree, logistic_regression or naive_bayes, \
+                   or a numeric label",
     }
 }
 
-/// Has trees learn so many classes.
+/// Sets the tree objective for `classes` classes.
 fn tell_apart(settings: &mut Settings, classes: u32) -> Result<()> {
     settings.objective = match settings.objective {
         Objective::Logistic if classes == 2 => Objective::Logistic,
@@ -72,27 +72,27 @@ fn tell_apart(settings: &mut Settings, classes: u32) -> Result<()> {
         Objective::Softmax { classes: set } => {
             return Err(Error::Setting {
                 name: "num_class",
-                value: format!("{set}, and there are {classes} different labels"),
-                expected: "leave it and the objective out for a label column of texts",
+                value: format!("{set}, but there are {classes} different labels"),
+                expected: "omit it and the objective for a string label column",
             });
         }
         _ => {
             return Err(Error::Setting {
                 name: "objective",
-                value: "one for numbers, and the label a column of texts".to_owned(),
-                expected: "leave it out to learn classes",
+                value: "numeric, but the label is a string column".to_owned(),
+                expected: "omit it to train a classifier",
             });
         }
     };
     if let Ensemble::Averaged { .. } = settings.ensemble {
-        // As many leaves as all trees together may have.
+        // Stay within the model-wide leaf limit.
         let trees = settings.rounds * settings.objective.outputs() as u32;
         settings.leaves_max = settings.leaves_max.min(GROWN_LEAVES_MAX / trees.max(1)).max(2);
     }
     Ok(())
 }
 
-/// Refuses names that do not fit the algorithm.
+/// Rejects class names that do not match the algorithm.
 pub(super) fn check(algorithm: &Algorithm, names: &[String]) -> Result<()> {
     algorithm.check()?;
     classes::check(names)?;

@@ -1,7 +1,7 @@
-//! What a job wants of single features and classes, which it names: how answers may follow a feature, and what the rows of a class weigh.
+//! Monotone constraints and class weights, specified by feature and class name.
 //!
-//! Invariant: after the first look at the rows the settings of the trees say the same with numbers, and the wishes are gone. So a model
-//! does not depend on how they were written.
+//! Invariant: after the first pass over the rows they are resolved to positional tree settings and discarded, so a model does not
+//! depend on how they were written.
 
 use std::collections::BTreeMap;
 
@@ -12,32 +12,32 @@ use crate::boosting::settings::{Monotone, Settings, above_zero};
 use crate::error::{Error, Result};
 use crate::feature::{FeatureKind, FeatureSpec};
 
-/// The wishes of a job. The default is none.
+/// A job's unresolved constraints and class weights. Empty by default.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Wishes {
     monotone: BTreeMap<String, Monotone>,
     class_weight: ClassWeight,
 }
 
-/// What the rows of a class weigh.
+/// Per-class sample weights.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 enum ClassWeight {
     #[default]
     Equal,
-    /// All classes weigh the same together.
+    /// Every class gets the same total weight.
     Balanced,
-    /// Classes that are not named weigh 1.
+    /// Unlisted classes have weight 1.
     Named(BTreeMap<String, f64>),
 }
 
-/// A class, and its rows if they were counted.
+/// A class name and its row count, if known.
 pub(crate) type Class = (String, Option<u64>);
 
 const MONOTONE: &str = "monotone_constraints";
 const CLASS_WEIGHT: &str = "class_weight";
 
 impl Wishes {
-    /// Reads `amount:1,age:-1`, and `balanced` or `fraud:5,ok:1`. Python's way to write a dictionary is understood, too.
+    /// Parses `amount:1,age:-1`, and `balanced` or `fraud:5,ok:1`. Python dict syntax is also accepted.
     pub(super) fn read(monotone: &str, class_weight: &str) -> Result<Wishes> {
         let direction = |(name, value): (String, f64)| match value {
             1.0 => Ok((name, Monotone::Rising)),
@@ -62,7 +62,7 @@ impl Wishes {
         })
     }
 
-    /// The algorithm with these wishes, if there are any.
+    /// Wraps the algorithm, unless there is nothing to resolve.
     pub(super) fn of(self, algorithm: Algorithm) -> Algorithm {
         if self == Wishes::default() {
             return algorithm;
@@ -73,7 +73,7 @@ impl Wishes {
         }
     }
 
-    /// One direction for each feature, or nothing.
+    /// One direction per feature; empty if unconstrained.
     fn directions(&self, features: &[FeatureSpec]) -> Result<Vec<Monotone>> {
         let is_number = |feature: &&FeatureSpec| feature.kind == FeatureKind::Numeric;
         let numbers = features.iter().filter(is_number);
@@ -86,7 +86,7 @@ impl Wishes {
             return Err(Error::Setting {
                 name: MONOTONE,
                 value: format!(
-                    "for `{other}`, and the numbers among the features are {}",
+                    "for `{other}`, but the numeric features are {}",
                     numbers.join(", ")
                 ),
                 expected: "must name some of these",
@@ -103,7 +103,7 @@ impl Wishes {
         })
     }
 
-    /// One weight for each class, or nothing.
+    /// One weight per class; empty if unweighted.
     fn weights(&self, classes: &[Class]) -> Result<Vec<f64>> {
         let names = || classes.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>();
         match &self.class_weight {
@@ -112,7 +112,7 @@ impl Wishes {
                 if let Some(other) = weights.keys().find(|name| !names().contains(&name.as_str())) {
                     return Err(Error::Setting {
                         name: CLASS_WEIGHT,
-                        value: format!("for `{other}`, and the classes are {}", names().join(", ")),
+                        value: format!("for `{other}`, but the classes are {}", names().join(", ")),
                         expected: "must name some of these",
                     });
                 }
@@ -124,7 +124,7 @@ impl Wishes {
                 let counts = counts.ok_or(Error::Setting {
                     name: CLASS_WEIGHT,
                     value: "balanced".to_owned(),
-                    expected: "needs two classes or a label column of texts; else name the classes, as in 0:1,1:2,2:5",
+                    expected: "needs two classes or a string label column; otherwise name the classes, as in 0:1,1:2,2:5",
                 })?;
                 let even = counts.iter().sum::<u64>() as f64 / counts.len() as f64;
                 Ok(counts.iter().map(|rows| even / (*rows).max(1) as f64).collect())
@@ -134,7 +134,7 @@ impl Wishes {
 }
 
 impl Algorithm {
-    /// Refuses wishes for features that there are not.
+    /// Rejects constraints on unknown features.
     ///
     /// # Errors
     /// [`Error::Setting`] with the name of the feature.
@@ -148,10 +148,10 @@ impl Algorithm {
         }
     }
 
-    /// The same with all wishes in its settings.
+    /// Resolves constraints and class weights into the tree settings.
     ///
     /// # Errors
-    /// [`Error::Setting`] if a class does not exist, or its rows are needed and were not counted.
+    /// [`Error::Setting`] if a class does not exist, or its row count is needed but unknown.
     pub(crate) fn granted(self, features: &[FeatureSpec], classes: &[Class]) -> Result<Algorithm> {
         match self {
             Algorithm::Tried { algorithm, fold } => Ok(Algorithm::Tried {
@@ -179,7 +179,7 @@ impl Algorithm {
         }
     }
 
-    /// Its classes if they are numbers. Of two the rows were counted.
+    /// The classes for numeric labels. Row counts are known only for binary labels.
     pub(crate) fn numbered_classes(&self, counted: [u64; 2]) -> Vec<Class> {
         let rows = |class: u32| match self.output() {
             Output::Probability => counted.get(class as usize).copied(),
@@ -207,7 +207,7 @@ impl Algorithm {
     }
 }
 
-/// Names with numbers, as in `a:1,b:2`.
+/// Parses `a:1,b:2`.
 fn pairs(setting: &'static str, text: &str) -> Result<Vec<(String, f64)>> {
     let text = text.trim().trim_start_matches('{').trim_end_matches('}');
     if text.trim().is_empty() {
@@ -229,7 +229,7 @@ fn unreadable(name: &'static str, value: &str) -> Error {
         name,
         value: value.trim().to_owned(),
         expected: match name {
-            MONOTONE => "must be features with 1 for rising or -1 for falling, as in amount:1,age:-1",
+            MONOTONE => "must be features with 1 for increasing or -1 for decreasing, as in amount:1,age:-1",
             _ => "must be balanced, or classes with their weights, as in fraud:5,ok:1",
         },
     }
@@ -286,7 +286,7 @@ mod tests {
         let refused = |words: &[(&str, &str)]| wishing(words).unwrap_err().to_string();
         assert_eq!(
             refused(&[("monotone_constraints", "amount:2")]),
-            "monotone_constraints is amount:2: must be features with 1 for rising or -1 for falling, as in amount:1,age:-1"
+            "monotone_constraints is amount:2: must be features with 1 for increasing or -1 for decreasing, as in amount:1,age:-1"
         );
         assert!(refused(&[("class_weight", "much")]).contains("must be balanced, or classes"));
         assert!(refused(&[("class_weight", "fraud:-1")]).contains("must be above 0"));

@@ -1,33 +1,31 @@
-//! Adds up the gradients of rows by column and bin: the loop in which training spends most of its time.
+//! Accumulates gradients by column and bin: the hot loop of training.
 //!
-//! Method: a row costs one addition for each column, because its gradient and its curvature stand in one word. Its bins stand side by side
-//! and are read eight at a time. The rows of a leaf lie far apart, so the memory is asked for them ahead. Before a word could overflow, the
-//! sums are unpacked.
+//! A row costs one addition per column, because its gradient and Hessian are packed into one word. Its bins are contiguous and
+//! read eight at a time. A leaf's rows are scattered, so they are prefetched. Sums are unpacked before a word can overflow.
 //!
-//! Invariant: the sums are whole numbers, so the order of the rows does not count.
+//! Invariant: the sums are integers, so row order does not matter.
 
 use super::binned::Piece;
 use super::histogram::{BINS_MAX, BLOCK_ROWS, Histogram, Layout, unpack};
 use crate::forest::kernel::machine::prefetch;
 
-/// The memory is asked for a row while so many others are added.
+/// Prefetch distance in rows.
 const AHEAD: usize = 16;
 /// Columns whose bins are read together.
 const TOGETHER: usize = 8;
 
-/// The sums of a column, a word for each bin. It is a little longer, so that the same bins of several columns are not rivals for one place
-/// in the cache.
+/// A column's sums, one word per bin. Padded so that the same bin of different columns does not map to the same cache set.
 type Table = [i64; BINS_MAX + 8];
 const EMPTY: Table = [0; BINS_MAX + 8];
 
-/// Adds up words, in each of which stand a gradient and a curvature.
+/// Sums words that each pack a gradient and a Hessian.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Accumulator {
     tables: Vec<Table>,
 }
 
 impl Accumulator {
-    /// Adds the histogram of some rows to another. The piece has one byte per row and column, row by row.
+    /// Adds `rows` to a histogram. The chunk is row-major, with one byte per bin.
     pub(super) fn add(
         &mut self,
         rows: &[u32],
@@ -52,7 +50,7 @@ impl Accumulator {
 
 /// Adds the word of each row to the table of each column.
 fn add_rows(tables: &mut [Table], rows: &[u32], given: (&Piece<'_>, &[i64])) {
-    // The compiler writes the steps of a row one after another if it knows how many columns are left.
+    // A constant remainder lets the compiler unroll the per-row loop.
     let add = match tables.len() % TOGETHER {
         0 => add_words::<0>,
         1 => add_words::<1>,
@@ -66,15 +64,15 @@ fn add_rows(tables: &mut [Table], rows: &[u32], given: (&Piece<'_>, &[i64])) {
     add(tables, rows, given);
 }
 
-/// The same for columns of which `LEFT` are left after the last eight.
+/// [`add_rows`] for `LEFT` columns after the last group of eight.
 fn add_words<const LEFT: usize>(tables: &mut [Table], rows: &[u32], (piece, words): (&Piece<'_>, &[i64])) {
     let (bins, begin, width) = (piece.bins, piece.first, tables.len());
     let (eights, left) = tables.as_chunks_mut::<TOGETHER>();
-    let left: &mut [Table; LEFT] = left.try_into().expect("so many are left");
+    let left: &mut [Table; LEFT] = left.try_into().expect("the remainder has LEFT columns");
     for (place, row) in rows.iter().enumerate() {
         if let Some(later) = rows.get(place + AHEAD) {
             let first = (*later - begin) as usize * width;
-            // The bins of a row can lie on two lines of the cache.
+            // A row's bins can span two cache lines.
             prefetch(bins, first);
             prefetch(bins, first + width - 1);
             prefetch(words, *later as usize);
@@ -88,7 +86,7 @@ fn add_words<const LEFT: usize>(tables: &mut [Table], rows: &[u32], (piece, word
                 add_word(table, (bins >> (8 * place)) as u8, word);
             }
         }
-        let bins: &[u8; LEFT] = bins.try_into().expect("so many are left");
+        let bins: &[u8; LEFT] = bins.try_into().expect("the remainder has LEFT columns");
         for (table, bin) in left.iter_mut().zip(bins) {
             add_word(table, *bin, word);
         }

@@ -1,39 +1,39 @@
-//! The bins of rows, twice: row by row, so that a histogram reads each row once, and column by column, so that a question reads no other
-//! column. They are in memory, or in a store of the caller's, from which pieces are read.
+//! Binned rows, stored twice: row-major, so that a histogram reads each row once, and column-major, so that a split reads only
+//! its column. They live in memory or in a caller-provided store that is read in chunks.
 //!
-//! Invariant: a piece holds the same bytes wherever they are kept.
+//! Invariant: a chunk has the same bytes with either storage.
 
 use std::fmt::Debug;
 use std::io;
 
 use crate::error::{Error, Result};
 
-/// So many rows are turned from columns to rows at a time.
+/// Rows transposed at a time.
 const TURNED_ROWS: usize = 1024;
-/// So much of a store is read at a time.
+/// Bytes read from a store at a time.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Keeps bytes for which there is no room in memory, such as a file: this crate knows none.
+/// Spill storage, such as a file. This crate does no I/O itself.
 pub trait Store: Debug + Send {
-    /// Writes at a place. No place is written twice.
+    /// Writes at an offset. No offset is written twice.
     ///
     /// # Errors
-    /// If that is not possible.
+    /// If the write fails.
     fn write(&self, place: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Reads what was written at a place.
+    /// Reads previously written bytes at an offset.
     ///
     /// # Errors
-    /// If that is not possible.
+    /// If the read fails.
     fn read(&self, place: u64, bytes: &mut [u8]) -> io::Result<()>;
 }
 
-/// Where bins are kept.
+/// Where to store bins.
 #[derive(Debug)]
 pub enum Keep {
     /// In memory, which is much faster.
     InMemory,
-    /// In a store.
+    /// In a spill store.
     In(Box<dyn Store>),
 }
 
@@ -58,17 +58,17 @@ pub(super) enum Of {
     Column(usize),
 }
 
-/// The bins of neighbouring rows.
+/// The bins of consecutive rows.
 pub(super) struct Piece<'a> {
     pub(super) bins: &'a [u8],
-    /// The row with which they begin.
+    /// The first row.
     pub(super) first: u32,
-    /// The first row that they do not have.
+    /// The end row, exclusive.
     pub(super) end: u32,
 }
 
 impl Piece<'_> {
-    /// Takes the rows that have their bins here off others, which ascend.
+    /// Splits the rows in this chunk off the front of the sorted `rows`.
     pub(super) fn take<'a>(&self, rows: &mut &'a [u32]) -> &'a [u32] {
         let (here, others) = rows.split_at(rows.partition_point(|row| *row < self.end));
         *rows = others;
@@ -85,7 +85,7 @@ impl Binned {
         Binned { width, room, kept }
     }
 
-    /// Takes in rows from the first of these on, given column by column.
+    /// Stores column-major bins for the rows starting at `first`.
     pub(super) fn put(&mut self, first: usize, columns: &[u8]) -> Result<()> {
         let size = columns.len() / self.width;
         if size == 0 {
@@ -94,7 +94,7 @@ impl Binned {
         for (column, bins) in columns.chunks_exact(size).enumerate() {
             self.write(self.place(Of::Column(column), first), bins)?;
         }
-        // Few rows at a time, so that the bytes of a row are written while they are near.
+        // Transpose in blocks for cache locality.
         let mut turned = vec![0; TURNED_ROWS.min(size) * self.width];
         for start in (0..size).step_by(TURNED_ROWS) {
             let end = (start + TURNED_ROWS).min(size);
@@ -110,7 +110,7 @@ impl Binned {
         Ok(())
     }
 
-    /// The bins of the first row, and of as many up to the last one as can be had at once.
+    /// Returns a chunk that contains row `first` and as many rows up to `last` as fit.
     pub(super) fn piece<'a>(
         &'a self,
         of: Of,
@@ -153,7 +153,7 @@ impl Binned {
         }
     }
 
-    /// Rows come first, then the columns.
+    /// The row-major copy comes first, then the column-major one.
     fn place(&self, of: Of, row: usize) -> usize {
         match of {
             Of::AllColumns => row * self.width,

@@ -1,7 +1,6 @@
 //! The bins of a column: at most 255, and one for missing values.
 //!
-//! Invariant: a number's bin says on which side of every cut it lies, exactly as `value < cut` does, so a tree that was grown on bins
-//! sends every value where it sends its bin.
+//! Invariant: a number's bin agrees with `value < cut` for every cut, so a tree grown on bins routes each value like its bin.
 
 use serde::ser::SerializeStructVariant as _;
 use serde::{Deserialize, Serialize, Serializer};
@@ -15,30 +14,30 @@ use crate::frame::ColumnValues;
 use crate::frame::texts::Texts;
 use crate::sketch::Point;
 
-/// Bin 0 is for missing values, and for texts without a bin of their own.
+/// Bin 0 is for missing values, and for strings without a bin of their own.
 pub const MISSING: u8 = 0;
-/// A bin holds at least so many values, so that rare ones do not take the place of others.
+/// Minimum values per bin, so that rare values do not use up bins.
 const VALUES_MIN: u64 = 3;
 
-/// The bins of one column. They are sealed before training begins.
+/// The bins of one column. They are fixed before training begins.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub enum ColumnBins {
-    /// Numbers, cut apart at these ascending places: a number is in bin 1 plus the cuts that are not above it.
+    /// Ascending cut points. A number's bin is 1 plus the count of cuts at or below it.
     Numbers(Vec<f64>),
-    /// Texts: each of these has a bin of its own, from 1 on, unless they are pooled.
+    /// Categories. Each has its own bin, starting at 1, unless they are pooled.
     Texts {
-        /// The texts that have a bin, ascending.
+        /// The categories that have a bin, ascending.
         names: Vec<String>,
         /// Whether there are others, which count as missing.
         others: bool,
-        /// Which texts share a bin.
+        /// Which categories share a bin.
         #[serde(default)]
         pools: Pools,
     },
 }
 
-/// A model's file has `pools` only where there are some, so that other models keep their bytes. Messages know their fields by position, and
-/// have all of them.
+/// Model files omit empty `pools`, so that existing models keep their bytes. Messages are positional, so they include every
+/// field.
 impl Serialize for ColumnBins {
     fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
         match self {
@@ -78,7 +77,7 @@ impl ColumnBins {
         }
     }
 
-    /// Refuses bins that do not ascend or are too many.
+    /// Rejects unsorted or too many bins.
     pub(super) fn check(&self) -> Result<()> {
         let ascends = match self {
             ColumnBins::Numbers(cuts) => {
@@ -99,7 +98,7 @@ impl ColumnBins {
         {
             return Err(Error::Artifact {
                 what: "bins",
-                reason: "their pools are those of other texts".to_owned(),
+                reason: "their pools do not match their categories".to_owned(),
             });
         }
         if self.count() > BINS_MAX {
@@ -112,7 +111,7 @@ impl ColumnBins {
         Ok(())
     }
 
-    /// The number of bins, with that for missing values.
+    /// The number of bins, including the one for missing values.
     pub fn count(&self) -> usize {
         match self {
             ColumnBins::Numbers(cuts) => cuts.len() + 2,
@@ -123,13 +122,13 @@ impl ColumnBins {
         }
     }
 
-    /// The texts that have a bin, ascending, each with that bin; none for numbers.
+    /// The binned categories in ascending order, each with its bin; empty for numeric columns.
     pub fn texts(&self) -> impl Iterator<Item = (&str, u8)> {
         let names = self.names().iter().enumerate();
         names.map(|(place, name)| (name.as_str(), self.text(place)))
     }
 
-    /// The same without what only training needs.
+    /// A copy without training-only data.
     pub(super) fn finished(&self) -> ColumnBins {
         let mut finished = self.clone();
         if let ColumnBins::Texts { pools, .. } = &mut finished {
@@ -138,10 +137,10 @@ impl ColumnBins {
         finished
     }
 
-    /// Writes the bin of every value of a partition, of whose rows these are held out.
+    /// Bins a partition's values. `held_out` marks its validation rows.
     ///
     /// # Errors
-    /// [`Error::Shape`] if these are the bins of other values.
+    /// [`Error::Artifact`] if the values are of the wrong kind.
     pub(super) fn encode(&self, values: &ColumnValues, held_out: &[bool], bins: &mut [u8]) -> Result<()> {
         match (self, values) {
             (ColumnBins::Numbers(cuts), ColumnValues::Float(values)) => {
@@ -176,7 +175,7 @@ impl ColumnBins {
         1 + cuts.partition_point(|cut| *cut <= value) as u8
     }
 
-    /// What a forest is given for texts: their bins less 1, NaN for those that have none.
+    /// The forest's input codes for strings: the bin minus 1, or NaN if there is none.
     pub fn codes<'a>(&'a self, values: &'a Texts) -> impl Iterator<Item = f64> + use<'a> {
         let code = |place| f64::from(self.text(place) - 1);
         places(self.names(), values).map(move |place| place.map_or(f64::NAN, code))
@@ -189,7 +188,7 @@ impl ColumnBins {
         }
     }
 
-    /// The bin of the text with this place among the names.
+    /// The bin of the category with this index.
     fn text(&self, place: usize) -> u8 {
         match self {
             ColumnBins::Texts { pools, .. } if !pools.bins.is_empty() => pools.bins[place],
@@ -198,7 +197,7 @@ impl ColumnBins {
     }
 }
 
-/// Cuts between the points, so that the bins hold about equally many values and a frequent value has its own.
+/// Chooses cuts for roughly equal-frequency bins. A frequent value gets its own bin.
 fn cuts(points: &[Point]) -> Vec<f64> {
     let total: u64 = points.iter().map(|point| point.weight).sum();
     let bins = BINS_MAX as u64 - 1;
@@ -214,7 +213,7 @@ fn cuts(points: &[Point]) -> Vec<f64> {
         }
         return cuts;
     }
-    // Values that fill a bin alone are taken out of the account of the others.
+    // Values that fill a bin on their own are excluded when sizing the others.
     let fills = |point: &Point| point.weight * bins >= total;
     let frequent = points.iter().filter(|point| fills(point));
     let (mut rest, mut rest_bins) = (total, bins);
@@ -247,7 +246,7 @@ fn cuts(points: &[Point]) -> Vec<f64> {
     cuts
 }
 
-/// A number above the first and not above the second, halfway if there is one.
+/// A cut in `(low, high]`, at the midpoint if possible.
 fn between(low: f64, high: f64) -> f64 {
     let middle = low / 2.0 + high / 2.0;
     if middle > low && middle <= high {

@@ -1,8 +1,9 @@
-//! Fits probabilities to the labels of rows that were held out.
+//! Calibrates probabilities on held-out rows.
 //!
-//! Rows are counted by their margins to twelve bits. That is all that leaves a worker, and a bound on it.
+//! Rows are counted by margin, quantized to twelve bits of precision. Workers send only these counts, which bounds the message
+//! size.
 //!
-//! Invariant: the function depends on whole numbers alone, so it is the same for any number of workers.
+//! Invariant: the fit depends only on integers, so it is the same for any number of workers.
 
 use std::collections::BTreeMap;
 
@@ -14,21 +15,21 @@ use crate::error::{Error, Result};
 use crate::forest::calibration::Calibration;
 use crate::logistic::probability;
 
-/// How probabilities are corrected.
+/// The calibration method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Method {
-    /// With two numbers, for any number of rows.
+    /// Platt scaling: two parameters, for any number of rows.
     Sigmoid,
-    /// With as many as the rows support, for a thousand rows and more.
+    /// Isotonic regression, for a thousand rows or more.
     Isotonic,
 }
 
-/// Bits of a margin that do not count.
+/// Low bits dropped from a margin.
 const CUT: u32 = 12;
-/// Steps of Newton's method, which needs about ten.
+/// Maximum steps of Newton's method, which needs about ten.
 const STEPS_MAX: usize = 100;
 
-/// The weights of rows by their margins: those of both labels, and those of label 1.
+/// Total and positive row weight per quantized margin.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Margins(BTreeMap<u32, (i128, i128)>);
 
@@ -47,14 +48,14 @@ impl Margins {
         }
     }
 
-    /// Margins in the middle of what counts as one, ascending, with both weights.
+    /// Bucket midpoints in ascending order, with total and positive weights.
     fn points(&self) -> impl Iterator<Item = (f64, i128, i128)> {
         let middle = |key: u32| descended(key << CUT | 1 << (CUT - 1));
         let counted = self.0.iter().filter(|(_, (all, _))| *all > 0);
         counted.map(move |(key, (all, positive))| (middle(*key), *all, *positive))
     }
 
-    /// The function that fits best.
+    /// Fits the calibration function.
     pub(super) fn fit(&self, method: Method) -> Result<Calibration> {
         let sum = self
             .points()
@@ -79,7 +80,7 @@ impl Margins {
         })
     }
 
-    /// Newton's method on the log loss, against labels that are a little short of 0 and 1 (Lin, Lin and Weng, 2007).
+    /// Newton's method on the log loss, with smoothed targets (Lin, Lin and Weng, 2007).
     fn sigmoid(&self, (all, positive): (i128, i128)) -> Calibration {
         let (positives, negatives) = (ratio(positive, fixed(1.0)), ratio(all - positive, fixed(1.0)));
         let (high, low) = ((positives + 1.0) / (positives + 2.0), 1.0 / (negatives + 2.0));
@@ -93,7 +94,7 @@ impl Margins {
         let loss = |(slope, intercept): (f64, f64)| -> f64 {
             let of = |(margin, all, wanted): &(f64, f64, f64)| {
                 let score = slope * margin + intercept;
-                // all · ln(1 + exp(score)) − wanted · score, without an overflow.
+                // total · ln(1 + exp(score)) − target · score, without overflow.
                 all * (libm::log1p(libm::exp(-score.abs())) + score.max(0.0)) - wanted * score
             };
             rows.iter().map(of).sum()
@@ -115,7 +116,7 @@ impl Margins {
                 (curvature.2 * gradient.0 - curvature.1 * gradient.1) / determinant,
                 (curvature.0 * gradient.1 - curvature.1 * gradient.0) / determinant,
             );
-            // Half of a step that leads too far, and so on.
+            // Backtracking line search: halve the step until the loss decreases.
             let next = (0..30).map(|half| libm::scalbn(1.0, -half)).find_map(|part| {
                 let next = (here.0 - part * step.0, here.1 - part * step.1);
                 let loss = loss(next);
@@ -128,17 +129,17 @@ impl Margins {
                 break;
             }
         }
-        // Trees that rank worse than chance are not turned round.
+        // A model that ranks worse than chance is not inverted.
         Calibration::Sigmoid {
             slope: here.0.max(0.0),
             intercept: here.1,
         }
     }
 
-    /// Neighbours whose shares fall are joined until none does (pool adjacent violators). Of those joined, the ends remain. So many rows
-    /// cannot tell that something never happens, so no share is nearer to 0 or 1 than one row in two more.
+    /// Pool adjacent violators: merges neighbors until the positive rate never decreases, and keeps each pool's endpoints. A
+    /// finite sample cannot rule out an outcome, so rates stay at least `1 / (rows + 2)` from 0 and 1.
     fn isotonic(&self, rows: f64) -> Calibration {
-        /// Neighbours with one share.
+        /// Adjacent points with a common positive rate.
         struct Pool {
             ends: (f64, f64),
             all: i128,
@@ -212,7 +213,7 @@ mod tests {
             margins.count(margin, label, 1.0);
         }
         let Calibration::Isotonic { margins, shares } = margins.fit(Method::Isotonic).unwrap() else {
-            unreachable!("it was asked for");
+            unreachable!("the method is isotonic");
         };
         assert_eq!(shares, [1.0 / 6.0, 0.5, 0.5, 5.0 / 6.0]);
         assert!(

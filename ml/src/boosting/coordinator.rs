@@ -1,9 +1,9 @@
-//! Grows the trees: says what the workers have to do next, and makes the next step of their answers.
+//! Drives tree growth: issues the next command to the workers and advances on their responses.
 //!
-//! Nothing here depends on who the workers are or how many. What has to be kept for another coordinator is the plan and the finished
-//! rounds; a worker that is lost or new is brought up to date by [`Coordinator::past`].
+//! Nothing here depends on the identity or number of workers. Another coordinator needs only the plan and the finished rounds; a
+//! new or restarted worker catches up through [`Coordinator::past`].
 //!
-//! Invariant: after the same answers, added up in any order, it is in the same state.
+//! Invariant: the same responses, summed in any order, lead to the same state.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,30 +20,30 @@ use crate::error::{Error, Result};
 use crate::forest::Forest;
 use crate::forest::calibration::Calibration;
 
-/// A finished round: what the log keeps.
+/// A finished round, as stored in the log.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Round {
     /// One tree per output.
     pub trees: Vec<GrownTree>,
-    /// The mean loss of the rows held out, if there are any.
+    /// The mean validation loss, if any rows are held out.
     pub loss: Option<f64>,
-    /// The mean loss of some of the rows that the trees learn from; 0 for trees that are averaged.
+    /// The mean loss on a sample of the training rows; 0 for averaged trees.
     pub learnt_loss: f64,
 }
 
-/// Grows the trees of one training.
+/// Grows the trees of one training run.
 #[derive(Debug, Clone)]
 pub struct Coordinator {
     plan: Plan,
     survey: Survey,
-    /// The first scores.
+    /// The base scores.
     scores: Vec<f64>,
     rounds: Vec<Round>,
-    /// The finished trees of the round that is under way, and their scales.
+    /// The finished trees of the current round, and their scales.
     trees: Vec<GrownTree>,
     scales: Vec<Scale>,
     calibration: Option<Calibration>,
-    /// Leaves that workers divide at a time.
+    /// Number of leaves that workers split at a time.
     ahead: usize,
     phase: Phase,
 }
@@ -51,25 +51,25 @@ pub struct Coordinator {
 #[derive(Debug, Clone)]
 enum Phase {
     Survey,
-    /// Looks for the quantile that all labels start from.
+    /// Finding the label quantile used as the base score.
     FirstScore(Quantiles),
     Start,
     Begin,
     Divide(Growing, Vec<Division>),
-    /// Looks for the quantiles of the leaves.
+    /// Finding the leaf quantiles.
     Leaves(Growing, Quantiles),
-    /// With what workers call the nodes.
+    /// The finished tree, with the workers' node IDs.
     Finish(GrownTree, Vec<u32>),
-    /// Looks for the probabilities that come true.
+    /// Calibrating probabilities.
     Calibrate(Method),
     Done,
 }
 
 impl Coordinator {
-    /// Begins a training, or goes on after these rounds, which another coordinator has finished.
+    /// Starts training, or resumes after `rounds` finished by another coordinator.
     ///
     /// # Errors
-    /// If the plan cannot be carried out.
+    /// If the plan is invalid.
     pub fn new(plan: Plan, rounds: Vec<Round>) -> Result<Coordinator> {
         plan.check()?;
         Ok(Coordinator {
@@ -85,8 +85,8 @@ impl Coordinator {
         })
     }
 
-    /// Lets workers divide so many leaves at a time, of which the tree may not take all. That is more work and fewer messages, and the
-    /// trees are the same.
+    /// Lets workers speculatively split up to `leaves` leaves at a time. This trades extra work for fewer messages and does not
+    /// change the trees.
     pub fn divide_ahead(&mut self, leaves: usize) {
         self.ahead = leaves.max(1);
     }
@@ -96,7 +96,7 @@ impl Coordinator {
         &self.rounds
     }
 
-    /// What every worker has to do next; nothing if training is over.
+    /// The next command for all workers; `None` when training is finished.
     pub fn order(&self) -> Option<Order> {
         match &self.phase {
             Phase::Survey => Some(Order::Survey),
@@ -115,7 +115,7 @@ impl Coordinator {
         }
     }
 
-    /// The orders that bring a worker without scores to where the others are before the next one. Their answers are not needed.
+    /// The commands that bring a fresh worker up to date before the next command. Their responses are not needed.
     pub fn past(&self) -> Vec<Order> {
         let mut orders = Vec::new();
         if matches!(
@@ -141,7 +141,7 @@ impl Coordinator {
         orders
     }
 
-    /// Asks for the margins of the trees that are kept.
+    /// Requests the held-out margins of the retained trees.
     fn judge(&self) -> Order {
         let GrownForest {
             averaged,
@@ -165,7 +165,7 @@ impl Coordinator {
         }
     }
 
-    /// The beginning of the tree for an output of the current round.
+    /// The command that begins an output's tree in the current round.
     fn begin(&self, output: usize) -> Order {
         let outputs = self.plan.settings.objective.outputs();
         Order::Begin {
@@ -175,11 +175,11 @@ impl Coordinator {
         }
     }
 
-    /// Takes the answers of all workers to the order, added up.
+    /// Advances with the sum of all workers' responses to the current command.
     ///
     /// # Errors
-    /// If it answers another order, or nothing can be learnt from the rows. The training is then over; another coordinator can go on
-    /// after the finished rounds.
+    /// If the response does not match the command, or nothing can be learned from the rows. This ends the run; another
+    /// coordinator can resume after the finished rounds.
     pub fn advance(&mut self, answer: Answer) -> Result<()> {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::Survey => self.surveyed(answer)?,
@@ -237,7 +237,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The number of the tree that grows.
+    /// The index of the current tree.
     fn tree(&self) -> u32 {
         (self.rounds.len() * self.plan.settings.objective.outputs() + self.trees.len()) as u32
     }
@@ -293,7 +293,7 @@ impl Coordinator {
         vec![scale; objective.outputs()]
     }
 
-    /// Divides on, or ends the tree.
+    /// Continues splitting, or finishes the tree.
     fn grow(&self, mut growing: Growing) -> Phase {
         let divisions = growing.next(&self.plan, self.ahead);
         if !divisions.is_empty() {
@@ -327,12 +327,12 @@ impl Coordinator {
         self.next_round()
     }
 
-    /// Begins another round, unless there are enough or the loss has not fallen for long.
+    /// Begins another round, unless the round limit or early stopping ends training.
     fn next_round(&self) -> Phase {
         let settings = &self.plan.settings;
         let since_best = self.rounds.len() - self.best();
         let is_patient = settings.patience == 0 || since_best < settings.patience as usize;
-        // Where all rows and columns are seen each time, a tree without a split is followed by its like.
+        // Without sampling, a tree with no split would only be followed by more of the same.
         let draws = !self.plan.drawing(0).takes_all()
             || settings.column_share < 1.0
             || settings.node_column_share < 1.0;
@@ -345,7 +345,7 @@ impl Coordinator {
         settings.calibration.map_or(Phase::Done, Phase::Calibrate)
     }
 
-    /// The number of rounds with the least loss; all if no loss is known or nobody asked for it.
+    /// The round count with the lowest validation loss; all rounds if there is no such loss or no early stopping.
     fn best(&self) -> usize {
         if self.plan.settings.patience == 0 {
             return self.rounds.len();
@@ -379,7 +379,7 @@ impl Coordinator {
         }
     }
 
-    /// The same as trees over values.
+    /// The same ensemble over raw values instead of bins.
     pub fn forest(&self) -> Forest {
         self.grown().forest()
     }

@@ -1,6 +1,6 @@
-//! A finished ensemble as a model keeps it: bins, trees, and how their answers are put together.
+//! A trained ensemble as stored in a model: bins, trees and how their outputs are combined.
 //!
-//! Invariant: an ensemble that passed [`GrownForest::check`] answers for every frame that has its features.
+//! Invariant: an ensemble that passed [`GrownForest::check`] can score any frame that has its features.
 
 use std::borrow::Cow;
 
@@ -22,22 +22,22 @@ use crate::frame::{ColumnValues, Frame};
 pub struct GrownForest {
     /// The bins of each feature, in signature order.
     pub columns: Vec<ColumnBins>,
-    /// What the trees have learnt.
+    /// The training objective.
     pub objective: Objective,
-    /// The number of rounds if the answer is their mean, 0 if it is their sum.
+    /// The number of rounds if the prediction is their mean, 0 if it is their sum.
     pub averaged: u32,
-    /// What each output begins with.
+    /// The base score of each output.
     pub scores: Vec<f64>,
     /// The trees, round by round.
     pub trees: Vec<GrownTree>,
-    /// From margins to probabilities, if they were corrected.
+    /// Maps margins to probabilities, if calibrated.
     #[serde(default)]
     pub calibration: Option<Calibration>,
 }
 
 impl GrownForest {
-    /// The same as trees over values. Its columns are the features: numbers, NaN where they are not finite, and for texts
-    /// [`ColumnBins::codes`].
+    /// Converts to a forest over raw values. Its columns are the features: numbers, with NaN for non-finite values, and
+    /// [`ColumnBins::codes`] for strings.
     pub fn forest(&self) -> Forest {
         let mut forest = Forest::new(Precision::Double, self.columns.len(), self.objective.outputs());
         forest.trees = self.trees.iter().map(|tree| tree.tree(&self.columns)).collect();
@@ -45,7 +45,7 @@ impl GrownForest {
             forest.divisor = f64::from(self.averaged);
             forest.offset.clone_from(&self.scores);
             forest.transform = match self.objective {
-                // Each class has trees of its own, which do not know of each other.
+                // Each class has its own independent trees.
                 Objective::Softmax { .. } => Transform::Shares,
                 _ => Transform::Identity,
             };
@@ -59,12 +59,12 @@ impl GrownForest {
         forest
     }
 
-    /// What an answer means.
+    /// How to interpret a prediction.
     pub fn output(&self) -> Output {
         self.objective.output()
     }
 
-    /// Refuses an ensemble that cannot answer for these features.
+    /// Validates the ensemble against these features.
     ///
     /// # Errors
     /// [`Error::Shape`], [`Error::Artifact`] or [`Error::NotFinite`] with what is wrong.
@@ -86,13 +86,13 @@ impl GrownForest {
             if !fits {
                 return Err(Error::Artifact {
                     what: "bins",
-                    reason: format!("`{}` has those of another kind", feature.name),
+                    reason: format!("those of `{}` do not match its feature kind", feature.name),
                 });
             }
         }
         if !self.scores.iter().all(|score| score.is_finite()) {
             return Err(Error::NotFinite {
-                what: "a first score",
+                what: "a base score",
             });
         }
         self.trees
@@ -100,10 +100,10 @@ impl GrownForest {
             .try_for_each(|tree| tree.check(self.columns.len(), outputs))
     }
 
-    /// The columns of a frame as the forest reads them.
+    /// Converts a frame to the forest's input columns.
     ///
     /// # Errors
-    /// If a feature's column is missing or holds other values.
+    /// If a feature's column is missing or has the wrong kind.
     pub fn inputs<'a>(&self, features: &[FeatureSpec], frame: &'a Frame) -> Result<Vec<Cow<'a, [f64]>>> {
         let input = |(position, (feature, bins)): (usize, (&FeatureSpec, &ColumnBins))| {
             let column = frame.column_near(&feature.name, position)?;
@@ -118,7 +118,7 @@ impl GrownForest {
                 }
                 (ColumnValues::Float(values), _) => Cow::Borrowed(values.as_slice()),
                 (ColumnValues::Text(_), ColumnBins::Numbers(_)) => {
-                    unreachable!("bins are of the kind of their feature, and so is the column")
+                    unreachable!("the bins and the column both match the feature kind")
                 }
             })
         };

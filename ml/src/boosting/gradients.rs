@@ -1,4 +1,4 @@
-//! The gradients and curvatures of all rows as words that histograms add up.
+//! Per-row gradients and Hessians, packed into words for histogram accumulation.
 
 use super::histogram::{Scale, pack};
 use super::objective::{Objective, logistic, whole};
@@ -12,9 +12,9 @@ pub(super) struct Gradients {
     /// The words of the first output, then those of the second, and so on.
     words: Vec<i64>,
     rows: usize,
-    /// Gradient and curvature of each row, if they follow from the order of others.
+    /// Each row's pairwise gradient and Hessian, for ranking.
     pub(super) pushed: Vec<(f64, f64)>,
-    /// What the words were before rows were drawn with replacement.
+    /// The words multiplied by each row's bootstrap count; empty without bootstrapping.
     drawn: Vec<i64>,
 }
 
@@ -37,7 +37,7 @@ impl Gradients {
         self.words.resize(count * outputs, 0);
         let words = &mut self.words;
         if plan.is_averaged() {
-            // Scores stay what they began with.
+            // Averaged trees keep the base scores.
             let of_outputs = words
                 .chunks_exact_mut(count.max(1))
                 .zip(scores.chunks_exact(count.max(1)));
@@ -70,7 +70,7 @@ impl Gradients {
         }
     }
 
-    /// The words of all outputs of a softmax, whose powers are computed once for a row.
+    /// Computes the words of all softmax outputs, exponentiating once per row.
     fn shares(&mut self, rows: &Rows, scores: &[f64], (objective, scale): (Objective, Scale)) {
         let (gradient_unit, curvature_unit) = (scale.gradient_unit(), scale.curvature_unit());
         let mut shares = vec![0.0; objective.outputs()];
@@ -92,7 +92,7 @@ impl Gradients {
         }
     }
 
-    /// Counts every row as often as it is drawn.
+    /// Weights each row by its bootstrap count.
     pub(super) fn redraw(&mut self, output: usize, rows: &Rows, drawing: &Drawing) {
         self.drawn.clear();
         if drawing.times_max() == 1 {

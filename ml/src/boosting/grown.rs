@@ -1,8 +1,8 @@
-//! A tree as it grew, on bins: what the log keeps of a training, a few kilobytes each.
+//! A tree over bins, as checkpointed in the log: a few kilobytes each.
 //!
-//! It is written as lists of numbers, so that a leaf with the split above it takes about 25 bytes, and 37 more if categories decide.
+//! It is serialized as flat arrays, so a leaf and its parent split take about 25 bytes, plus 37 for a categorical split.
 //!
-//! Invariant: children come after their parents, and a node that is reached has a leaf below it ([`GrownTree::check`]).
+//! Invariant: children follow their parents, and every path ends in a leaf ([`GrownTree::check`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::forest::categories::Categories;
 use crate::forest::tree::{Leaf, Node, Rule, Split, Tree, cover};
 
-/// Which rows go left.
+/// A split condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Question {
     /// The feature.
@@ -24,14 +24,14 @@ pub struct Question {
 /// The bins that go left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Left {
-    /// Numbers in bins up to this one, and missing ones if it is said.
+    /// Numbers in bins up to this one, and optionally missing values.
     UpTo {
         /// The last bin.
         bin: u8,
         /// Whether missing numbers go left, too.
         missing: bool,
     },
-    /// These bins of texts, a bit each. Texts that are missing or have no bin of their own go right.
+    /// A bitset of category bins. Missing and unbinned categories go right.
     Among([u64; 4]),
 }
 
@@ -54,18 +54,18 @@ impl Left {
 /// A node.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum GrownNode {
-    /// Leads on.
+    /// An internal node.
     Split {
         /// Which rows go left.
         question: Question,
         /// The left child; the right one is after it.
         children: u32,
     },
-    /// Ends the way.
+    /// A leaf.
     Leaf {
         /// What it adds to the score.
         value: f64,
-        /// The curvatures of its training rows, which explanations weigh it by.
+        /// The Hessian sum of its training rows, used as its weight in explanations.
         cover: f32,
     },
 }
@@ -81,7 +81,7 @@ pub struct GrownTree {
 }
 
 impl GrownTree {
-    /// The tree for values instead of bins.
+    /// Converts to a tree over raw values.
     pub(super) fn tree(&self, columns: &[ColumnBins]) -> Tree {
         let (mut values, mut covers) = (Vec::new(), Vec::new());
         let node = |node: &GrownNode| match node {
@@ -126,7 +126,7 @@ impl GrownTree {
         }
     }
 
-    /// Refuses a tree that could not be walked over rows of so many columns.
+    /// Validates the tree for the given numbers of columns and outputs.
     ///
     /// # Errors
     /// [`Error::Artifact`] with the node.
@@ -158,7 +158,7 @@ impl GrownTree {
     }
 }
 
-/// A tree as it is written.
+/// The serialized form of a tree.
 #[derive(Serialize, Deserialize)]
 struct Packed {
     output: u32,
@@ -218,7 +218,7 @@ impl TryFrom<Packed> for GrownTree {
                 let (value, cover) = leaves.next().ok_or("a leaf has no value")?;
                 return Ok(GrownNode::Leaf { value, cover });
             }
-            let (column, bins) = splits.next().ok_or("a split has no question")?;
+            let (column, bins) = splits.next().ok_or("a split has no condition")?;
             let left = if bins == SET {
                 Left::Among(sets.next().ok_or("a split has no set")?)
             } else {

@@ -1,9 +1,8 @@
-//! One tree while it grows, as the coordinator sees it: histograms come in, divisions go out.
+//! The coordinator's view of a tree under construction: it consumes histograms and emits splits.
 //!
-//! Workers may divide more nodes than the tree takes, so that fewer questions travel. The tree then takes what it would have taken
-//! anyway, one node after another.
+//! Workers may split nodes speculatively to save round trips. The tree still commits the same nodes in the same order.
 //!
-//! Invariant: the tree depends on the histograms alone, not on how many nodes are divided ahead.
+//! Invariant: the tree depends only on the histograms, not on the lookahead.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -18,29 +17,29 @@ use super::settings::{Ensemble, Growth, Monotone};
 use super::split::{Candidate, Search, Weights};
 use crate::error::Result;
 
-/// A tree that grows.
+/// A tree under construction.
 #[derive(Debug, Clone)]
 pub(super) struct Growing {
     tree: u32,
     output: u32,
     scale: Scale,
     layout: Layout,
-    /// The nodes as workers know them: children are numbered in the order of the divisions.
+    /// Nodes by worker ID; children are numbered in split order.
     nodes: Vec<Node>,
-    /// The nodes of the tree; children are numbered in the order in which their parents were taken.
+    /// Committed nodes; children are numbered in commit order.
     taken: Vec<Taken>,
-    /// Leaves of the tree that could be divided, the next one first: level if it counts, gain, place in the tree.
+    /// Splittable leaves in priority order: level (if depth-wise), gain, index in the tree.
     frontier: BTreeSet<(u32, Reverse<u64>, u32)>,
-    /// What workers were told.
+    /// The splits sent to workers.
     asked: Vec<Division>,
 }
 
-/// A node of the tree.
+/// A committed node.
 #[derive(Debug, Clone, Copy)]
 struct Taken {
-    /// What workers call it.
+    /// Its worker ID.
     node: u32,
-    /// The place of its left child, if it has children.
+    /// The index of its left child, if it has children.
     children: Option<u32>,
 }
 
@@ -48,7 +47,7 @@ struct Taken {
 struct Node {
     total: Sums,
     depth: u32,
-    /// Which way leads to it, as a number that no other node has.
+    /// A unique hash of its path from the root.
     path: u64,
     bounds: (f64, f64),
     l2: f64,
@@ -57,11 +56,11 @@ struct Node {
 
 #[derive(Debug, Clone)]
 enum State {
-    /// It stays as it is.
+    /// It will not be split.
     Leaf,
-    /// It could be divided.
+    /// It can be split.
     Open(Candidate, Histogram),
-    /// Workers have divided it into these children.
+    /// Workers have split it into these children.
     Divided(Candidate, u32),
 }
 
@@ -101,8 +100,7 @@ impl Growing {
         Ok(growing)
     }
 
-    /// Lets the tree take what it can, and says which nodes workers have to divide then; none if the tree is finished. Up to `ahead` nodes
-    /// are divided at a time.
+    /// Commits all possible nodes and returns up to `ahead` splits for the workers; none if the tree is finished.
     pub(super) fn next(&mut self, plan: &Plan, ahead: usize) -> Vec<Division> {
         while self.room(plan) > 0 {
             let Some((_, _, place)) = self.frontier.first().copied() else {
@@ -120,12 +118,12 @@ impl Growing {
         Vec::new()
     }
 
-    /// How many leaves the tree may still get.
+    /// The number of leaves that can still be added.
     fn room(&self, plan: &Plan) -> usize {
         (plan.settings.leaves_max as usize).saturating_sub(self.taken.len().div_ceil(2))
     }
 
-    /// Makes a node a leaf of the tree.
+    /// Commits a node as a leaf.
     fn take(&mut self, plan: &Plan, node: u32) {
         let here = &self.nodes[node as usize];
         if let State::Open(best, _) | State::Divided(best, _) = &here.state {
@@ -133,14 +131,14 @@ impl Growing {
                 Growth::LeafWise => 0,
                 Growth::DepthWise => here.depth,
             };
-            // Gains are above 0, so their bits have their order.
+            // Gains are positive, so their bit patterns sort in the same order.
             let gain = Reverse(best.gain.to_bits());
             self.frontier.insert((level, gain, self.taken.len() as u32));
         }
         self.taken.push(Taken { node, children: None });
     }
 
-    /// The divisions of the nodes that come next.
+    /// The splits for the highest-priority nodes.
     fn ask(&self, plan: &Plan, ahead: usize) -> Vec<Division> {
         let room = self.room(plan);
         let level = self.frontier.first().map(|(level, _, _)| *level);
@@ -182,7 +180,7 @@ impl Growing {
         open.into_iter().enumerate().map(division).collect()
     }
 
-    /// Takes in the histograms that belong to the divisions, which were asked for.
+    /// Applies the requested splits and their histograms.
     pub(super) fn divide(
         &mut self,
         plan: &Plan,
@@ -202,13 +200,13 @@ impl Growing {
             let place = division.node as usize;
             let node = &mut self.nodes[place];
             let State::Open(best, mut parent) = std::mem::replace(&mut node.state, State::Leaf) else {
-                unreachable!("only open nodes are divided")
+                unreachable!("only open nodes are split")
             };
             node.state = State::Divided(best, division.children);
             let children = self.nodes[place].children(plan, self.scale, &best);
             self.nodes.extend(children);
             let Some(child) = division.wanted else { continue };
-            let own = histograms.next().expect("they were counted");
+            let own = histograms.next().expect("the count was checked above");
             parent.subtract(&own);
             let (left, right) = match child {
                 Child::Left => (own, parent),
@@ -224,12 +222,12 @@ impl Growing {
         Ok(())
     }
 
-    /// All divisions so far, for a worker that comes in the middle of the tree.
+    /// All splits so far, for a worker that joins mid-tree.
     pub(super) fn past(&self) -> Vec<Division> {
         self.asked.clone()
     }
 
-    /// Looks for the best question of a node and keeps the histogram if there is one.
+    /// Finds a node's best split, and keeps the histogram if there is one.
     fn open(&mut self, plan: &Plan, place: usize, histogram: Histogram) {
         let node = &mut self.nodes[place];
         let search = Search {
@@ -252,13 +250,13 @@ impl Growing {
         }
     }
 
-    /// What workers call the leaves, which may get other values than by their sums.
+    /// The worker IDs of the leaves, whose values may be refitted.
     pub(super) fn leaves(&self) -> Vec<u32> {
         let leaves = self.taken.iter().filter(|taken| taken.children.is_none());
         leaves.map(|taken| taken.node).collect()
     }
 
-    /// The finished tree, and what workers call its nodes. `values` has the answer of each leaf if it is not the best one by the sums.
+    /// Returns the finished tree and its nodes' worker IDs. `values` overrides the leaf values derived from the sums.
     pub(super) fn finish(&self, plan: &Plan, values: Option<&[f64]>) -> (GrownTree, Vec<u32>) {
         let rate = match plan.settings.ensemble {
             Ensemble::Boosted { learning_rate } => learning_rate,
@@ -290,13 +288,13 @@ impl Growing {
 }
 
 impl Node {
-    /// What it answers as a leaf.
+    /// Its value as a leaf.
     fn answer(&self, plan: &Plan, scale: Scale) -> f64 {
         let weights = Weights::new(scale, plan.settings.l1, self.l2);
         weights.leaf(self.total).clamp(self.bounds.0, self.bounds.1)
     }
 
-    /// Its children. Where answers may only rise or fall, they are kept apart by the middle between them.
+    /// Builds its children. Under a monotone constraint, the midpoint of their values bounds both.
     fn children(&self, plan: &Plan, scale: Scale, best: &Candidate) -> [Node; 2] {
         let child = |total, side| Node {
             total,

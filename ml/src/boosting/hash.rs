@@ -1,12 +1,12 @@
-//! Chance without a state: a number from the seed, the tree and the thing that is drawn, so that every worker draws the same.
+//! Stateless randomness: hashes the seed, tree and item, so that every worker draws the same sample.
 
-/// A well mixed number for these three.
+/// A well-mixed hash of the three inputs.
 pub(crate) fn hash(seed: u64, tree: u32, thing: u64) -> u64 {
     mix(mix(seed ^ 0x9e37_79b9_7f4a_7c15).wrapping_add(u64::from(tree))
         ^ mix(thing.wrapping_add(0x632b_e59b_d9b4_e019)))
 }
 
-/// The finishing steps of SplitMix64.
+/// The SplitMix64 finalizer.
 fn mix(value: u64) -> u64 {
     let value = value.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -14,13 +14,12 @@ fn mix(value: u64) -> u64 {
     value ^ (value >> 31)
 }
 
-/// Whether a thing is in a sample of this share.
+/// Whether an item is in a sample of the given fraction.
 pub(crate) fn is_in(hash: u64, share: f64) -> bool {
     share >= 1.0 || ((hash >> 11) as f64) < share * (1_u64 << 53) as f64
 }
 
-/// How often a row is in a sample drawn with replacement: as often as the rows are many, each time one of them. For many rows this
-/// is Poisson's distribution with mean `share`.
+/// How often a row occurs in a bootstrap sample. For many rows this is Poisson distributed with mean `share`.
 pub(super) fn repeats(hash: u64, share: f64) -> i64 {
     let uniform = (hash >> 11) as f64 / (1_u64 << 53) as f64;
     let mut probability = libm::exp(-share);
@@ -34,7 +33,7 @@ pub(super) fn repeats(hash: u64, share: f64) -> i64 {
     times
 }
 
-/// A row is in a sample at most so often; with a share of 1, more are drawn once in ten million rows.
+/// Maximum bootstrap count. At a fraction of 1, about one row in ten million reaches it.
 pub(super) const REPEATS_MAX: i64 = 10;
 
 #[cfg(test)]

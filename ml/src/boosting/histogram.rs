@@ -1,7 +1,7 @@
-//! Sums of gradients per column and bin, in whole numbers.
+//! Fixed-point gradient sums per column and bin. "Curvature" means the Hessian.
 //!
-//! Invariant: a histogram depends on the rows alone, not on how they are divided or in which order they come, because every row adds
-//! the same whole numbers and no sum can overflow ([`Scale::of`]).
+//! Invariant: a histogram does not depend on row order or partitioning, because each row always adds the same integers and no sum
+//! can overflow ([`Scale::of`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -10,25 +10,25 @@ use crate::error::{Error, Result};
 /// The bins of a column: bin 0 is for missing values, the others ascend with the values.
 pub const BINS_MAX: usize = 256;
 
-/// So many rows are added up in one word per bin before it is unpacked.
+/// Rows accumulated in a packed word before it is unpacked.
 pub(super) const BLOCK_ROWS: usize = 1 << BLOCK_BITS;
 const BLOCK_BITS: u32 = 13;
-/// A gradient has at most so many bits, so that 2^28 rows can be added.
+/// Maximum bits per gradient, so that 2^28 rows can be summed.
 const GRADIENT_BITS_MAX: u32 = 34;
-/// The bits of a curvature that is no whole number.
+/// Bits of a non-integer Hessian.
 const CURVATURE_BITS: u32 = 16;
 
-/// What some rows add up to.
+/// The gradient and Hessian sums of a set of rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Sums {
     /// The gradients, in units of 2 to the power of `-Scale::gradient`.
     pub gradient: i64,
-    /// The curvatures, in units of 2 to the power of `-Scale::curvature`.
+    /// The Hessians, in units of 2 to the power of `-Scale::curvature`.
     pub curvature: i64,
 }
 
 impl Sums {
-    /// The sums of both.
+    /// Adds two sums.
     pub fn and(self, other: Sums) -> Sums {
         Sums {
             gradient: self.gradient + other.gradient,
@@ -36,7 +36,7 @@ impl Sums {
         }
     }
 
-    /// The sums without those of a part.
+    /// Subtracts the sums of a subset.
     pub fn without(self, part: Sums) -> Sums {
         Sums {
             gradient: self.gradient - part.gradient,
@@ -45,20 +45,20 @@ impl Sums {
     }
 }
 
-/// How gradients and curvatures become whole numbers, and how both stand in one word.
+/// The fixed-point scaling and word layout of gradients and Hessians.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scale {
     /// Gradients are multiplied by 2 to this power.
     pub gradient: i32,
-    /// Curvatures are multiplied by 2 to this power.
+    /// Hessians are multiplied by 2 to this power.
     pub curvature: i32,
-    /// The bits of the word that are left to the sum of curvatures.
+    /// The number of low bits reserved for the Hessian sum.
     pub shift: u32,
 }
 
 impl Scale {
-    /// The finest scale for gradients and curvatures up to these. `whole` says that curvatures are whole numbers: they are then kept as
-    /// they are, and the gradients get the room.
+    /// The finest scale for the given maxima. If `whole` is set, Hessians are integers and stay unscaled, which leaves more bits
+    /// for gradients.
     pub fn of(gradient_max: f64, curvature_max: f64, whole: bool) -> Scale {
         let (curvature_bits, curvature) = if whole && curvature_max < f64::from(1 << CURVATURE_BITS) {
             (exponent(curvature_max).max(1) as u32, 0)
@@ -80,15 +80,15 @@ impl Scale {
         power_of_two(self.gradient)
     }
 
-    /// The factor for curvatures.
+    /// The factor for Hessians.
     pub fn curvature_unit(&self) -> f64 {
         power_of_two(self.curvature)
     }
 }
 
-/// The least whole power of two that is above a value; 0 for 0.
+/// The exponent of the smallest power of two above `value`; 0 for 0.
 fn exponent(value: f64) -> i32 {
-    // So that the unit of the smallest values stays finite.
+    // The lower bound keeps the scale factor finite for tiny values.
     if value == 0.0 {
         0
     } else {
@@ -96,7 +96,7 @@ fn exponent(value: f64) -> i32 {
     }
 }
 
-/// 2 to the power of a whole number.
+/// 2 to the power of an integer.
 fn power_of_two(exponent: i32) -> f64 {
     libm::scalbn(1.0, exponent)
 }
@@ -111,7 +111,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// That of no rows.
+    /// An empty histogram.
     pub(super) fn zero(layout: &Layout) -> Histogram {
         Histogram {
             rows: 0,
@@ -122,7 +122,7 @@ impl Histogram {
     /// Adds the histogram of other rows.
     ///
     /// # Errors
-    /// [`Error::Shape`] if it has other bins.
+    /// [`Error::Shape`] if the bin counts differ.
     pub fn add(&mut self, other: &Histogram) -> Result<()> {
         if self.bins.len() != other.bins.len() {
             return Err(Error::Shape {
@@ -138,7 +138,7 @@ impl Histogram {
         Ok(())
     }
 
-    /// Takes the histogram of a child off its parent's: what remains is the other child's.
+    /// Subtracts a child's histogram, leaving its sibling's.
     pub(super) fn subtract(&mut self, child: &Histogram) {
         self.rows -= child.rows;
         for (sum, part) in self.bins.iter_mut().zip(&child.bins) {
@@ -147,7 +147,7 @@ impl Histogram {
     }
 }
 
-/// Where each column has its bins in a histogram.
+/// Each column's bin range in a histogram.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Layout {
     /// The first bin of each column, and the end.
@@ -155,7 +155,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// The layout for columns with so many bins each.
+    /// Builds a layout from each column's bin count.
     pub(super) fn of(bins: impl Iterator<Item = usize>) -> Layout {
         let mut starts = vec![0];
         for bins in bins {
@@ -169,7 +169,7 @@ impl Layout {
         self.starts.len() - 1
     }
 
-    /// The number of all bins.
+    /// The total number of bins.
     pub(super) fn bins(&self) -> usize {
         self.starts[self.columns()]
     }
@@ -180,13 +180,13 @@ impl Layout {
     }
 }
 
-/// A gradient and a curvature, which is not negative, in one word.
+/// Packs a gradient and a non-negative Hessian into one word.
 #[inline(always)]
 pub(super) fn pack(gradient: i64, curvature: i64, shift: u32) -> i64 {
     (gradient << shift) + curvature
 }
 
-/// The sums that a sum of words stands for.
+/// Unpacks a sum of words.
 #[inline(always)]
 pub(super) fn unpack(word: i64, shift: u32) -> Sums {
     Sums {

@@ -1,7 +1,6 @@
-//! What the coordinator and the workers say to each other. Histograms travel between nodes, never through the log; a finished tree is
-//! what the log keeps.
+//! Messages between the coordinator and workers. Histograms are sent directly between nodes; the log stores only finished trees.
 //!
-//! Invariant: answers hold whole numbers, maxima and nothing else, so they can be added in any order and grouping with the same result.
+//! Invariant: responses contain only integers and maxima, so merging them is commutative and associative.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,74 +10,74 @@ use super::histogram::{Histogram, Scale};
 use super::objective::Objective;
 use crate::error::{Error, Result};
 
-/// What every worker has to do next with the rows that it holds.
+/// A command that every worker applies to its rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Order {
-    /// Says what the labels and weights are. Answer: [`Answer::Survey`].
+    /// Summarizes labels and weights. Response: [`Answer::Survey`].
     Survey,
-    /// Sets the scores of every row to these, one per output, and adds these trees. Answer: [`Answer::Extent`].
+    /// Sets the scores of every row to these, one per output, and adds these trees. Response: [`Answer::Extent`].
     ///
-    /// A worker that takes over in the middle of a job is given the trees of the log here.
+    /// A worker that takes over mid-job receives the logged trees here.
     Start {
-        /// The first scores.
+        /// The base scores.
         scores: Vec<f64>,
-        /// The trees that are finished, in their order.
+        /// The finished trees, in order.
         trees: Vec<GrownTree>,
     },
-    /// Begins a tree: its root holds the rows that are drawn for it. Answer: [`Answer::Histograms`] with the root's.
+    /// Begins a tree whose root holds the sampled rows. Response: [`Answer::Histograms`] for the root.
     Begin {
-        /// The tree, counted from 0. It decides which rows are drawn.
+        /// The zero-based tree index, which determines the row sample.
         tree: u32,
         /// The output that it adds to. At 0 all gradients of the round are computed.
         output: u32,
-        /// How each output's gradients become whole numbers.
+        /// The fixed-point scale of each output.
         scales: Vec<Scale>,
     },
-    /// Divides some nodes. Answer: [`Answer::Histograms`], one for each division, of the child that it names.
+    /// Splits nodes. Response: [`Answer::Histograms`] for the child that each split requests.
     Divide(Vec<Division>),
-    /// Counts, for some leaves, the next digit of what remains between label and score. Answer: [`Answer::Digits`].
+    /// Counts the next radix digit of the residuals in some leaves. Response: [`Answer::Digits`].
     Rank(Vec<Rank>),
-    /// Adds the finished tree to the scores. Answer: [`Answer::Extent`].
+    /// Adds the finished tree to the scores. Response: [`Answer::Extent`].
     Finish {
         /// The tree.
         tree: GrownTree,
-        /// The number under which each of its nodes grew. A worker where it did not grow finds the leaf of each row itself.
+        /// The worker ID of each node. A worker that did not grow the tree traverses it for each row instead.
         grew_as: Vec<u32>,
     },
-    /// Counts the rows held out by their margins with these trees, and no others. Answer: [`Answer::Margins`].
+    /// Counts held-out rows by their margin under exactly these trees. Response: [`Answer::Margins`].
     Judge {
-        /// What the margins begin with.
+        /// The base score.
         score: f64,
-        /// The number of rounds if the answer is their mean, 0 if it is their sum.
+        /// The number of rounds if the prediction is their mean, 0 if it is their sum.
         averaged: u32,
         /// The trees.
         trees: Vec<GrownTree>,
     },
 }
 
-/// One node that is divided.
+/// A node split.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Division {
     /// The node.
     pub node: u32,
     /// Which rows go left.
     pub question: Question,
-    /// The number of the left child; the right one has the next.
+    /// The left child's ID. The right child has the next one.
     pub children: u32,
-    /// The child whose histogram is wanted, if any: the other's is the difference to the parent's.
+    /// The child whose histogram is requested, if any. Its sibling's is derived by subtraction.
     pub wanted: Option<Child>,
 }
 
 /// One of two children.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Child {
-    /// The one that the question sends its rows to.
+    /// The child for rows that meet the condition.
     Left,
     /// The other one.
     Right,
 }
 
-/// A step of the search for a quantile, digit by digit from the highest.
+/// One step of a radix search for a quantile, most significant digit first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rank {
     /// The leaf.
@@ -89,7 +88,7 @@ pub struct Rank {
     pub digits: u32,
 }
 
-/// What the rows of a worker add up to.
+/// A worker's aggregated response.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Answer {
     /// To [`Order::Survey`].
@@ -104,47 +103,47 @@ pub enum Answer {
     Margins(Margins),
 }
 
-/// What labels and weights are. Sums of numbers are in units of 2^-40.
+/// A summary of labels and weights. Sums are in units of 2^-40.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Survey {
-    /// Rows to learn from.
+    /// Number of training rows.
     pub rows: u64,
-    /// Rows held out.
+    /// Number of held-out rows.
     pub held_out: u64,
-    /// The sum of the weights of the rows to learn from.
+    /// Total weight of the training rows.
     pub weight: i128,
-    /// For each output the weighted sum of what it learns: the label, or 1 for rows of its class.
+    /// For each output the weighted sum of its target: the label, or 1 for rows of its class.
     pub labels: Vec<i128>,
-    /// The greatest weight.
+    /// The largest weight.
     pub weight_max: f64,
-    /// Whether a weight is no whole number.
+    /// Whether any weight is not an integer.
     pub has_fractions: bool,
 }
 
-/// How far gradients reach, and how well the scores fit the rows held out.
+/// Gradient bounds and losses.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Extent {
-    /// The greatest absolute gradient, weighted; 0 if the objective has bounds.
+    /// The largest absolute gradient, weighted; 0 if the objective has bounds.
     pub gradient_max: f64,
-    /// The greatest curvature, weighted; 0 if the objective has bounds.
+    /// The largest Hessian, weighted; 0 if the objective has bounds.
     pub curvature_max: f64,
-    /// The weighted sum of the losses of the rows held out, in units of 2^-40.
+    /// The weighted loss sum of the held-out rows, in units of 2^-40.
     pub loss: i128,
     /// The sum of their weights, in the same units.
     pub weight: i128,
-    /// The same of every sixteenth row that trees learn from.
+    /// The weighted loss sum of every sixteenth training row.
     pub learnt_loss: i128,
-    /// The same of their weights.
+    /// The sum of their weights.
     pub learnt_weight: i128,
 }
 
-/// Numbers are added in these units.
+/// The fixed-point scale for sums.
 const UNIT: f64 = (1_u64 << 40) as f64;
 
 /// A number in units of 2^-40.
 pub(super) fn fixed(value: f64) -> i128 {
     let units = value * UNIT;
-    // Most fit into a word, which takes one step. A conversion keeps to the range of its type.
+    // Most values fit in an `i64`, which converts in one instruction. The casts saturate.
     if units.abs() < (1_u64 << 62) as f64 {
         i128::from(units as i64)
     } else {
@@ -168,10 +167,10 @@ impl Answer {
         }
     }
 
-    /// Adds the answer of another worker to the same order.
+    /// Merges another worker's response to the same command.
     ///
     /// # Errors
-    /// If it answers another order.
+    /// If it responds to a different command.
     pub fn add(&mut self, other: &Answer) -> Result<()> {
         match (&mut *self, other) {
             (Answer::Survey(sum), Answer::Survey(more)) => sum.add(more),
@@ -218,7 +217,7 @@ impl Answer {
         }
     }
 
-    /// How far gradients reach.
+    /// The gradient bounds and losses.
     pub(super) fn extent(self) -> Result<Extent> {
         match self {
             Answer::Extent(extent) => Ok(extent),
@@ -234,7 +233,7 @@ impl Answer {
         }
     }
 
-    /// The rows held out by their margins.
+    /// The held-out row counts by margin.
     pub(super) fn margins(self) -> Result<Margins> {
         match self {
             Answer::Margins(margins) => Ok(margins),
@@ -242,7 +241,7 @@ impl Answer {
         }
     }
 
-    /// The error of an answer that was not asked for.
+    /// The error for an unexpected response.
     pub(super) fn unexpected(&self, expected: &'static str) -> Error {
         Error::UnexpectedPartial {
             expected,
@@ -278,7 +277,7 @@ impl Survey {
     }
 }
 
-/// Refuses what has another size than expected.
+/// Rejects a size mismatch.
 pub(crate) fn same_size(what: &'static str, expected: usize, actual: usize) -> Result<()> {
     if expected == actual {
         return Ok(());

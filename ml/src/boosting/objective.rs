@@ -1,8 +1,9 @@
-//! What a training minimises: gradients, curvatures and losses of single rows.
+//! Training objectives: per-row gradients, Hessians and losses.
 //!
-//! A gradient is the derivative of a row's loss by its score, a curvature the second derivative or what the field takes for it.
+//! The gradient is the derivative of a row's loss with respect to its score. The Hessian is the second derivative or its usual
+//! substitute.
 //!
-//! Invariant: only operations with one right answer are used (no call of the C library), so a row has the same gradient on every machine.
+//! Invariant: only exactly specified operations are used (no C library calls), so gradients are identical on every machine.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,23 +22,23 @@ pub enum Objective {
         /// The number of classes.
         classes: u32,
     },
-    /// Squared errors: the mean is learnt.
+    /// Squared error, which fits the mean.
     Squared,
-    /// Absolute errors: the median is learnt.
+    /// Absolute error, which fits the median.
     Absolute,
-    /// The loss whose least value is at this quantile.
+    /// Pinball loss, which fits a quantile.
     Quantile {
-        /// The share of labels below the answer.
+        /// The fraction of labels below the prediction.
         share: f64,
     },
-    /// Counts and other labels from 0 on whose variance is their mean.
+    /// Counts and other non-negative labels whose variance equals their mean.
     Poisson,
-    /// Labels from 0 on, many of them 0, whose variance is their mean to this power.
+    /// Non-negative labels with many zeros, whose variance is their mean to this power.
     Tweedie {
         /// Between 1 and 2.
         power: f64,
     },
-    /// The order of the rows of a query, by labels of 0 and above: the higher, the further in front. See `ranking`.
+    /// Ranks the rows of a query by non-negative relevance labels, highest first. See `ranking`.
     Ranked,
 }
 
@@ -59,7 +60,7 @@ impl Objective {
         }
     }
 
-    /// What the answer of a model means.
+    /// How to interpret a prediction.
     pub fn output(self) -> Output {
         match (self.classes(), self.outputs()) {
             (0, _) => Output::Number,
@@ -68,7 +69,7 @@ impl Objective {
         }
     }
 
-    /// Refuses parameters outside their range.
+    /// Rejects parameters outside their range.
     pub(super) fn check(self) -> Result<()> {
         match self {
             Objective::Softmax { classes } if !(2..=CLASSES_MAX).contains(&classes) => Err(Error::Setting {
@@ -90,13 +91,13 @@ impl Objective {
         }
     }
 
-    /// What a label must be, if this one cannot be learnt from.
+    /// Returns the reason if `label` is invalid for this objective.
     pub(crate) fn refuses(self, label: f64) -> Option<&'static str> {
         let (allowed, expected) = match self {
             Objective::Logistic => (label == 0.0 || label == 1.0, "a label must be 0 or 1"),
             Objective::Softmax { classes } => (
                 label >= 0.0 && label < f64::from(classes) && label.fract() == 0.0,
-                "a label must be a whole number from 0 to below the number of classes",
+                "a label must be an integer from 0 to below the number of classes",
             ),
             Objective::Squared | Objective::Absolute | Objective::Quantile { .. } => {
                 (label.abs() <= LABEL_MAX, "a label must be a number up to 1e30")
@@ -107,13 +108,13 @@ impl Objective {
             ),
             Objective::Ranked => (
                 (0.0..=RANKED_MAX).contains(&label) && label.fract() == 0.0,
-                "a label must be a whole number from 0 to 30",
+                "a label must be an integer from 0 to 30",
             ),
         };
         (!allowed).then_some(expected)
     }
 
-    /// How scores become answers.
+    /// The transform from scores to predictions.
     pub(super) fn transform(self) -> Transform {
         match self {
             Objective::Logistic => Transform::Logistic { steepness: 1.0 },
@@ -125,7 +126,7 @@ impl Objective {
         }
     }
 
-    /// The greatest gradient and curvature of a row of weight 1, if no label can exceed them.
+    /// The maximum gradient and Hessian of a unit-weight row, if they are bounded.
     pub(super) fn bounds(self) -> Option<(f64, f64)> {
         match self {
             Objective::Logistic => Some((1.0, 0.25)),
@@ -135,7 +136,7 @@ impl Objective {
         }
     }
 
-    /// Whether every row of weight 1 has the curvature 1.
+    /// Whether every unit-weight row has a Hessian of 1.
     pub(super) fn is_flat(self) -> bool {
         matches!(
             self,
@@ -143,7 +144,7 @@ impl Objective {
         )
     }
 
-    /// The quantile of the remaining errors that a leaf answers, if it is no weighted mean.
+    /// The residual quantile that a leaf predicts, unless it predicts a weighted mean.
     pub(super) fn quantile(self) -> Option<f64> {
         match self {
             Objective::Absolute => Some(0.5),
@@ -152,7 +153,7 @@ impl Objective {
         }
     }
 
-    /// What an output learns where scores are means: the label, or 1 for rows of its class.
+    /// An output's target where scores are means: the label, or 1 for rows of its class.
     #[inline(always)]
     pub(super) fn target(self, label: f64, output: usize) -> f64 {
         match self {
@@ -161,7 +162,7 @@ impl Objective {
         }
     }
 
-    /// The first score of an output, from the weighted mean of what it is to learn.
+    /// An output's base score, given the weighted mean of its target.
     pub(super) fn start(self, mean: f64) -> f64 {
         match self {
             Objective::Logistic => libm::log(mean / (1.0 - mean)),
@@ -173,7 +174,7 @@ impl Objective {
         }
     }
 
-    /// The gradient and the curvature of one output; `scores` are all scores of the row.
+    /// The gradient and Hessian of one output; `scores` are all scores of the row.
     #[inline(always)]
     pub(super) fn derivatives(self, label: f64, scores: &[f64], output: usize) -> (f64, f64) {
         let score = scores[output];
@@ -195,11 +196,11 @@ impl Objective {
                 let (low, high) = (label * exp((1.0 - power) * score), exp((2.0 - power) * score));
                 (high - low, (2.0 - power) * high - (1.0 - power) * low)
             }
-            Objective::Ranked => unreachable!("a row has no order"),
+            Objective::Ranked => unreachable!("ranking gradients are computed per query"),
         }
     }
 
-    /// From the scores of all classes to their probabilities.
+    /// Converts class scores to probabilities in place.
     pub(super) fn shares(self, scores: &mut [f64]) {
         let greatest = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
         let mut sum = 0.0;
@@ -212,7 +213,7 @@ impl Objective {
         }
     }
 
-    /// Gradient and curvature of a class with this probability; `target` is 1 if the row is of it, else 0.
+    /// The gradient and Hessian for a class probability. `target` is 1 for the row's class, else 0.
     pub(super) fn of_share(self, share: f64, target: f64) -> (f64, f64) {
         (
             share - target,
@@ -248,43 +249,42 @@ impl Objective {
                 exp((2.0 - power) * score) / (2.0 - power)
                     - label * exp((1.0 - power) * score) / (1.0 - power)
             }
-            Objective::Ranked => unreachable!("a row has no order"),
+            Objective::Ranked => unreachable!("ranking loss is computed per query"),
         }
     }
 }
 
-/// The greatest label, so that squares and sums stay finite.
+/// Maximum label, so that squares and sums stay finite.
 const LABEL_MAX: f64 = 1e30;
-/// The greatest label of a row that is ranked; each step doubles what it is worth.
+/// Maximum relevance label. Each level doubles the gain.
 const RANKED_MAX: f64 = 30.0;
-/// Stands for a mean of 0 where its logarithm is needed.
+/// Replaces a mean of 0 before taking its logarithm.
 const LEAST_MEAN: f64 = 1e-15;
-/// `exp(0.7)`: curvatures of counts are taken that much greater, so that steps stay small, as LightGBM does.
+/// `exp(0.7)`: inflates Poisson Hessians to keep steps small, as LightGBM does.
 const POISSON_GROWTH: f64 = 2.013_752_707_470_476_6;
 
-/// Friedman's factor on the curvature: classes are not independent of each other.
+/// Friedman's factor on the Hessian: classes are not independent of each other.
 fn softmax_factor(classes: u32) -> f64 {
     f64::from(classes) / f64::from(classes - 1)
 }
 
-/// Gradient and curvature of the log loss.
+/// Gradient and Hessian of the log loss.
 #[inline(always)]
 pub(super) fn logistic(label: f64, score: f64) -> (f64, f64) {
     let share = 1.0 / (1.0 + exp(-score));
     (share - label, share * (1.0 - share))
 }
 
-/// Added to a number below 2^51, it leaves the nearest whole number in the last bits of the sum.
+/// Added to a number below 2^51, it leaves the nearest integer in the low bits of the sum.
 const ROUND: f64 = 6_755_399_441_055_744.0;
 
-/// The nearest whole number, of two equally near ones the even one.
+/// Rounds to the nearest integer, with ties to even.
 #[inline(always)]
 pub(crate) fn whole(value: f64) -> i64 {
     (value + ROUND).to_bits() as i64 - ROUND.to_bits() as i64
 }
 
-/// `e` to the power of `x` to eleven digits, of numbers between -700 and 700. Without tables and branches, so that the compiler can
-/// compute several at a time.
+/// `exp(x)` to eleven digits, for `x` from -700 to 700. Has no tables or branches, so the compiler can vectorize it.
 #[inline(always)]
 pub(super) fn exp(x: f64) -> f64 {
     const LN_2: (f64, f64) = (0.693_147_180_369_123_8, 1.908_214_929_270_587_7e-10);

@@ -1,4 +1,4 @@
-//! The rows of some partitions: their bins, and what trees learn of them.
+//! A shard's training rows: bins, labels and weights.
 
 use super::binned::{Binned, Keep, Of};
 use super::grown::{GrownNode, GrownTree};
@@ -9,17 +9,17 @@ use super::ranking::Queries;
 use crate::error::{Error, Result};
 use crate::frame::Frame;
 
-/// Rows of a shard; each costs 4 bytes in every list of rows.
+/// Maximum rows per shard. Each takes 4 bytes in every row list.
 pub const SHARD_ROWS_MAX: usize = 1 << 28;
-/// A digit of a rank has so many values.
+/// Radix of the quantile search.
 const DIGITS: usize = 256;
-/// A tree is added to the scores of so many rows at a time.
+/// Rows per batch when adding a tree to the scores.
 const TOGETHER: usize = 1 << 16;
 
 /// One partition of a dataset, as it is read.
 #[derive(Debug, Clone, Copy)]
 pub struct Partition<'a> {
-    /// Its number in the dataset. With the place of a row it decides for which trees the row is drawn.
+    /// Its number in the dataset. With a row's index, it determines which trees sample the row.
     pub number: u32,
     /// The rows with all features.
     pub frame: &'a Frame,
@@ -27,9 +27,9 @@ pub struct Partition<'a> {
     pub labels: &'a [f64],
     /// One weight per row, or none if all are 1.
     pub weights: &'a [f64],
-    /// The number of each row's query; only for trees that learn an order.
+    /// Each row's query ID; only for ranking.
     pub queries: &'a [u32],
-    /// For each row whether it is kept aside to measure the loss, or nothing if no row is.
+    /// Whether each row is held out for validation; empty if none is.
     pub held_out: &'a [bool],
 }
 
@@ -42,19 +42,19 @@ pub(super) struct Rows {
     /// Empty if all are 1.
     weights: Vec<f64>,
     held_out: Vec<bool>,
-    /// Only if an order is learnt.
+    /// Only used for ranking.
     queries: Queries,
     /// The number of each partition and its first row.
     partitions: Vec<(u32, usize)>,
 }
 
 impl Rows {
-    /// No rows yet, and room for so many.
+    /// Creates an empty set with the given capacity.
     pub(super) fn new(plan: &Plan, room: usize, keep: Keep) -> Result<Rows> {
         plan.check()?;
         if room > SHARD_ROWS_MAX {
             return Err(Error::Limit {
-                what: "rows of a worker".to_owned(),
+                what: "rows per worker".to_owned(),
                 actual: room as u64,
                 limit: SHARD_ROWS_MAX as u64,
             });
@@ -71,7 +71,7 @@ impl Rows {
         })
     }
 
-    /// Takes in the rows of the next partition.
+    /// Appends the next partition.
     pub(super) fn take(&mut self, plan: &Plan, partition: &Partition<'_>) -> Result<()> {
         let (first, size) = (self.count(), partition.frame.rows());
         check(partition, plan.settings.objective)?;
@@ -132,12 +132,12 @@ impl Rows {
         self.weights.get(row).copied().unwrap_or(1.0)
     }
 
-    /// Whether trees learn from a row.
+    /// Whether a row is a training row.
     pub(super) fn is_learnt(&self, row: usize) -> bool {
         !self.held_out[row]
     }
 
-    /// Whether trees learn from all rows.
+    /// Whether no row is held out.
     pub(super) fn are_all_learnt(&self) -> bool {
         !self.held_out.contains(&true)
     }
@@ -146,7 +146,7 @@ impl Rows {
         (0..self.count()).filter(|row| !self.held_out[*row])
     }
 
-    /// One in sixteen rows that trees learn from, the same in every shard.
+    /// One in sixteen training rows, independent of sharding.
     pub(super) fn some_learnt(&self) -> impl Iterator<Item = usize> {
         let ends = self.partitions.iter().skip(1).map(|(_, first)| *first);
         let places = self.partitions.iter().zip(ends.chain([self.count()]));
@@ -155,19 +155,19 @@ impl Rows {
     }
 
     pub(super) fn held_out(&self) -> impl Iterator<Item = usize> {
-        // Often there are none, which is known sooner than for each row.
+        // Fast path: usually no rows are held out.
         let end = if self.are_all_learnt() { 0 } else { self.count() };
         (0..end).filter(|row| self.held_out[*row])
     }
 
-    /// What a row is drawn by, whichever shard it is in.
+    /// A row's sampling key, independent of sharding.
     pub(super) fn identity(&self, row: usize) -> u64 {
         let place = self.partitions.partition_point(|(_, first)| *first <= row) - 1;
         let (number, first) = self.partitions[place];
         u64::from(number) << 32 | (row - first) as u64
     }
 
-    /// Writes down the bins of a partition whose rows come next.
+    /// Bins a partition and appends the result.
     fn encode(&mut self, plan: &Plan, partition: &Partition<'_>) -> Result<()> {
         let (frame, size) = (partition.frame, partition.frame.rows());
         let mut columns = vec![0; self.width * size];
@@ -183,7 +183,7 @@ impl Rows {
         self.bins.put(self.labels.len(), &columns)
     }
 
-    /// Adds a tree's leaves to the scores of some rows, which ascend.
+    /// Adds a tree's leaves to the scores of the given ascending rows.
     pub(super) fn add(
         &self,
         tree: &GrownTree,
@@ -228,7 +228,7 @@ impl Rows {
         }
     }
 
-    /// What labels and weights are.
+    /// Summarizes labels and weights.
     pub(super) fn survey(&self, objective: Objective) -> Survey {
         let mut survey = Survey {
             held_out: self.held_out().count() as u64,
@@ -249,13 +249,13 @@ impl Rows {
         survey
     }
 
-    /// The weights of some rows by the next digit of what remains between score and label.
+    /// Sums row weights by the next radix digit of their residuals.
     pub(super) fn digits(&self, rows: &[u32], scores: &[f64], rank: Rank) -> Vec<i128> {
         let mut digits = vec![0; DIGITS];
         for row in rows {
             let row = *row as usize;
             let key = ascending(self.labels[row] - scores[row]);
-            // Digits that are not known yet do not count.
+            // Compare only the known digits.
             if u64::from(key) >> (32 - 8 * rank.known) == u64::from(rank.digits) {
                 let digit = (key >> (24 - 8 * rank.known)) as usize % DIGITS;
                 digits[digit] += fixed(self.weight(row));
@@ -265,19 +265,19 @@ impl Rows {
     }
 }
 
-/// A number that ascends with the value, rounded to an `f32`.
+/// An order-preserving integer key for `value` rounded to `f32`.
 pub(super) fn ascending(value: f64) -> u32 {
     let bits = (value as f32 + 0.0).to_bits();
     if bits >> 31 == 1 { !bits } else { bits | 1 << 31 }
 }
 
-/// The value of such a number.
+/// The inverse of [`ascending`].
 pub(super) fn descended(key: u32) -> f64 {
     let bits = if key >> 31 == 1 { key & !(1 << 31) } else { !key };
     f64::from(f32::from_bits(bits))
 }
 
-/// Refuses lists of the wrong length, and labels and weights that cannot be used.
+/// Rejects length mismatches and invalid labels or weights.
 fn check(partition: &Partition<'_>, objective: Objective) -> Result<()> {
     let rows = partition.frame.rows();
     same_size("labels", rows, partition.labels.len())?;

@@ -1,4 +1,4 @@
-//! What is settled before the first tree: features, bins and settings. Every worker and the coordinator hold the same plan.
+//! Everything fixed before the first tree: features, bins and settings. Every worker and the coordinator hold the same plan.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use super::settings::{Ensemble, Settings};
 use crate::error::Result;
 use crate::feature::{FeatureSpec, check_features};
 
-/// The plan of a training.
+/// A training plan.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
     /// The inputs, in signature order.
@@ -22,33 +22,33 @@ pub struct Plan {
     pub settings: Settings,
 }
 
-/// What a worker needs for each row while trees grow.
+/// A worker's storage per row during training.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RowBytes {
     /// For its bins, in memory or on disk.
     pub bins: u64,
-    /// For all else, in memory.
+    /// For everything else, in memory.
     pub others: u64,
 }
 
 impl RowBytes {
-    /// For so many features.
+    /// Computes the sizes for `features` features.
     pub fn of(settings: &Settings, features: usize) -> RowBytes {
         let ranked = 24 * u64::from(settings.objective == Objective::Ranked);
         RowBytes {
-            // By rows and by columns.
+            // Row-major and column-major copies.
             bins: 2 * features as u64,
-            // Label, weight, and its place in the tree; for each output its score and its gradient.
+            // Label, weight and position in the tree, plus a score and gradient per output.
             others: 48 + 16 * settings.objective.outputs() as u64 + ranked,
         }
     }
 }
 
 impl Plan {
-    /// Refuses a plan that cannot be carried out.
+    /// Validates the plan.
     ///
     /// # Errors
-    /// If features, bins and settings do not fit together.
+    /// If features, bins and settings are inconsistent.
     pub fn check(&self) -> Result<()> {
         check_features(&self.features)?;
         same_size("bins", self.features.len(), self.columns.len())?;
@@ -61,17 +61,17 @@ impl Plan {
         RowBytes::of(&self.settings, self.features.len())
     }
 
-    /// Where each feature has its bins in a histogram.
+    /// Each feature's bin range in a histogram.
     pub(super) fn layout(&self) -> Layout {
         Layout::of(self.columns.iter().map(ColumnBins::count))
     }
 
-    /// Whether the trees do not know of each other.
+    /// Whether the trees are independent of each other.
     pub(super) fn is_averaged(&self) -> bool {
         matches!(self.settings.ensemble, Ensemble::Averaged { .. })
     }
 
-    /// How rows are drawn for a tree. The trees of one round have the same rows.
+    /// The row sampler for a tree. Trees in the same round share a sample.
     pub(super) fn drawing(&self, tree: u32) -> Drawing {
         let replacement = matches!(self.settings.ensemble, Ensemble::Averaged { replacement: true });
         Drawing {
@@ -82,7 +82,7 @@ impl Plan {
         }
     }
 
-    /// The features that a node of a tree may ask for, ascending. The node is named by the path to it.
+    /// The features that a node may split on, in ascending order. `path` identifies the node.
     pub(super) fn drawn_columns(&self, tree: u32, path: u64) -> Vec<usize> {
         let all = (0..self.features.len()).collect();
         let seed = self.settings.seed;
@@ -95,7 +95,7 @@ impl Plan {
     }
 }
 
-/// A share of some columns, at least one.
+/// Samples a fraction of the columns, at least one.
 fn draw(columns: Vec<usize>, share: f64, hash: impl Fn(u64) -> u64) -> Vec<usize> {
     if share >= 1.0 {
         return columns;
@@ -108,7 +108,7 @@ fn draw(columns: Vec<usize>, share: f64, hash: impl Fn(u64) -> u64) -> Vec<usize
     order
 }
 
-/// How rows are drawn.
+/// Samples rows for one round.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Drawing {
     seed: u64,

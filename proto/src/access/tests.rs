@@ -1,4 +1,4 @@
-//! Every call has its row, and every row its call.
+//! Checks that RPCs and permission table rows match one to one.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ fn every_call_of_every_public_service_has_one_row_and_no_row_is_for_another() {
     let without: Vec<_> = calls.difference(&distinct).collect();
     assert!(
         without.is_empty(),
-        "say in `table.rs` what these calls need: {without:?}"
+        "add the permissions for these calls to `table.rs`: {without:?}"
     );
     let unknown: Vec<_> = distinct
         .iter()
@@ -46,14 +46,14 @@ fn every_path_leads_to_a_field_of_its_message_or_a_parameter_of_its_route() {
         let Needs::Rights(rights) = row.needs else {
             continue;
         };
-        assert!(!rights.is_empty(), "{} needs nothing; say so", row.call);
+        assert!(!rights.is_empty(), "{} has an empty permission list", row.call);
         for path in rights.iter().flat_map(|right| [right.name, right.when]) {
             let is_route = !row.call.split('/').next().unwrap_or_default().contains('.');
             let leads = match is_route {
                 true => row.call.contains(&format!("{{{path}}}")),
                 false => messages.numbers(row.call, path).is_some(),
             };
-            assert!(path.is_empty() || leads, "{}: `{path}` leads nowhere", row.call);
+            assert!(path.is_empty() || leads, "{}: `{path}` does not resolve", row.call);
         }
     }
 }
@@ -132,7 +132,7 @@ fn a_field_that_is_there_twice_needs_the_right_to_both_of_its_values() {
         .map(|(_, object)| object.to_string())
         .collect();
     assert_eq!(objects, ["deployment/*", "deployment/mine", "deployment/theirs"]);
-    assert!(call.rights(&twice[..3]).is_err(), "it ends within a field");
+    assert!(call.rights(&twice[..3]).is_err(), "the message is truncated mid-field");
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_route_may_need_another_right_for_one_method_than_for_the_rest() {
     assert!(get.contains("Read") && put.contains("Write") && other.contains("Alter"));
     assert!(
         needed(&format!("DELETE {route}")).is_none(),
-        "the row without a method is for it"
+        "DELETE falls back to the row without a method"
     );
 }
 

@@ -13,12 +13,12 @@ use covey_state::{Digest, GroupId, Timestamp};
 use super::{InvalidField, digest, each, required};
 use crate::v1;
 
-/// The text of an action, an object or a subject in `field`.
+/// Parses the action, object or subject in `field`.
 pub fn parsed<T: FromStr<Err = String>>(text: &str, field: &str) -> Result<T, InvalidField> {
     text.parse().map_err(|reason| InvalidField::new(field, reason))
 }
 
-/// Texts without order, each at most once.
+/// Parses a repeated string field into a set.
 fn parsed_set<T: FromStr<Err = String> + Ord>(
     texts: &[String],
     field: &str,
@@ -54,7 +54,7 @@ impl From<Grant> for v1::Grant {
     }
 }
 
-/// `built_in` says something about the cluster's roles, not about a new one.
+/// Ignores `built_in`, which is output only.
 impl TryFrom<v1::Role> for Role {
     type Error = InvalidField;
 
@@ -164,7 +164,7 @@ impl TryFrom<v1::CreateTokenRequest> for TokenSpec {
     }
 }
 
-/// A token as it is at `now`. The digest of its secret stays where it is.
+/// Converts a token with its state at `now`. Omits the secret's digest.
 pub fn token(token: ApiToken, now: Timestamp) -> v1::Token {
     let state = token.ended(now).map_or("good", |(_, end)| end.name());
     v1::Token {
@@ -200,7 +200,7 @@ impl From<AccessSettings> for v1::AccessSettings {
     }
 }
 
-/// Who somebody is, with every role that these rules give.
+/// Converts a principal, with all roles that `rules` grant it.
 pub fn identity(principal: Principal, rules: &Rules) -> v1::Identity {
     let roles = rules.roles_of(&principal).into_iter();
     let roles = roles.map(|(role, binding)| v1::GivenRole {
@@ -225,7 +225,7 @@ impl From<Verdict> for v1::CanIReply {
     }
 }
 
-/// A record of a group's trail. One that is still counted has no number and no seal.
+/// Converts an audit record. A record that is still being aggregated has no number or seal.
 pub fn audit_record(group: GroupId, record: AuditRecord, sealed: Option<(u64, Digest)>) -> v1::AuditRecord {
     let text = |digest: Option<Digest>| digest.map(|digest| digest.to_string()).unwrap_or_default();
     let outcome = match record.outcome {
@@ -250,7 +250,7 @@ pub fn audit_record(group: GroupId, record: AuditRecord, sealed: Option<(u64, Di
     }
 }
 
-/// What the check of a group's trail has found. `book` is where the trail begins and ends.
+/// Converts the result of verifying a group's audit trail. `book` holds the trail's bounds.
 pub fn trail(group: GroupId, book: &AuditBook, checked: &Checked) -> v1::verify_audit_reply::Trail {
     let (broken, reason) = match checked {
         Checked::Whole => (0, ""),

@@ -13,7 +13,7 @@ impl TryFrom<v1::AlertRule> for AlertRule {
         let watch = Watch::ALL.into_iter().find(|watch| watch.name() == rule.watch);
         let watch = watch.ok_or_else(|| {
             let names = Watch::ALL.map(Watch::name).join(", ");
-            InvalidField::new("watch", format!("`{}` is none of {names}", rule.watch))
+            InvalidField::new("watch", format!("`{}` is not one of {names}", rule.watch))
         })?;
         let urgency = match rule.severity() {
             v1::Severity::Critical => Urgency::Critical,
@@ -21,7 +21,7 @@ impl TryFrom<v1::AlertRule> for AlertRule {
             v1::Severity::Notice => {
                 return Err(InvalidField::new(
                     "severity",
-                    "a notice is no alert; take warning or critical",
+                    "notice is not an alert severity; use warning or critical",
                 ));
             }
         };
@@ -99,7 +99,7 @@ mod tests {
         };
         let refused = AlertRule::try_from(unknown).unwrap_err();
         assert!(
-            refused.to_string().contains("`weather` is none of drift"),
+            refused.to_string().contains("`weather` is not one of drift"),
             "{refused}"
         );
     }

@@ -1,4 +1,4 @@
-//! Nodes, their states, and the description of a node that joins.
+//! Nodes, node states and join requests.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use covey_state::topology::{Node, NodeState, Placement};
 use super::InvalidField;
 use crate::v1;
 
-/// The state behind an enum number in `field`.
+/// Decodes the node state enum value in `field`.
 pub fn node_state(number: i32, field: &str) -> Result<NodeState, InvalidField> {
     match v1::NodeState::try_from(number) {
         Ok(v1::NodeState::Active) => Ok(NodeState::Active),
@@ -47,7 +47,7 @@ impl From<NodeState> for v1::NodeState {
     }
 }
 
-/// The node as it is stored; the caller adds whether it is reachable and how many replicas it has.
+/// Converts the stored fields. The caller fills in reachability and replica counts.
 impl From<Node> for v1::Node {
     fn from(node: Node) -> Self {
         Self {
@@ -82,13 +82,13 @@ pub fn policy(home: String, survive: i32) -> Result<Policy, InvalidField> {
         (Ok(v1::Survival::Unspecified), true) => Ok(Policy::Anywhere),
         (Ok(v1::Survival::Unspecified), false) => {
             let reason =
-                format!("missing: say whether a zone or a region of home `{home}` is to be survived");
+                format!("missing: specify zone or region survival for home `{home}`");
             Err(InvalidField::new("survive", reason))
         }
         (Ok(v1::Survival::Zone), false) => Ok(Policy::SurviveZone { home }),
         (Ok(v1::Survival::Region), false) => Ok(Policy::SurviveRegion { home }),
         (Ok(v1::Survival::Zone | v1::Survival::Region), true) => {
-            Err(InvalidField::new("home", "missing: name the home region"))
+            Err(InvalidField::new("home", "missing: specify the home region"))
         }
         (Err(_), _) => Err(InvalidField::new(
             "survive",
@@ -97,7 +97,7 @@ pub fn policy(home: String, survive: i32) -> Result<Policy, InvalidField> {
     }
 }
 
-/// The failure that a policy survives, on the wire.
+/// Returns a policy's survival goal as a wire value.
 pub fn survival(policy: &Policy) -> v1::Survival {
     match policy {
         Policy::Anywhere => v1::Survival::Unspecified,
@@ -106,7 +106,7 @@ pub fn survival(policy: &Policy) -> v1::Survival {
     }
 }
 
-/// The namespace as it is stored; the caller adds whether it is created and whether its policy is satisfied.
+/// Converts the stored fields. The caller fills in whether the namespace is created and its policy is satisfied.
 impl From<Namespace> for v1::Namespace {
     fn from(namespace: Namespace) -> Self {
         Self {
@@ -162,7 +162,7 @@ impl From<v1::JoinRequest> for NodeSpec {
             region: request.region,
             zone: request.zone,
             binary: request.binary,
-            // What a request says of itself proves nothing; the connection does.
+            // The certificate comes from the connection, because the request is untrusted.
             certificate: None,
             serves_only: request.serves_only,
         }

@@ -1,4 +1,4 @@
-//! What the inputs of a model add to the margins of each row, for people and for JSON.
+//! Per-row feature contributions to model margins, for display and JSON output.
 
 use serde_json::{Map, Value as Json, json};
 
@@ -7,16 +7,16 @@ use crate::v1::Explanations;
 /// One margin of a row.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Margin<'a> {
-    /// Its name.
+    /// The margin's name.
     pub name: &'a str,
-    /// The margin that is expected if no input is known.
+    /// The base value: the expected margin when no input is known.
     pub expected: f64,
-    /// What each input adds to it, the greatest amounts first.
+    /// Each input's contribution, by descending magnitude.
     pub added: Vec<(&'a str, f64)>,
 }
 
 impl Explanations {
-    /// The margins of each row; none for a refused row.
+    /// The margins of each row; empty for a rejected row.
     pub fn rows(&self) -> impl Iterator<Item = Vec<Margin<'_>>> {
         let width = (self.inputs.len() + 1) * self.margins.len();
         let rows = self.values.chunks_exact(width.max(1));
@@ -44,12 +44,12 @@ impl Explanations {
 }
 
 impl Margin<'_> {
-    /// The margin itself.
+    /// The base value plus all contributions.
     pub fn sum(&self) -> f64 {
         self.expected + self.added.iter().map(|(_, value)| value).sum::<f64>()
     }
 
-    /// The margin as a JSON object; `added` has the inputs in their order here.
+    /// Converts to a JSON object, preserving the order of contributions.
     pub fn to_json(&self) -> Json {
         let added = self.added.iter();
         let added: Map<String, Json> = added

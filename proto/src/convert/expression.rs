@@ -1,6 +1,6 @@
-//! The expressions of transformations: from the text of SQL to the tree that the log holds.
+//! Parses SQL transformation expressions into the tree stored in the log.
 //!
-//! The grammar is that of `sqlparser`. Only a few keywords mean something to it, so a feature may be called `user` or `date`.
+//! Uses the `sqlparser` grammar with only a few reserved keywords, so a feature may be called `user` or `date`.
 
 use covey_state::Value;
 use covey_state::transformation::{DEPTH_MAX, Expression, Function, Transformation};
@@ -13,9 +13,9 @@ use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 use super::InvalidField;
 use crate::v1;
 
-/// The longest expression, in bytes.
+/// Maximum expression length in bytes.
 const TEXT_BYTES_MAX: usize = 4_096;
-/// So much of what is refused is quoted, in characters.
+/// Maximum number of characters of rejected input quoted in an error.
 const QUOTED_MAX: usize = 60;
 
 #[rustfmt::skip]
@@ -27,7 +27,7 @@ const KEYWORDS: [Keyword; 19] = {
     ]
 };
 
-/// Other words for functions, as databases have them.
+/// Function aliases used by other SQL databases.
 const ALIASES: [(&str, Function); 6] = [
     ("pow", Function::Power),
     ("ceiling", Function::Ceil),
@@ -37,7 +37,7 @@ const ALIASES: [(&str, Function); 6] = [
     ("list_contains", Function::Contains),
 ];
 
-/// The words for the types that values can be cast to.
+/// Type names accepted in casts.
 const CASTS: [(&[&str], Function); 3] = [
     (&["float64", "double", "float"], Function::ToFloat),
     (&["int64", "bigint", "integer", "int"], Function::ToInteger),
@@ -72,10 +72,10 @@ impl From<Transformation> for v1::Transformation {
     }
 }
 
-/// Reads an expression. Whether its names exist and its types fit is not looked at here.
+/// Parses an expression without resolving names or checking types.
 ///
 /// # Errors
-/// What is wrong with the text, and where.
+/// Describes the syntax error and its location.
 pub fn parse(text: &str) -> Read {
     if text.len() > TEXT_BYTES_MAX {
         return Err(format!(
@@ -85,7 +85,7 @@ pub fn parse(text: &str) -> Read {
     }
     let tokens = Tokenizer::new(&GenericDialect, text).tokenize_with_location();
     let mut tokens = tokens.map_err(|error| error.to_string())?;
-    // The parser puts types with brackets into each other without any limit.
+    // The parser has no recursion limit for nested array types.
     if tokens.iter().any(|token| token.token == Token::LBracket) {
         return Err(unknown(&Token::LBracket));
     }
@@ -99,13 +99,13 @@ pub fn parse(text: &str) -> Read {
     match parser.peek_token() {
         end if end.token == Token::EOF => convert(&parsed, 0),
         more => Err(format!(
-            "`{}` stands where it should end{}",
+            "expected end of expression, found `{}`{}",
             more.token, more.span.start
         )),
     }
 }
 
-/// Makes a name of every word that is not one of the keywords. Without quotes its case does not matter.
+/// Turns every unreserved word into an identifier. Unquoted identifiers are case-insensitive.
 fn make_plain(token: &mut TokenWithSpan) {
     if let Token::Word(word) = &mut token.token
         && word.quote_style.is_none()
@@ -117,12 +117,12 @@ fn make_plain(token: &mut TokenWithSpan) {
 }
 
 fn too_deep() -> String {
-    format!("more than {DEPTH_MAX} operations lie in each other")
+    format!("operations are nested more than {DEPTH_MAX} levels deep")
 }
 
 fn unknown(what: &dyn std::fmt::Display) -> String {
     let quoted: String = what.to_string().chars().take(QUOTED_MAX).collect();
-    format!("`{quoted}` is nothing that a transformation can do")
+    format!("`{quoted}` is not supported in transformations")
 }
 
 fn negated(is_negated: bool, expression: Expression) -> Expression {
@@ -210,7 +210,7 @@ fn constant(value: &ast::Value) -> Result<Value, String> {
                 .ok()
                 .map(Value::Int64)
                 .or(float.map(Value::Float64));
-            number.ok_or_else(|| format!("`{digits}` is no finite number"))
+            number.ok_or_else(|| format!("`{digits}` is not a finite number"))
         }
         other => Err(unknown(other)),
     }
@@ -250,7 +250,7 @@ fn by_name(function: &ast::Function, depth: usize) -> Read {
     };
     let arguments = list.args.iter().map(|argument| match argument {
         ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) => Ok(argument),
-        _ => Err(format!("`{}` takes values, without names", function.name)),
+        _ => Err(format!("`{}` takes only positional arguments", function.name)),
     });
     match function.name.to_string().as_str() {
         "now" if list.args.is_empty() => Ok(Expression::Now),
@@ -269,14 +269,14 @@ fn called(name: &str) -> Result<Function, String> {
         .find(|(word, _)| word.eq_ignore_ascii_case(name));
     found.map(|(_, function)| function).ok_or_else(|| {
         let known: Vec<&str> = own().map(|(word, _)| word).collect();
-        format!("`{name}` is no function; there are now, {}", known.join(", "))
+        format!("unknown function `{name}`; supported functions: now, {}", known.join(", "))
     })
 }
 
 fn cast_to(name: &str) -> Result<Function, String> {
     let found = CASTS.into_iter().find(|(words, _)| words.contains(&name));
     let found = found.map(|(_, function)| function);
-    found.ok_or_else(|| format!("`{name}` is no type to cast to; there are float64, int64 and string"))
+    found.ok_or_else(|| format!("cannot cast to `{name}`; supported types: float64, int64 and string"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The catalog: entities, feature views and feature services; and the refused rows of a push.
+//! The catalog: entities, feature views and feature services; and the rejected rows of a push.
 
 mod aggregate;
 
@@ -99,7 +99,7 @@ impl From<Rule> for v1::Rule {
     }
 }
 
-/// The type of a column, with the fields that lists and vectors have beside it.
+/// Decodes a column type, including a list's element type or a vector's dimension.
 fn column_type(column: &v1::Column) -> Result<DataType, InvalidField> {
     match v1::DataType::try_from(column.data_type) {
         Ok(v1::DataType::Vector) => {
@@ -110,7 +110,7 @@ fn column_type(column: &v1::Column) -> Result<DataType, InvalidField> {
         Ok(v1::DataType::List) => {
             let element = Element::new(data_type(column.element, "element")?);
             Ok(DataType::List(
-                element.expect("only types of single values come without more fields"),
+                element.expect("data_type returns only scalar types"),
             ))
         }
         _ => data_type(column.data_type, "data_type"),

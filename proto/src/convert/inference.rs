@@ -1,4 +1,4 @@
-//! The Open Inference Protocol: tensors of requests become columns of values, and predictions become tensors.
+//! The Open Inference Protocol: converts request tensors to columns, and predictions to tensors.
 //!
 //! The same types serve gRPC ([`crate::inference`]) and HTTP ([`json`]).
 

@@ -1,4 +1,4 @@
-//! Drift monitors, their verdicts and alerts.
+//! Drift monitors, their reports and alerts.
 
 use covey_state::Timestamp;
 use covey_state::monitor::{Alert, DriftReport, FeatureScore, Monitor};
@@ -70,7 +70,7 @@ impl From<v1::FeatureScore> for FeatureScore {
     }
 }
 
-/// The version that was serving, the start of the window, and the verdict on it.
+/// Converts the served version, the window start and its drift report.
 impl From<(VersionId, Timestamp, DriftReport)> for v1::DriftReport {
     fn from((version, window, report): (VersionId, Timestamp, DriftReport)) -> Self {
         Self {

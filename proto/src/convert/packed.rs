@@ -1,4 +1,4 @@
-//! Features whose values are one list, which takes a client a fraction of the time to read.
+//! Packed features: all values in one list, which clients decode much faster.
 
 use covey_state::value::list::{Element, List};
 use covey_state::{DataType, Value};
@@ -6,7 +6,7 @@ use covey_state::{DataType, Value};
 use crate::v1;
 use crate::v1::value::Kind;
 
-/// The values of a feature of this type for all rows. Where there is none, the list has a zero or an empty text.
+/// Packs a feature's values for all rows. Nulls become zero or the empty string.
 pub fn feature(name: String, data_type: DataType, values: Vec<Value>) -> v1::PackedFeature {
     let (list, values) = match (data_type, Element::new(data_type)) {
         (DataType::Float64, _) => {
@@ -61,7 +61,7 @@ mod tests {
         let numbers = vec![Value::Float64(0.1), Value::Null, Value::Float64(-0.0)];
         let packed = feature("f".to_owned(), DataType::Float64, numbers);
         let Some(Kind::Float64List(list)) = packed.list.unwrap().kind else {
-            panic!("it is another list")
+            panic!("expected a float64 list")
         };
         let bits: Vec<u64> = list.values.iter().map(|number| number.to_bits()).collect();
         assert_eq!(bits, [0.1_f64, 0.0, -0.0].map(f64::to_bits));

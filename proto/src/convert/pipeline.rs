@@ -37,7 +37,7 @@ impl TryFrom<v1::Pipeline> for Pipeline {
     }
 }
 
-/// The time zone of a schedule that names none.
+/// Defaults an empty time zone to UTC.
 fn or_utc(time_zone: String) -> String {
     match time_zone.is_empty() {
         true => "UTC".to_owned(),
@@ -45,7 +45,7 @@ fn or_utc(time_zone: String) -> String {
     }
 }
 
-/// Since when it is declared is known to the cluster only.
+/// Omits `since`, which is internal to the cluster.
 impl From<Schedule> for v1::pipeline::Schedule {
     fn from(schedule: Schedule) -> Self {
         Self {

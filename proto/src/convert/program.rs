@@ -1,4 +1,4 @@
-//! The programs that jobs run.
+//! Custom job programs.
 
 use covey_state::program::{Network, Program, Resources};
 

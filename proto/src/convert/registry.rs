@@ -34,7 +34,7 @@ impl From<Artifact> for v1::Artifact {
     }
 }
 
-/// The newest version as far as the model knows; its aliases are separate records, which the caller adds.
+/// Derives the newest version from the model record. The caller adds aliases, which are separate records.
 impl From<Model> for v1::Model {
     fn from(model: Model) -> Self {
         let protected = model.protected.into_iter().map(|(alias, protection)| {

@@ -12,9 +12,9 @@ use covey_state::scaling::{Scaled, Scaling};
 use super::{InvalidField, required};
 use crate::v1;
 
-/// Replicas of a deployment that gives no number.
+/// Default number of replicas.
 const REPLICAS_DEFAULT: u32 = 1;
-/// Requests that may wait at one replica of a deployment that gives no number.
+/// Default limit on queued requests per replica.
 const QUEUE_LIMIT_DEFAULT: u32 = 1024;
 
 impl TryFrom<v1::DeploymentSpec> for Deployment {
@@ -65,7 +65,7 @@ impl From<Deployment> for v1::DeploymentSpec {
     }
 }
 
-/// The declaration and its revision; the caller adds the state of the replicas, which only their nodes know.
+/// The spec and its revision; the caller adds the state of the replicas, which only their nodes know.
 impl From<DeploymentRecord> for v1::Deployment {
     fn from(record: DeploymentRecord) -> Self {
         let scaled = record.spec.scaling.map(|_| Scaled {

@@ -1,4 +1,4 @@
-//! Sources, and how far they are.
+//! Sources and their ingestion progress.
 
 use covey_state::Timestamp;
 use covey_state::source::{Source, SourceBook};

@@ -5,7 +5,7 @@ use covey_state::Value;
 use super::InvalidField;
 use crate::v1;
 
-/// The names and the values of a table's columns. Whether the lengths are equal and the names unique is not checked here.
+/// Returns a table's column names and values. Does not check for equal lengths or unique names.
 pub fn from_wire(table: v1::Table) -> Result<(Vec<String>, Vec<Vec<Value>>), InvalidField> {
     let mut names = Vec::with_capacity(table.columns.len());
     let mut columns = Vec::with_capacity(table.columns.len());
@@ -16,7 +16,7 @@ pub fn from_wire(table: v1::Table) -> Result<(Vec<String>, Vec<Vec<Value>>), Inv
     Ok((names, columns))
 }
 
-/// Like [`from_wire`], for callers that check each value themselves: numbers that are not finite are kept.
+/// Like [`from_wire`], but keeps non-finite numbers, for callers that validate each value themselves.
 pub fn as_given(table: v1::Table) -> (Vec<String>, Vec<Vec<Value>>) {
     let column = |column: v1::TableColumn| {
         let values = column.values.into_iter().map(super::as_given).collect();
@@ -25,7 +25,7 @@ pub fn as_given(table: v1::Table) -> (Vec<String>, Vec<Vec<Value>>) {
     table.columns.into_iter().map(column).unzip()
 }
 
-/// The table of these columns, one name for each.
+/// Builds a wire table from columns and their names.
 pub fn to_wire(names: Vec<String>, columns: Vec<Vec<Value>>) -> v1::Table {
     let column = |(name, values): (String, Vec<Value>)| {
         let values = values.into_iter().map(v1::Value::from).collect();

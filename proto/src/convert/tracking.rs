@@ -31,10 +31,10 @@ impl From<RunStatus> for v1::RunStatus {
     }
 }
 
-/// The status that a request sets; `None` leaves it as it is.
+/// The status that a request sets; `None` leaves it unchanged.
 ///
 /// # Errors
-/// When the number stands for no status.
+/// If `number` is not a known status.
 pub fn run_status(number: i32) -> Result<Option<RunStatus>, InvalidField> {
     match v1::RunStatus::try_from(number) {
         Ok(v1::RunStatus::Unspecified) => Ok(None),

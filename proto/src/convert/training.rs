@@ -1,4 +1,4 @@
-//! Jobs: trainings and batch predictions.
+//! Training and batch prediction jobs.
 
 use covey_state::Timestamp;
 use covey_state::job::{BatchPrediction, Job, JobSpec, JobState, RowTime, SearchMethod, SearchSpec};
@@ -46,7 +46,7 @@ impl From<BatchPrediction> for v1::BatchPrediction {
     }
 }
 
-/// The number of settings, and of parts of the rows, if none is given.
+/// Default numbers of trials and cross-validation folds.
 const TRIALS: u32 = 20;
 const FOLDS: u32 = 3;
 

@@ -38,7 +38,7 @@ fn not_finite(number: impl std::fmt::Display) -> InvalidField {
     )
 }
 
-/// The value as it is, even if it is a number that is not finite. Then a list or a vector is one such number.
+/// Converts a value without rejecting non-finite numbers. A list or vector that contains one becomes NaN.
 pub fn as_given(value: v1::Value) -> Value {
     match value.kind {
         None => Value::Null,
@@ -73,18 +73,18 @@ impl From<Value> for v1::Value {
     }
 }
 
-/// The type behind an enum number in `field`, if it needs no other field.
+/// Decodes the scalar type enum value in `field`.
 pub fn data_type(number: i32, field: &str) -> Result<DataType, InvalidField> {
     match v1::DataType::try_from(number) {
         Ok(v1::DataType::Unspecified) => Err(InvalidField::new(field, "no type is given")),
         Ok(v1::DataType::Vector | v1::DataType::List) => Err(InvalidField::new(
             field,
-            "only columns of views can be vectors and lists",
+            "only view columns can be vectors or lists",
         )),
         Ok(single) => {
             let known = DataType::SINGLE.into_iter();
             let mut known = known.filter(|data_type| v1::DataType::from(*data_type) == single);
-            Ok(known.next().expect("each of them is the type of single values"))
+            Ok(known.next().expect("all remaining types are scalar"))
         }
         Err(_) => Err(InvalidField::new(
             field,
@@ -111,7 +111,7 @@ impl From<DataType> for v1::DataType {
     }
 }
 
-/// The digest that is written in hexadecimal in `field`.
+/// Parses the hex digest in `field`.
 pub fn digest(text: &str, field: &str) -> Result<Digest, InvalidField> {
     text.parse()
         .map_err(|error: covey_state::id::ParseIdError| InvalidField::new(field, error.to_string()))

@@ -1,4 +1,4 @@
-//! Bytes that grow only as far as somebody has paid.
+//! A byte buffer that reserves memory from a budget before it grows.
 
 use std::io;
 
@@ -6,25 +6,25 @@ use prost::encoding::{encode_varint, encoded_len_varint};
 
 use super::{Pay, Refusal};
 
-/// The room that the first byte makes.
+/// Size of the first allocation.
 const FIRST_BYTES: usize = 256;
 
-/// How many times a text may be in memory beside the message: without its escapes, in a buffer that grows by doubling, and as the bytes
-/// that it stands for.
+/// Temporary memory needed for a string, as a multiple of its length: unescaped in a buffer that grows by doubling, plus its
+/// decoded bytes.
 const COPIES: usize = 3;
 
-/// The bytes that reading this JSON takes for a moment, beside the JSON and the message.
+/// Temporary memory needed to parse `json`, excluding the input and output.
 pub(super) fn beside(json: &[u8]) -> usize {
     COPIES * longest_text(json)
 }
 
-/// The length of the longest text.
+/// The length of the longest string.
 fn longest_text(json: &[u8]) -> usize {
     let (mut longest, mut begun) = (0, None);
     let mut bytes = json.iter().enumerate();
     while let Some((at, byte)) = bytes.next() {
         match (byte, begun) {
-            // What is escaped does not end the text.
+            // An escaped character does not end the string.
             (b'\\', Some(_)) => {
                 bytes.next();
             }
@@ -39,7 +39,7 @@ fn longest_text(json: &[u8]) -> usize {
     longest.max(begun.map_or(0, |start| json.len() - start))
 }
 
-/// Invariant: the buffer has never more room than was paid for.
+/// Invariant: the capacity never exceeds the reserved memory.
 pub(super) struct PaidBytes<'p> {
     bytes: Vec<u8>,
     pay: &'p mut Pay<'p>,
@@ -61,12 +61,12 @@ impl<'p> PaidBytes<'p> {
         self.bytes
     }
 
-    /// Pays for bytes that are needed beside these for a moment.
+    /// Reserves temporary memory used outside this buffer.
     pub(super) fn pay(&mut self, bytes: usize) -> Result<(), Refusal> {
         (self.pay)(bytes as u64)
     }
 
-    /// The bytes, with room for so many more.
+    /// Returns the buffer with spare capacity for `more` bytes.
     pub(super) fn with_room(&mut self, more: usize) -> Result<&mut Vec<u8>, Refusal> {
         let (length, room) = (self.bytes.len(), self.bytes.capacity());
         if length + more > room {
@@ -82,7 +82,7 @@ impl<'p> PaidBytes<'p> {
         Ok(())
     }
 
-    /// Puts their length before the bytes from `start` on, as an encoded message has it.
+    /// Inserts a varint length prefix before the bytes from `start` onward.
     pub(super) fn enclose(&mut self, start: usize) -> Result<(), Refusal> {
         let length = (self.bytes.len() - start) as u64;
         let width = encoded_len_varint(length);

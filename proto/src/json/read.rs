@@ -1,4 +1,4 @@
-//! Reads JSON and writes the message that it is, field by field, without anything in between.
+//! Transcodes JSON to the protobuf wire format field by field, with no intermediate message.
 
 use std::fmt;
 
@@ -12,13 +12,13 @@ use super::wire::Content;
 use super::{Error, Pay, Refusal};
 use crate::convert::InvalidField;
 
-/// The most bytes that the number of a field takes.
+/// Maximum encoded size of a field key.
 const KEY_BYTES: usize = 5;
-/// The numbers of the fields in an entry of a map.
+/// Field numbers within a map entry.
 const KEY: u32 = 1;
 const VALUE: u32 = 2;
 
-/// The encoded message. Objects and lists may be nested up to the limit of the JSON library, which is 127.
+/// Returns the encoded message. The JSON library limits nesting to 127 levels.
 pub(super) fn message<'p>(
     shape: &MessageDescriptor,
     json: &[u8],
@@ -40,10 +40,10 @@ pub(super) fn message<'p>(
     }
 }
 
-/// What is written, and what was wrong.
+/// The output buffer and error context.
 struct Target<'p> {
     message: PaidBytes<'p>,
-    /// The fields around the fault, from within.
+    /// Path to the invalid field, innermost segment first.
     path: Vec<String>,
     refused: Option<Refusal>,
 }
@@ -61,7 +61,7 @@ impl Target<'_> {
         };
         let text = error.to_string();
         let place = format!(" at line {} column {}", error.line(), error.column());
-        // The path says more than the place, unless this is no JSON.
+        // The field path is more useful than line and column, except for syntax errors.
         let without = text.strip_suffix(place.as_str()).filter(|_| error.is_data());
         InvalidField::new(field, without.unwrap_or(&text)).into()
     }
@@ -77,7 +77,7 @@ impl Target<'_> {
         self.paid(written)
     }
 
-    /// Writes what `write` does as the content of a field with a length.
+    /// Writes a length-delimited field whose content comes from `write`.
     fn enclosed<E: serde::de::Error>(
         &mut self,
         number: u32,
@@ -90,7 +90,7 @@ impl Target<'_> {
         self.paid(enclosed).map_err(E::custom)
     }
 
-    /// Keeps the reason, because the error of a deserializer is only a text.
+    /// Saves a reservation error, because deserializer errors carry only a string.
     fn paid(&mut self, written: Result<(), Refusal>) -> Result<(), NoRoom> {
         written.map_err(|refused| {
             self.refused = Some(refused);
@@ -99,9 +99,9 @@ impl Target<'_> {
     }
 }
 
-/// Somebody does not pay for more memory.
+/// A memory reservation failed.
 #[derive(Debug, thiserror::Error)]
-#[error("there is no memory for it")]
+#[error("out of memory")]
 struct NoRoom;
 
 /// A message.
@@ -142,9 +142,9 @@ impl<'de> Visitor<'de> for Object<'_, '_> {
             };
             if let Some(other) = given.iter().find(excludes) {
                 let reason = match *other == field {
-                    true => format!("`{}` is there twice", field.name()),
+                    true => format!("duplicate field `{}`", field.name()),
                     false => format!(
-                        "only one of `{}` and `{}` may be there",
+                        "only one of `{}` and `{}` may be set",
                         other.name(),
                         field.name()
                     ),
@@ -185,10 +185,10 @@ impl Visitor<'_> for Name<'_> {
                 .collect();
             let known = match known.as_slice() {
                 [] => "it has none".to_owned(),
-                known => format!("there are {}", known.join(", ")),
+                known => format!("valid fields: {}", known.join(", ")),
             };
             E::custom(format!(
-                "`{}` is no field of {}; {known}",
+                "`{}` is not a field of {}; {known}",
                 quoted(name),
                 self.0.name()
             ))
@@ -196,7 +196,7 @@ impl Visitor<'_> for Name<'_> {
     }
 }
 
-/// The content of a field. Its value is whether there is any: null is none.
+/// Deserializes a field's value. Returns false if it is null.
 struct Field<'r, 'p> {
     field: &'r FieldDescriptor,
     to: &'r mut Target<'p>,
@@ -264,7 +264,7 @@ impl<'de> Visitor<'de> for Items<'_, '_> {
     }
 }
 
-/// Writes all items, each with the number of the field unless they are packed.
+/// Writes all items, each with the field number unless they are packed.
 fn write_items<'de, S: SeqAccess<'de>>(
     (number, kind): (Option<u32>, &Kind),
     to: &mut Target<'_>,
@@ -285,7 +285,7 @@ fn write_items<'de, S: SeqAccess<'de>>(
     Ok(())
 }
 
-/// The entries of a map. Its keys are texts.
+/// The entries of a map with string keys.
 struct Entries<'r, 'p> {
     field: &'r FieldDescriptor,
     to: &'r mut Target<'p>,
@@ -295,7 +295,7 @@ impl<'de> Visitor<'de> for Entries<'_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object with any names")
+        f.write_str("an object with arbitrary keys")
     }
 
     fn visit_map<M: MapAccess<'de>>(self, mut entries: M) -> Result<(), M::Error> {
@@ -303,7 +303,7 @@ impl<'de> Visitor<'de> for Entries<'_, '_> {
         let value = entry
             .as_message()
             .map(|entry| entry.map_entry_value_field().kind());
-        let kind = &value.ok_or_else(|| M::Error::custom("it is no map"))?;
+        let kind = &value.ok_or_else(|| M::Error::custom("the field is not a map"))?;
         while let Some(name) = entries.next_key::<String>()? {
             let write = |to: &mut Target<'_>| {
                 let key = Content::Bytes(name.as_bytes().into());
@@ -323,7 +323,7 @@ impl<'de> Visitor<'de> for Entries<'_, '_> {
     }
 }
 
-/// One value, with the number of its field unless it is packed.
+/// One value, with its field number unless it is packed.
 struct Item<'r, 'p> {
     number: Option<u32>,
     kind: &'r Kind,

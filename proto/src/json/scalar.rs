@@ -1,4 +1,4 @@
-//! Values that are no messages: what JSON may say for them, and what is written of them.
+//! Converts scalar values between JSON and the wire format.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,17 +14,17 @@ use super::paid_bytes::PaidBytes;
 use super::wire::Content;
 use super::{Error, Refusal};
 
-/// Base64 with or without its `=` at the end.
+/// Accepts base64 with or without padding.
 const PADDING: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
-/// With the alphabet that is written, and with the other one that is read, too.
+/// Output uses the standard alphabet; input may also use the URL-safe one.
 const BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, PADDING);
 const URL_BASE64: GeneralPurpose = GeneralPurpose::new(&URL_SAFE, PADDING);
 
-/// How much of a wrong text an error repeats.
+/// Maximum number of characters of an invalid string quoted in an error.
 const QUOTED_MAX: usize = 100;
 
-/// What stands in the JSON.
+/// A scalar JSON value.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Given<'t> {
     Bool(bool),
@@ -44,7 +44,7 @@ impl fmt::Display for Given<'_> {
     }
 }
 
-/// The beginning of a text that somebody else has made up.
+/// Truncates an untrusted string for an error message.
 pub(super) fn quoted(text: &str) -> Cow<'_, str> {
     match text.char_indices().nth(QUOTED_MAX) {
         Some((end, _)) => Cow::Owned(format!("{}...", &text[..end])),
@@ -52,17 +52,17 @@ pub(super) fn quoted(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// What a field of this kind takes, in words.
+/// Describes the values that a field of this kind accepts.
 pub(super) fn wanted(kind: &Kind) -> Cow<'static, str> {
     Cow::Borrowed(match kind {
         Kind::Bool => "true or false",
-        Kind::String => "a text",
-        Kind::Bytes => "bytes in base64",
+        Kind::String => "a string",
+        Kind::Bytes => "base64-encoded bytes",
         Kind::Double | Kind::Float => "a number, \"NaN\", \"Infinity\" or \"-Infinity\"",
-        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => "a whole number of 32 bits",
-        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => "a whole number of 64 bits",
-        Kind::Uint32 | Kind::Fixed32 => "a whole number of 32 bits from 0 on",
-        Kind::Uint64 | Kind::Fixed64 => "a whole number of 64 bits from 0 on",
+        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => "a 32-bit integer",
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => "a 64-bit integer",
+        Kind::Uint32 | Kind::Fixed32 => "an unsigned 32-bit integer",
+        Kind::Uint64 | Kind::Fixed64 => "an unsigned 64-bit integer",
         Kind::Message(shape) => return format!("an object with the fields of {}", shape.name()).into(),
         Kind::Enum(values) => {
             let names = values.values().map(|value| value.name().to_owned());
@@ -71,7 +71,7 @@ pub(super) fn wanted(kind: &Kind) -> Cow<'static, str> {
     })
 }
 
-/// The encoded value; `None` if the field does not take what is given.
+/// Encodes a scalar; `None` if it is invalid for the field.
 pub(super) fn content<'t>(kind: &Kind, given: Given<'t>) -> Option<Content<'t>> {
     Some(match (kind, given) {
         (Kind::Bool, Given::Bool(flag)) => Content::Varint(flag.into()),
@@ -121,7 +121,7 @@ fn number(given: Given<'_>) -> Option<f64> {
     }
 }
 
-/// A whole number, which may be written as `1.0`, `1e3` or in a text.
+/// Reads an integer, which may be written as `1.0`, `1e3` or a string.
 fn whole<T: TryFrom<i128>>(given: Given<'_>) -> Option<T> {
     let number = match given {
         Given::Whole(number) => number,
@@ -143,7 +143,7 @@ const fn unzigzag(number: u64) -> i64 {
     (number >> 1).cast_signed() ^ -(number & 1).cast_signed()
 }
 
-/// Writes a value as JSON. Numbers of 32 bits take the lower half of what is encoded, as every decoder does.
+/// Writes a value as JSON. 32-bit types use the low half of the varint, like every protobuf decoder.
 pub(super) fn write(kind: &Kind, content: &Content<'_>, json: &mut PaidBytes<'_>) -> Result<(), Error> {
     match (kind, content) {
         (Kind::Bool, Content::Varint(flag)) => put(json, &(*flag != 0)),
@@ -152,7 +152,7 @@ pub(super) fn write(kind: &Kind, content: &Content<'_>, json: &mut PaidBytes<'_>
             put(json, text)
         }
         (Kind::Bytes, Content::Bytes(bytes)) => {
-            // It is written piece by piece, because nobody has paid for a text in between.
+            // Streamed, because no memory is reserved for an intermediate string.
             put(json, &format_args!("{}", Base64Display::new(bytes, &BASE64)))
         }
         (Kind::Double, Content::SixtyFour(bits)) => float(json, f64::from_bits(*bits)),
@@ -181,7 +181,7 @@ pub(super) fn write(kind: &Kind, content: &Content<'_>, json: &mut PaidBytes<'_>
     }
 }
 
-/// JSON has no names for the numbers that are not finite.
+/// Writes non-finite numbers as strings, because JSON has no literals for them.
 fn float(json: &mut PaidBytes<'_>, number: f64) -> Result<(), Error> {
     match number {
         f64::INFINITY => put(json, "Infinity"),
@@ -194,7 +194,7 @@ fn float(json: &mut PaidBytes<'_>, number: f64) -> Result<(), Error> {
 fn put<T: Serialize + ?Sized>(json: &mut PaidBytes<'_>, value: &T) -> Result<(), Error> {
     serde_json::to_writer(json, value).map_err(|error| {
         let refused = std::io::Error::from(error).into_inner();
-        let unknown = || Refusal::from("the text could not be written");
+        let unknown = || Refusal::from("failed to write JSON");
         Error::Refused(refused.unwrap_or_else(unknown))
     })
 }

@@ -1,4 +1,4 @@
-//! Messages there and back, and what is refused.
+//! Round-trip and error tests for JSON transcoding.
 
 use prost::Message;
 
@@ -138,7 +138,7 @@ fn a_refusal_names_the_field_and_what_is_wrong_with_it() {
     let cases = [
         (
             r#"{"deploymnt": "x"}"#,
-            "the request is invalid: `deploymnt` is no field of PredictRequest; there are deployment, rows,",
+            "the request is invalid: `deploymnt` is not a field of PredictRequest; valid fields: deployment, rows,",
         ),
         (
             r#"{"rows": {"columns": [{"name": "a"}, {"values": [{"float64Value": "x"}]}]}}"#,
@@ -146,20 +146,20 @@ fn a_refusal_names_the_field_and_what_is_wrong_with_it() {
         ),
         (
             r#"{"priority": -1}"#,
-            "priority is invalid: `-1` is not a whole number of 64 bits from 0 on",
+            "priority is invalid: `-1` is not an unsigned 64-bit integer",
         ),
         (
             r#"{"version": 1.5}"#,
-            "version is invalid: `1.5` is not a whole number",
+            "version is invalid: `1.5` is not an unsigned 64-bit integer",
         ),
         (r#"{"raw": 1}"#, "raw is invalid: `1` is not true or false"),
         (
             r#"{"raw": true, "raw": true}"#,
-            "the request is invalid: `raw` is there twice",
+            "the request is invalid: duplicate field `raw`",
         ),
         (
             r#"{"asOfMicros": [1, null]}"#,
-            "as_of_micros[1] is invalid: invalid type: null, expected a whole number",
+            "as_of_micros[1] is invalid: invalid type: null, expected a 64-bit integer",
         ),
         (
             r#"{"asOfMicros": 1}"#,
@@ -190,7 +190,7 @@ fn a_refusal_names_the_field_and_what_is_wrong_with_it() {
     let error = refused("covey.v1.ApplyDeploymentRequest", both);
     assert_eq!(
         error,
-        "spec is invalid: only one of `alias` and `version` may be there"
+        "spec is invalid: only one of `alias` and `version` may be set"
     );
     let kind = r#"{"entities": [{"joinKeys": [{"dataType": "INT"}]}]}"#;
     let error = refused("covey.v1.ApplyCatalogRequest", kind);
@@ -238,7 +238,7 @@ fn a_long_text_is_paid_for_as_often_as_it_is_in_memory() {
     for field in ["view", "requestId"] {
         let sent = format!(r#"{{"{field}": "{text}"}}"#);
         let mut paid = 0;
-        // What is no base64 has been read without its escapes by then.
+        // Invalid base64 has already been unescaped when it is rejected.
         let _ = to_message(&shape("covey.v1.PushRequest"), sent.as_bytes(), |bytes| {
             paid += bytes;
             Ok(())
@@ -259,7 +259,7 @@ fn bytes_that_are_no_message_are_an_error_and_never_half_an_answer() {
     let shape = shape("covey.v1.PushRequest");
     let whole = push().encode_to_vec();
     for end in 1..whole.len() {
-        // What ends between two fields is a shorter message.
+        // Truncating at a field boundary gives a valid, shorter message.
         if let Ok(json) = of_message(&shape, &whole[..end], free) {
             let message = to_message(&shape, &json, free).unwrap();
             assert_eq!(message.len(), end);

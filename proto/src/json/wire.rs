@@ -1,4 +1,4 @@
-//! The content of a field as it is encoded.
+//! Field values in the protobuf wire format.
 
 use std::borrow::Cow;
 
@@ -8,7 +8,7 @@ use prost::encoding::{WireType, decode_varint, encode_varint};
 use super::paid_bytes::PaidBytes;
 use super::{Error, Refusal};
 
-/// The most bytes that a number takes.
+/// Maximum encoded size of a number.
 const NUMBER_BYTES: usize = 10;
 
 /// One value.
@@ -17,12 +17,12 @@ pub(super) enum Content<'m> {
     Varint(u64),
     SixtyFour(u64),
     ThirtyTwo(u32),
-    /// A text, bytes, a message, or packed numbers.
+    /// A string, bytes, a message, or packed numbers.
     Bytes(Cow<'m, [u8]>),
 }
 
 impl<'m> Content<'m> {
-    /// The value that a field has when it is not there.
+    /// The value of an absent field.
     pub(super) fn default_of(wire_type: WireType) -> Self {
         match wire_type {
             WireType::SixtyFourBit => Self::SixtyFour(0),
@@ -32,9 +32,9 @@ impl<'m> Content<'m> {
         }
     }
 
-    /// Takes a value from the beginning of a message.
+    /// Consumes a value from the front of `message`.
     pub(super) fn take(wire_type: WireType, message: &mut &'m [u8]) -> Result<Self, Error> {
-        let short = || Error::Unreadable("it ends within a field".to_owned());
+        let short = || Error::Unreadable("truncated field".to_owned());
         match wire_type {
             WireType::Varint => Ok(Self::Varint(decode_varint(message)?)),
             WireType::SixtyFourBit => message.try_get_u64_le().map(Self::SixtyFour).map_err(|_| short()),
@@ -45,11 +45,11 @@ impl<'m> Content<'m> {
                 *message = rest;
                 Ok(Self::Bytes(Cow::Borrowed(content)))
             }
-            WireType::StartGroup | WireType::EndGroup => Err(Error::Unreadable("it has a group".to_owned())),
+            WireType::StartGroup | WireType::EndGroup => Err(Error::Unreadable("groups are not supported".to_owned())),
         }
     }
 
-    /// Writes the value at the end of a message.
+    /// Appends the value to `message`.
     pub(super) fn put(&self, message: &mut PaidBytes<'_>) -> Result<(), Refusal> {
         match self {
             Self::Varint(number) => encode_varint(*number, message.with_room(NUMBER_BYTES)?),

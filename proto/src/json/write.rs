@@ -17,7 +17,7 @@ pub(super) fn json<'p>(
     Ok(json.into_bytes())
 }
 
-/// The next field that the message has.
+/// Consumes the next known field.
 fn next<'m>(
     shape: &MessageDescriptor,
     message: &mut &'m [u8],
@@ -25,7 +25,7 @@ fn next<'m>(
     while !message.is_empty() {
         let (number, wire_type) = decode_key(message)?;
         let content = Content::take(wire_type, message)?;
-        // A field that is not described comes from a newer program.
+        // Skip unknown fields, which come from a newer release.
         if let Some(field) = shape.get_field(number) {
             return Ok(Some((field, content)));
         }
@@ -48,7 +48,7 @@ fn object(shape: &MessageDescriptor, mut message: &[u8], json: &mut PaidBytes<'_
             }
             if seen.contains(&field.number()) {
                 let name = field.full_name();
-                return Err(Error::Unreadable(format!("`{name}` is there in two places")));
+                return Err(Error::Unreadable(format!("`{name}` appears in two places")));
             }
             seen.push(field.number());
             text(json, "\"")?;
@@ -65,7 +65,7 @@ fn object(shape: &MessageDescriptor, mut message: &[u8], json: &mut PaidBytes<'_
     text(json, "}")
 }
 
-/// What stands around the content of a field.
+/// The JSON delimiters around a field's value.
 fn brackets(field: &FieldDescriptor) -> (&'static str, &'static str) {
     if field.is_map() {
         ("{", "}")
@@ -76,7 +76,7 @@ fn brackets(field: &FieldDescriptor) -> (&'static str, &'static str) {
     }
 }
 
-/// One value, an entry of a map, or all values that are packed together.
+/// Writes one value, map entry or packed run of values.
 fn element(field: &FieldDescriptor, content: Content<'_>, json: &mut PaidBytes<'_>) -> Result<(), Error> {
     let kind = field.kind();
     match (&kind, &content) {
@@ -96,7 +96,7 @@ fn element(field: &FieldDescriptor, content: Content<'_>, json: &mut PaidBytes<'
     }
 }
 
-/// An entry of a map, whose keys are texts.
+/// Writes a map entry with a string key.
 fn entry(shape: &MessageDescriptor, mut message: &[u8], json: &mut PaidBytes<'_>) -> Result<(), Error> {
     let fields = [shape.map_entry_key_field(), shape.map_entry_value_field()];
     let mut contents = fields

@@ -1,9 +1,8 @@
-//! Requests exactly as the Python clients of Triton and KServe build them, which `record_triton.py` and `record_kserve.py` have
-//! written.
+//! Requests recorded from the Triton and KServe Python clients by `record_triton.py` and `record_kserve.py`.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 use std::path::Path;
@@ -82,7 +81,7 @@ fn tritons_parameters_and_outputs_are_understood() {
     );
     assert!(
         over_http("triton-binary.http").binary,
-        "which is what it asks for"
+        "the client requested binary outputs"
     );
     let json = over_http("triton-json.http");
     assert_eq!((json.binary, json.outputs[0].binary), (false, Some(false)));

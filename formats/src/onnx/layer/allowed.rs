@@ -1,7 +1,7 @@
-//! The operators and attributes that `tract` is given.
+//! The allowlist of operators and attributes passed to `tract`.
 //!
-//! It passes over attributes that it does not know, such as the direction of a recurrent layer, and would answer wrongly. So only those
-//! are allowed that `make parity` compares with ONNX Runtime, and all others are refused by name.
+//! `tract` ignores attributes that it does not know, such as a recurrent layer's direction, and would return wrong results. Only
+//! those that `make parity` checks against ONNX Runtime are allowed; the rest are rejected by name.
 
 use tract_onnx::pb::attribute_proto::AttributeType;
 use tract_onnx::pb::{AttributeProto, NodeProto};
@@ -10,11 +10,11 @@ use crate::onnx::message::Node;
 use crate::onnx::operator::unsupported;
 use crate::onnx::tensor::{Done, RANK_MAX, wrong};
 
-/// The largest size of a window, of its step and of its padding, and the most groups or hidden units.
+/// Maximum kernel size, stride, padding, group count and hidden size.
 const SIZE_MAX: i64 = 1 << 12;
-/// The inputs of `LSTM`, which has the most.
+/// The input count of `LSTM`, which has the most.
 const INPUTS_MAX: usize = 8;
-/// The longest text of an attribute, in bytes.
+/// Maximum length of a string attribute, in bytes.
 const TEXT_MAX: usize = 64;
 
 const RECURRENT: &[&str] = &[
@@ -104,7 +104,7 @@ pub(in crate::onnx) fn is_layer(node: &Node<'_>) -> bool {
     attributes_of(node).is_some()
 }
 
-/// The functions of a recurrent layer, for one direction, that `tract` computes whatever the file says; none for other operators.
+/// The per-direction activations that `tract` always uses for a recurrent layer; empty for other operators.
 fn activations(operator: &str) -> &'static [&'static str] {
     match operator {
         "LSTM" => &["Sigmoid", "Tanh", "Tanh"],
@@ -114,7 +114,7 @@ fn activations(operator: &str) -> &'static [&'static str] {
     }
 }
 
-/// A layer as `tract` reads it, its inputs and outputs named by their places.
+/// Builds the node for `tract`, with inputs and outputs named by position.
 pub(super) fn message(node: &Node<'_>) -> Done<NodeProto> {
     let outputs_max = match node.operator {
         "LSTM" => 3,
@@ -154,7 +154,7 @@ pub(super) fn message(node: &Node<'_>) -> Done<NodeProto> {
     })
 }
 
-/// Refuses pooling whose padding is left to the runtime where `tract` and ONNX Runtime choose different ones.
+/// Rejects pooling with automatic padding in cases where `tract` and ONNX Runtime disagree.
 fn check_padding(node: &Node<'_>) -> Done<()> {
     let padding = node.text("auto_pad")?.unwrap_or("NOTSET");
     if padding == "NOTSET" || node.operator == "Conv" {
@@ -187,7 +187,7 @@ fn attribute(node: &Node<'_>, name: &str) -> Done<AttributeProto> {
             let fits = |size: &i64| (least..=SIZE_MAX).contains(size);
             if made.ints.len() > 2 * RANK_MAX || !made.ints.iter().all(fits) {
                 return wrong(format!(
-                    "its {name} are not a few sizes from {least} to {SIZE_MAX}"
+                    "its {name} must be a short list of sizes from {least} to {SIZE_MAX}"
                 ));
             }
         }

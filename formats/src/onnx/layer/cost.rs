@@ -1,4 +1,4 @@
-//! What a layer will take, counted from its shapes before `tract` has computed anything.
+//! Estimates a layer's cost from its shapes, before `tract` runs.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use tract_onnx::pb::{AttributeProto, NodeProto};
 use crate::onnx::operator::{Inputs, unsupported};
 use crate::onnx::tensor::{Done, Meter, Tensor};
 
-/// What preparing a layer costs, in elementary steps: a graph has at most 256 of them.
+/// Cost of preparing a layer, in elementary operations. Limits a graph to 256 layers.
 pub(super) const PREPARING: usize = 1 << 19;
-/// What a step of a recurrent layer costs beside its products.
+/// Overhead per step of a recurrent layer, excluding its products.
 const RECURRING: usize = 1 << 15;
 
-/// Counts the outputs, the steps, and what is held meanwhile.
+/// Charges the meter for the outputs, the work and temporary buffers.
 pub(super) fn count(
     node: &NodeProto,
     inputs: &Inputs<'_>,

@@ -1,7 +1,7 @@
-//! Trees as ONNX describes them, made into a forest of the plain form.
+//! Converts ONNX trees to Covey's forest representation.
 //!
-//! A node of ONNX may compare in six ways, and two nodes may have one child; the plain form asks whether a value lies below a number or
-//! is one of some categories, and has children after their parents.
+//! An ONNX node has six comparison modes, and nodes may share a child. A forest node tests only `<` or category membership, and
+//! children follow their parents.
 
 use covey_ml::forest::categories::{CATEGORY_MAX, Categories};
 use covey_ml::forest::tree::{Leaf, Node, Rule, Split, Tree};
@@ -10,7 +10,7 @@ use covey_ml::forest::{Forest, Precision};
 use crate::onnx::operator::unsupported;
 use crate::onnx::tensor::{Done, wrong};
 
-/// How a node compares a value with its number.
+/// How a node compares a value with its threshold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Test {
     AtMost,
@@ -18,7 +18,7 @@ pub(super) enum Test {
     AtLeast,
     Above,
     Equal,
-    /// Whether the value is a member of a set, of which this is one. The whole part of the value is taken if that is true.
+    /// Tests for one member of a set. If the flag is true, the value is truncated first.
     Member(bool),
 }
 
@@ -51,24 +51,24 @@ pub(super) enum Part {
     Leaf { first: u32, count: u32 },
 }
 
-/// A forest that grows tree by tree.
+/// Builds a forest one tree at a time.
 #[derive(Debug)]
 pub(super) struct Draft {
     pub(super) forest: Forest,
-    /// Input columns whose whole numbers are compared for equality. What is asked stands in columns after those of the input.
+    /// Input columns compared for exact integer equality. These splits read derived columns after the inputs.
     pub(super) exact: Vec<u32>,
-    /// Whether a threshold is infinite, so that infinite numbers have to be told from others.
+    /// Whether a threshold is infinite, so that infinite inputs need special handling.
     pub(super) infinite: bool,
     /// Whether nodes compare for equality with 1 to 32, with other numbers, or otherwise.
     tests: [bool; 3],
-    /// The bytes that further sets of categories may take.
+    /// Remaining memory budget for category sets, in bytes.
     room: usize,
 }
 
-/// The most bytes of all sets of categories.
+/// Maximum total size of category sets.
 const SETS_BYTES_MAX: usize = 16 << 20;
 
-/// What ONNX Runtime keeps as a set of bits: values in it are equal when their whole parts are.
+/// Values that ONNX Runtime stores in a bitset, and therefore compares after truncation.
 const SMALL: std::ops::RangeInclusive<f64> = 1.0..=32.0;
 
 impl Draft {
@@ -82,7 +82,7 @@ impl Draft {
         }
     }
 
-    /// Adds the tree whose root is this part. `weights` are outputs with what is added to them.
+    /// Adds the tree rooted at `root`. `weights` holds `(output, value)` pairs.
     pub(super) fn add(&mut self, parts: &[Part], root: u32, weights: &[(u32, f64)]) -> Done<()> {
         let order = order(parts, root)?;
         let mut places = vec![u32::MAX; parts.len()];
@@ -106,8 +106,7 @@ impl Draft {
         Ok(())
     }
 
-    /// A tree without nodes that has the values of its leaves: as many for each as there are outputs between the first and the last that
-    /// the tree has weights for.
+    /// Builds a tree with leaf values but no nodes. Each leaf covers the range of outputs that the tree has weights for.
     fn leaves(&self, parts: &[Part], order: &[u32], weights: &[(u32, f64)]) -> Done<Tree> {
         let leaf = |part: &u32| match parts[*part as usize] {
             Part::Leaf { first, count } => weights.get(first as usize..first as usize + count as usize),
@@ -124,7 +123,7 @@ impl Draft {
             return wrong("a tree has no weights");
         };
         let width = (last - first) as usize + 1;
-        // A leaf has a weight for each output, or for one of them. Otherwise the values could need much more room than the file.
+        // A leaf has a weight for each output, or for one of them. Otherwise the values could need much more memory than the file.
         if width.saturating_mul(leaves.len()) > 8 * outputs().count() {
             return unsupported("trees whose leaves name few of many outputs");
         }
@@ -148,7 +147,7 @@ impl Draft {
             width: width as u32,
             nodes: Vec::with_capacity(order.len()),
             values,
-            // ONNX does not tell how many training rows came to a node.
+            // ONNX does not record how many training rows reached a node.
             cover: Vec::new(),
         })
     }
@@ -191,7 +190,7 @@ impl Draft {
             Test::Member(whole) => self.equal(&mut split, value, whole)?,
         }
         if matches!(test, Test::AtLeast | Test::Above) {
-            // What passes is not below.
+            // Values that pass are those not below the threshold.
             (split.left, split.right) = (failed, passed);
             split.missing_left = !missing_passes;
         }
@@ -199,7 +198,7 @@ impl Draft {
         Ok(split)
     }
 
-    /// The next greater number of the precision that inputs have.
+    /// The next larger number in the input precision.
     fn after(&self, value: f64) -> f64 {
         match self.forest.precision {
             Precision::Single | Precision::Mixed => f64::from((value as f32).next_up()),
@@ -207,19 +206,19 @@ impl Draft {
         }
     }
 
-    /// Asks whether the value, or its whole part, is a whole number.
+    /// Makes `split` test whether the input, optionally truncated, equals an integer.
     fn equal(&mut self, split: &mut Split, value: f64, whole: bool) -> Done<()> {
         if value.fract() != 0.0 || !(0.0..=f64::from(CATEGORY_MAX)).contains(&value) {
             return unsupported(format!("tree nodes that compare for equality with {value}"));
         }
-        // A set takes a bit for every category up to its greatest.
+        // A set takes a bit for every category up to its largest.
         self.room = match self.room.checked_sub(value as usize / 8 + 8) {
             Some(room) => room,
-            None => return wrong("its sets of categories would fill the memory"),
+            None => return wrong("its category sets would exceed the memory limit"),
         };
         split.rule = Rule::Among(Categories::of([value as u32]));
         if !whole {
-            // A fraction would be cut off before the comparison, so the column is replaced by one that has none.
+            // The forest truncates before comparing, so use a derived column with no fractional values.
             let known = self.exact.iter().position(|column| *column == split.column);
             let place = known.unwrap_or_else(|| {
                 self.exact.push(split.column);
@@ -230,10 +229,10 @@ impl Draft {
         Ok(())
     }
 
-    /// The forest, checked, with the columns that it needs after those of the input.
+    /// Validates the forest, after adding its derived columns.
     pub(super) fn finish(mut self) -> Done<Draft> {
         if self.tests == [true, true, false] {
-            // ONNX Runtime then takes all nodes for the kind of the first.
+            // ONNX Runtime then treats all nodes as having the first node's mode.
             return unsupported("trees that only compare for equality, with small and large numbers");
         }
         self.forest.columns += self.exact.len();
@@ -244,7 +243,7 @@ impl Draft {
     }
 }
 
-/// The parts under a root, each after all that lead to it.
+/// The nodes under `root`, in topological order.
 fn order(parts: &[Part], root: u32) -> Done<Vec<u32>> {
     #[derive(Clone, Copy, PartialEq)]
     enum Seen {

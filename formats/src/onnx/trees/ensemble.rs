@@ -1,4 +1,4 @@
-//! Reads the trees of `TreeEnsembleClassifier` and `TreeEnsembleRegressor`, whose nodes lie in parallel lists.
+//! Reads the trees of `TreeEnsembleClassifier` and `TreeEnsembleRegressor`, whose nodes are stored in parallel lists.
 
 use std::collections::HashMap;
 
@@ -9,10 +9,10 @@ use crate::onnx::message::Node;
 use crate::onnx::tensor::{Done, Fault, Values, wrong};
 use crate::onnx::wire::Malformed;
 
-/// The most outputs of an ensemble.
+/// Maximum outputs of an ensemble.
 const OUTPUTS_MAX: usize = 1 << 16;
 
-/// The names of the lists with the weights of the leaves.
+/// The names of the leaf weight attributes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Names {
     pub(super) trees: &'static str,
@@ -37,7 +37,7 @@ impl From<Malformed> for Fault {
     }
 }
 
-/// Numbers that are `float`, or `double` in a tensor of a second name.
+/// Reads the tensor attribute `double` if present, or else the `float` list `single`.
 pub(super) fn numbers(node: &Node<'_>, single: &str, double: &str) -> Done<(Vec<f64>, bool)> {
     match node.tensor(double)?.map(|tensor| tensor.values) {
         Some(Values::Double(list)) => Ok((list, true)),
@@ -47,8 +47,7 @@ pub(super) fn numbers(node: &Node<'_>, single: &str, double: &str) -> Done<(Vec<
     }
 }
 
-/// Reads all trees, for an input that is `double` or not. The answer also says whether any weight is negative, and which outputs have
-/// weights.
+/// Reads all trees; `double` is the input precision. Also returns whether any weight is negative and which outputs have weights.
 pub(super) fn read(node: &Node<'_>, outputs: usize, names: Names, double: bool) -> Done<(Draft, Weights)> {
     if outputs > OUTPUTS_MAX {
         return wrong(format!("{outputs} outputs, more than {OUTPUTS_MAX}"));
@@ -73,7 +72,7 @@ pub(super) fn read(node: &Node<'_>, outputs: usize, names: Names, double: bool) 
     while let Some(Ok((tree, _))) = rows.peek() {
         let tree = *tree;
         if !known.insert(tree) {
-            return wrong(format!("the nodes of tree {tree} do not follow each other"));
+            return wrong(format!("the nodes of tree {tree} are not contiguous"));
         }
         let mut nodes = Vec::new();
         while let Some(row) = rows.next_if(|row| row.as_ref().map_or(true, |(next, _)| *next == tree)) {
@@ -144,7 +143,7 @@ fn weights(node: &Node<'_>, outputs: usize, names: Names) -> Done<Weights> {
     Ok(weights)
 }
 
-/// Cuts off the weights of a tree. They are sorted, but the trees of a file need not be.
+/// Splits off the weights of a tree. They are sorted, but the trees of a file need not be.
 fn take_tree<'a>(weights: &mut &'a [Weight], tree: i64) -> &'a [Weight] {
     let all = *weights;
     if all.first().is_none_or(|weight| weight.tree != tree) {
@@ -157,7 +156,7 @@ fn take_tree<'a>(weights: &mut &'a [Weight], tree: i64) -> &'a [Weight] {
     &all[..end]
 }
 
-/// A node as the file has it.
+/// A node as stored in the file.
 struct Row {
     id: i64,
     column: i64,
@@ -169,7 +168,7 @@ struct Row {
     failed: i64,
 }
 
-/// The nodes in their order, each with the number of its tree.
+/// Iterates over the nodes in order, each with its tree ID.
 fn rows<'a>(node: &Node<'a>, values: &'a [f64]) -> Done<impl Iterator<Item = Done<(i64, Row)>>> {
     let names = [
         "nodes_treeids",
@@ -218,7 +217,7 @@ fn rows<'a>(node: &Node<'a>, values: &'a [f64]) -> Done<impl Iterator<Item = Don
     }))
 }
 
-/// Adds the tree of these nodes, whose first is its root, to a draft.
+/// Adds a tree whose first node is the root.
 fn add(draft: &mut Draft, rows: &[Row], weights: &[Weight]) -> Done<()> {
     let straight = rows.iter().enumerate().all(|(place, row)| row.id == place as i64);
     let places: HashMap<i64, u32> = match straight {
@@ -230,7 +229,7 @@ fn add(draft: &mut Draft, rows: &[Row], weights: &[Weight]) -> Done<()> {
             .collect(),
     };
     if !straight && places.len() != rows.len() {
-        return wrong("two nodes have one number");
+        return wrong("two nodes have the same ID");
     }
     let place = |id: i64| match straight {
         true => u32::try_from(id)

@@ -1,5 +1,5 @@
-//! Reads the trees of `TreeEnsemble`, the operator that replaces the two others since version 5. Its inner nodes and its leaves lie in
-//! lists of their own, for all trees together.
+//! Reads `TreeEnsemble`, which replaces the other two tree operators since opset 5. Split nodes and leaves are stored in separate
+//! lists shared by all trees.
 
 use std::collections::HashMap;
 
@@ -10,10 +10,10 @@ use crate::onnx::message::Node;
 use crate::onnx::operator::unsupported;
 use crate::onnx::tensor::{Done, Values, wrong};
 
-/// ONNX Runtime keeps a set with a member from here on in another form, and then looks for the whole part of a value.
+/// If a set has a member this large, ONNX Runtime stores it differently and truncates values before lookup.
 const WHOLE: f64 = 31.0;
 
-/// The lists of the operator.
+/// The operator's attribute lists.
 struct Table {
     modes: Vec<i64>,
     columns: Vec<i64>,
@@ -23,7 +23,7 @@ struct Table {
     passed_leaves: Vec<i64>,
     failed_leaves: Vec<i64>,
     missing_pass: Vec<i64>,
-    /// For each node the numbers that it compares with, if they are several.
+    /// The set members of each membership node.
     members: Vec<Vec<f64>>,
     leaves: Vec<(u32, f64)>,
 }
@@ -46,13 +46,13 @@ pub(super) fn read(node: &Node<'_>, outputs: usize) -> Done<Draft> {
     if roots.is_empty() {
         return wrong("it has no trees");
     }
-    // If trees had nodes in common, few bytes could make many.
+    // Nodes shared between trees could expand a small file enormously.
     let mut room = 4 * (table.modes.len() + table.members.iter().map(Vec::len).sum::<usize>());
     for root in roots {
         let parts = table.tree(root)?;
         room = match room.checked_sub(parts.len()) {
             Some(room) => room,
-            None => return wrong(format!("tree {root} has nodes of other trees")),
+            None => return wrong(format!("tree {root} shares nodes with other trees")),
         };
         draft.add(&parts, 0, &table.leaves)?;
     }
@@ -64,14 +64,14 @@ fn numbers(node: &Node<'_>, name: &str) -> Done<(Vec<f64>, bool)> {
     match node.tensor(name)?.map(|tensor| tensor.values) {
         Some(Values::Double(list)) => Ok((list, true)),
         Some(Values::Float(list)) => Ok((list.into_iter().map(f64::from).collect(), false)),
-        _ => wrong(format!("its {name} are missing or no numbers")),
+        _ => wrong(format!("its {name} are missing or not numeric")),
     }
 }
 
 impl Table {
     fn read(node: &Node<'_>, outputs: usize, splits: Vec<f64>) -> Done<Table> {
         let Some(Values::Int(modes)) = node.tensor("nodes_modes")?.map(|tensor| tensor.values) else {
-            return wrong("its modes are missing or no whole numbers");
+            return wrong("its modes are missing or not integers");
         };
         let (weights, _) = numbers(node, "leaf_weights")?;
         let targets = node.ints("leaf_targetids")?;
@@ -84,7 +84,7 @@ impl Table {
             })
             .collect();
         let Some(targets) = targets.filter(|targets| targets.len() == weights.len()) else {
-            return wrong("its leaves have other outputs than it has, or other weights");
+            return wrong("its leaf targets are out of range or do not match its leaf weights");
         };
         let mut members = vec![Vec::new(); modes.len()];
         if node.has("membership_values") {
@@ -122,7 +122,7 @@ impl Table {
         Ok(table)
     }
 
-    /// The parts of a tree, its root first.
+    /// The nodes of a tree, root first.
     fn tree(&self, root: i64) -> Done<Vec<Part>> {
         let mut parts = vec![Part::Leaf { first: 0, count: 0 }];
         let mut places = HashMap::from([((root, false), 0)]);
@@ -157,7 +157,7 @@ impl Table {
         Ok(parts)
     }
 
-    /// Sets the part of a node. One that asks for membership becomes a chain of comparisons that all lead to one child.
+    /// Writes a split node. A membership test becomes a chain of comparisons that share one child.
     fn branch(
         &self,
         node: usize,

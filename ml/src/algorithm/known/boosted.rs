@@ -1,4 +1,4 @@
-//! Gradient boosting: its hyper-parameters have the names of LightGBM and XGBoost, and those of scikit-learn as aliases.
+//! Gradient boosting hyperparameters, named as in LightGBM and XGBoost, with scikit-learn aliases.
 
 use super::{Known, Settings, Word, objective};
 use crate::algorithm::{Algorithm, Output};
@@ -28,7 +28,7 @@ const PARAMETERS: &[(&str, f64)] = &[
     ("scale_pos_weight", 1.0),
 ];
 
-/// Other names of the same.
+/// Aliases and their canonical names.
 const ALIASES: &[(&str, &str)] = &[
     ("num_iterations", "n_estimators"),
     ("num_boost_round", "n_estimators"),
@@ -120,10 +120,10 @@ fn make(given: &Settings) -> Result<Algorithm> {
     given.needs(
         "scale_pos_weight",
         has_one,
-        "stands beside class_weight; give one of them",
+        "conflicts with class_weight; set only one",
     )?;
     let positive = given.number("scale_pos_weight");
-    // The libraries write 0 or -1 for trees of any depth.
+    // Libraries use 0 or -1 for unlimited depth.
     let any_depth = [0.0, -1.0].contains(&given.number("max_depth"));
     let depth_max = if any_depth {
         DEPTH_MAX
@@ -159,7 +159,7 @@ fn make(given: &Settings) -> Result<Algorithm> {
         ..TreeSettings::new(objective)
     };
     if objective == Objective::Ranked {
-        // Rows that push each other have small curvatures; these are the defaults of LightGBM.
+        // Pairwise ranking has small Hessians; these are LightGBM's defaults.
         for (name, field, default) in [
             ("min_child_weight", &mut settings.leaf_curvature_min, 1e-3),
             ("reg_lambda", &mut settings.l2, 0.0),

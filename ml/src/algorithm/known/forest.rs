@@ -74,7 +74,7 @@ pub(crate) static RANDOM_FOREST: Known = Known {
         given.needs(
             "max_features",
             share > 0.0 && share <= 1.0,
-            "must be a share above 0, up to 1",
+            "must be a fraction above 0 and at most 1",
         )?;
         let (trees, depth_max) = (given.count("trees")?, given.count("depth_max")?);
         let settings = TreeSettings {
@@ -107,7 +107,7 @@ fn grown(settings: TreeSettings) -> Algorithm {
     }
 }
 
-/// As many leaves as the depth allows, and as all trees together may have.
+/// The leaf limit per tree, bounded by the depth and the model-wide limit.
 fn leaves(depth_max: u32, trees: u32) -> u32 {
     let of_depth = 1_u32.checked_shl(depth_max).unwrap_or(LEAVES_MAX);
     of_depth.clamp(2, LEAVES_MAX).min(GROWN_LEAVES_MAX / trees).max(2)

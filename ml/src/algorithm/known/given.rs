@@ -1,4 +1,4 @@
-//! The hyper-parameters of a job: each is given under one of its names, or has its default.
+//! A job's hyperparameters, with aliases resolved and defaults filled in.
 //!
 //! Invariant: every hyper-parameter of the algorithm is here, and no other.
 
@@ -16,7 +16,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Those that are given, and the defaults of the others.
+    /// Merges the specified values with the defaults.
     pub(super) fn of(
         known: &Known,
         numbers: &BTreeMap<String, f64>,
@@ -33,7 +33,7 @@ impl Settings {
             given: BTreeSet::new(),
             seed,
         };
-        // Words come first, because a name can mean something else with one of them.
+        // Strings come first, because they can change the meaning of a numeric name.
         for (name, value) in words {
             settings.take_word(known, name, value)?;
         }
@@ -60,12 +60,12 @@ impl Settings {
         Err(Error::NotWhole { name, value })
     }
 
-    /// Whether it was given, so that no default stands in for it.
+    /// Whether the parameter was set explicitly.
     pub(super) fn is_given(&self, name: &'static str) -> bool {
         self.given.contains(name)
     }
 
-    /// Refuses what would change nothing because something else is missing.
+    /// Rejects an explicit parameter whose precondition does not hold.
     pub(super) fn needs(&self, name: &'static str, has_it: bool, expected: &'static str) -> Result<()> {
         if has_it || !self.is_given(name) {
             return Ok(());
@@ -103,9 +103,9 @@ impl Settings {
         Ok(())
     }
 
-    /// The hyper-parameter that a name stands for.
+    /// Resolves an alias.
     fn meant<'a>(&self, known: &Known, name: &'a str) -> &'a str {
-        // For LightGBM and scikit-learn, `alpha` is the quantile, if one is learnt.
+        // In LightGBM and scikit-learn, `alpha` is the quantile under the quantile objective.
         if name == "alpha" && self.words.values().any(|word| word == "quantile") {
             return "quantile";
         }
@@ -113,7 +113,7 @@ impl Settings {
         alias.map_or(name, |(_, meant)| *meant)
     }
 
-    /// Refuses a second value.
+    /// Marks a parameter as set, rejecting duplicates.
     fn note(&mut self, name: &'static str, value: &dyn ToString) -> Result<()> {
         if self.given.insert(name) {
             return Ok(());
@@ -123,7 +123,7 @@ impl Settings {
 }
 
 impl Word {
-    /// What a word stands for.
+    /// Returns the canonical form of a value.
     fn meant(&self, value: &str) -> Result<String> {
         if self.one_of.is_empty() {
             return Ok(value.to_owned());

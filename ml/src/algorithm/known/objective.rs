@@ -1,4 +1,4 @@
-//! What trees learn, by the names that LightGBM, XGBoost and scikit-learn have for it.
+//! Tree objectives and related parameters, under their LightGBM, XGBoost and scikit-learn names.
 
 use super::{Settings, Word};
 use crate::algorithm::{Algorithm, Wishes};
@@ -7,7 +7,7 @@ use crate::boosting::objective::Objective;
 use crate::boosting::settings::CLASSES_MAX;
 use crate::error::{Error, Result};
 
-/// The objective of boosted trees. The defaults differ.
+/// The objective of boosted trees. The default depends on the algorithm.
 pub(super) const BOOSTED: Word = Word {
     name: "objective",
     default: "binary",
@@ -44,7 +44,7 @@ pub(super) const BOOSTED: Word = Word {
     expected: "must be one of binary, multiclass, regression, regression_l1, quantile, poisson, tweedie, lambdarank",
 };
 
-/// How the probabilities of two classes are corrected.
+/// Probability calibration for binary classification.
 pub(super) const CALIBRATION: Word = Word {
     name: "calibration",
     default: "none",
@@ -57,7 +57,7 @@ pub(super) const CALIBRATION: Word = Word {
     expected: "must be none, sigmoid or isotonic",
 };
 
-/// The column whose values tell queries apart.
+/// The query ID column.
 pub(super) const GROUP_COLUMN: Word = Word {
     name: "group_column",
     default: "",
@@ -65,23 +65,23 @@ pub(super) const GROUP_COLUMN: Word = Word {
     expected: "must be the name of a column",
 };
 
-/// Which leaf is divided next.
+/// Which leaf is split next.
 pub(super) const GROW_POLICY: Word = Word {
     name: "grow_policy",
     default: "lossguide",
     one_of: &[("lossguide", "lossguide"), ("depthwise", "depthwise")],
-    expected: "must be lossguide, for the leaf that gains most, or depthwise",
+    expected: "must be lossguide (highest gain first) or depthwise",
 };
 
-/// How answers may follow single features.
+/// Per-feature monotone constraints.
 pub(super) const MONOTONE: Word = Word {
     name: "monotone_constraints",
     default: "",
     one_of: &[],
-    expected: "must be features with 1 for rising or -1 for falling, as in amount:1,age:-1",
+    expected: "must be features with 1 for increasing or -1 for decreasing, as in amount:1,age:-1",
 };
 
-/// What the rows of each class weigh.
+/// Per-class sample weights.
 pub(super) const CLASS_WEIGHT: Word = Word {
     name: "class_weight",
     default: "",
@@ -89,7 +89,7 @@ pub(super) const CLASS_WEIGHT: Word = Word {
     expected: "must be balanced, or classes with their weights, as in fraud:5,ok:1",
 };
 
-/// The objective of trees that are averaged.
+/// The objective of averaged trees.
 pub(super) const AVERAGED: Word = Word {
     name: "objective",
     default: "binary",
@@ -102,7 +102,7 @@ pub(super) const AVERAGED: Word = Word {
     expected: "must be binary or regression",
 };
 
-/// The objective that is set, with its parameters.
+/// The configured objective, with its parameters.
 pub(super) fn boosted(given: &Settings) -> Result<Objective> {
     let word = given.word("objective");
     given.needs("num_class", word == "multiclass", "needs objective=multiclass")?;
@@ -125,7 +125,7 @@ pub(super) fn boosted(given: &Settings) -> Result<Objective> {
     })
 }
 
-/// How probabilities are corrected, if at all.
+/// The calibration method, if any.
 pub(super) fn calibration(given: &Settings) -> Option<Method> {
     match given.word("calibration") {
         "sigmoid" => Some(Method::Sigmoid),
@@ -134,7 +134,7 @@ pub(super) fn calibration(given: &Settings) -> Option<Method> {
     }
 }
 
-/// The algorithm with what is wanted of single features and classes.
+/// Attaches monotone constraints and class weights to the algorithm.
 pub(super) fn wishing(given: &Settings, algorithm: Algorithm) -> Result<Algorithm> {
     let classes = match algorithm.plain() {
         Algorithm::GrownTrees { settings, .. } => settings.objective.classes(),
@@ -145,7 +145,7 @@ pub(super) fn wishing(given: &Settings, algorithm: Algorithm) -> Result<Algorith
     Ok(wishes.of(algorithm))
 }
 
-/// The column whose values tell queries apart, if an order is learnt.
+/// The query ID column, for a ranking objective.
 pub(super) fn queries(given: &Settings) -> Result<Option<String>> {
     let is_ranked = given.word("objective") == "lambdarank";
     given.needs("group_column", is_ranked, "needs objective=lambdarank")?;
@@ -153,14 +153,14 @@ pub(super) fn queries(given: &Settings) -> Result<Option<String>> {
         "" if is_ranked => Err(Error::Setting {
             name: "group_column",
             value: "not given".to_owned(),
-            expected: "objective=lambdarank needs the column whose values tell queries apart",
+            expected: "objective=lambdarank needs the column that identifies queries",
         }),
         "" => Ok(None),
         column => Ok(Some(column.to_owned())),
     }
 }
 
-/// The objective of trees that are averaged.
+/// The objective of averaged trees.
 pub(super) fn averaged(given: &Settings) -> Objective {
     match given.word("objective") {
         "regression" => Objective::Squared,
@@ -168,7 +168,7 @@ pub(super) fn averaged(given: &Settings) -> Objective {
     }
 }
 
-/// Two classes have one score, several have one each.
+/// Two classes share one score; more have one each.
 fn several(classes: u32) -> Result<Objective> {
     match classes {
         2 => Ok(Objective::Logistic),

@@ -1,12 +1,12 @@
-//! The routes of MLflow's REST API.
+//! Required permissions for MLflow REST API routes.
 
 use covey_state::access::Action::{Alter, Describe, Read, Write};
 use covey_state::access::ObjectKind::{Experiment, Model};
 
 use super::{Row, all, known, open, row};
 
-/// The names stand in queries and bodies, or are ids of runs, so these need the right to all objects of a kind. A method before a route
-/// makes the row one for this method. Laid out by hand.
+/// Object names are in query strings or bodies, or are run IDs, so these routes require permission on all objects of a kind. A
+/// method prefix restricts a row to that HTTP method. Formatted by hand.
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     row("api/2.0/mlflow/experiments/create", &[all(Write, Experiment)]),
@@ -46,7 +46,7 @@ pub(super) const ROWS: &[Row] = &[
     row("api/2.0/mlflow/logged-models/{model_id}/params", &[all(Write, Experiment)]),
     row("api/2.0/mlflow/logged-models/{model_id}/artifacts/directories", &[all(Read, Experiment)]),
 
-    // A path is that of a run, of a model that a run has logged, or of a registered version.
+    // A path may belong to a run, a logged model or a registered version.
     row("api/2.0/mlflow-artifacts/artifacts", &[all(Read, Experiment), all(Read, Model)]),
     row("GET api/2.0/mlflow-artifacts/artifacts/{*path}", &[all(Read, Experiment), all(Read, Model)]),
     row("PUT api/2.0/mlflow-artifacts/artifacts/{*path}", &[all(Write, Experiment)]),
@@ -70,7 +70,7 @@ pub(super) const ROWS: &[Row] = &[
     row("GET api/2.0/mlflow/registered-models/alias", &[all(Describe, Model)]),
     row("api/2.0/mlflow/registered-models/alias", &[all(Alter, Model)]),
 
-    // The files of a run become those of the version.
+    // The run's files become the version's files.
     row("api/2.0/mlflow/model-versions/create", &[all(Write, Model), all(Read, Experiment)]),
     row("api/2.0/mlflow/model-versions/get", &[all(Describe, Model)]),
     row("api/2.0/mlflow/model-versions/search", &[all(Describe, Model)]),

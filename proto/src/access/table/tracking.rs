@@ -1,11 +1,11 @@
-//! The calls of experiments and runs. Requests that name no experiment need the right to all.
+//! Required permissions for experiment and run RPCs. Requests that name no experiment require permission on all.
 
 use covey_state::access::Action::{Alter, Describe, Read, Write};
 use covey_state::access::ObjectKind::{Artifact, Experiment};
 
 use super::{Row, all, each, row, to};
 
-/// Laid out by hand.
+/// Formatted by hand.
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     row("covey.v1.Tracking/ListExperiments", &[all(Describe, Experiment)]),
@@ -21,7 +21,7 @@ pub(super) const ROWS: &[Row] = &[
     row("covey.v1.Tracking/SearchRuns", &[to(Read, Experiment, "experiments")]),
     row("covey.v1.Tracking/GetMetricHistory", &[to(Read, Experiment, "experiment")]),
     row("covey.v1.Tracking/ListRunFiles", &[to(Read, Experiment, "experiment")]),
-    // Whoever names a file in a run can read it there.
+    // Attaching a file to a run lets the caller read it through the run.
     row("covey.v1.Tracking/PutRunFile", &[to(Write, Experiment, "experiment"), all(Read, Artifact)]),
     row("covey.v1.Tracking/GetRunFile", &[to(Read, Experiment, "experiment")]),
 ];

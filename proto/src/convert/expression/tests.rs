@@ -1,4 +1,4 @@
-//! Expressions from their text to their value. `python/tests/test_transformations.py` holds many more against DuckDB.
+//! Parses and evaluates expressions. `python/tests/test_transformations.py` compares many more with DuckDB.
 
 use covey_state::transformation::Formula;
 use covey_state::value::vector::Vector;
@@ -110,9 +110,9 @@ fn what_cannot_be_computed_is_refused_with_the_reason() {
         ("", "Expected: an expression"),
         (
             "small small",
-            "`small` stands where it should end at Line: 1, Column: 7",
+            "expected end of expression, found `small` at Line: 1, Column: 7",
         ),
-        ("1; drop table cards", "`;` stands where it should end"),
+        ("1; drop table cards", "expected end of expression, found `;`"),
         ("count_1h", "`count_1h` is no feature of the service"),
         ("user + 1", "`+` does not take (string, int64)"),
         (
@@ -121,12 +121,12 @@ fn what_cannot_be_computed_is_refused_with_the_reason() {
         ),
         ("ln()", "`ln` does not take ()"),
         ("coalesce()", "`coalesce` does not take ()"),
-        ("sum(small)", "`sum` is no function; there are now, coalesce"),
-        ("cast(small as date)", "`date` is no type to cast to"),
-        ("1 << 2", "`<<` is nothing that a transformation can do"),
+        ("sum(small)", "unknown function `sum`; supported functions: now, coalesce"),
+        ("cast(small as date)", "cannot cast to `date`"),
+        ("1 << 2", "`<<` is not supported in transformations"),
         ("taste", "it gives vector(2), which no model reads"),
         ("null", "it is always null"),
-        ("1e999", "`1e999` is no finite number"),
+        ("1e999", "`1e999` is not a finite number"),
     ] {
         let refused = value(expression).unwrap_err();
         assert!(refused.contains(reason), "{expression}: {refused}");

@@ -1,11 +1,11 @@
-//! The catalog on its way to the wire and back.
+//! Round-trip tests for catalog conversions.
 
 use covey_state::value::Value;
 use covey_state::window::{Aggregate, Function, condition};
 
 use super::*;
 
-/// Those of every object here.
+/// Annotations shared by all test objects.
 fn annotations() -> Annotations {
     Annotations {
         owner: "risk".to_owned(),
@@ -114,7 +114,7 @@ fn a_fault_deep_inside_is_named_by_its_path() {
     wire.aggregates[1].quantile = 0.9999;
     assert_eq!(
         FeatureView::try_from(wire).unwrap_err().to_string(),
-        "aggregates[1].quantile is invalid: `0.9999` is not from 0.001 to 0.999 in thousandths"
+        "aggregates[1].quantile is invalid: `0.9999` must be from 0.001 to 0.999 in steps of 0.001"
     );
     let mut wire = v1::FeatureView::from(view());
     wire.columns[0].rules[1].kind = Some(v1::rule::Kind::Max(f64::NAN));

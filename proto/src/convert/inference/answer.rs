@@ -1,4 +1,4 @@
-//! Answers to requests for predictions.
+//! Inference responses.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
@@ -6,23 +6,23 @@ use super::outputs::{Output, OutputData};
 use crate::inference::model_infer_response::InferOutputTensor;
 use crate::inference::{InferTensorContents, ModelInferResponse, ModelStreamInferResponse};
 
-/// The answer to a request.
+/// An inference response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct InferAnswer {
     /// The name of the model, as in the request.
     pub model: String,
-    /// The version that has answered.
+    /// The model version that served the request.
     pub version: u64,
     /// The id of the request.
     pub id: String,
     /// The outputs.
     pub outputs: Vec<Output>,
-    /// Whether outputs are returned as bytes where the request does not say it.
+    /// Whether outputs are binary unless the request specifies otherwise.
     pub binary: bool,
 }
 
 impl OutputData {
-    /// The elements as bytes: little-endian, and each text after its length.
+    /// Encodes the elements as little-endian bytes, with length-prefixed strings.
     pub(super) fn to_bytes(&self) -> Bytes {
         let mut bytes = BytesMut::new();
         match self {
@@ -70,7 +70,7 @@ impl From<InferAnswer> for ModelInferResponse {
                 shape: dimensions(&output.shape),
                 ..InferOutputTensor::default()
             };
-            // All outputs have the same form, because clients count the raw ones by their position.
+            // All outputs use the same encoding, because clients index raw outputs by position.
             if answer.binary {
                 response.raw_output_contents.push(output.data.to_bytes());
             } else {
@@ -82,7 +82,7 @@ impl From<InferAnswer> for ModelInferResponse {
     }
 }
 
-/// The message of a stream for an answer, or for the reason why the request with this id has none.
+/// Builds the stream message for the response to request `id`, or for its error.
 pub fn streamed(answer: Result<InferAnswer, String>, id: String) -> ModelStreamInferResponse {
     let (error_message, response) = match answer {
         Ok(answer) => (String::new(), answer.into()),

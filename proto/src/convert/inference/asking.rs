@@ -1,6 +1,6 @@
-//! Requests to other servers of the protocol, and their answers: here Covey is the client.
+//! Client side of the protocol: requests to remote inference servers, and their responses.
 //!
-//! Invariant: an answer has as many rows as were asked for, each of the same width, and only numbers.
+//! Invariant: a response has the requested number of rows, all numeric and of equal width.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use covey_state::Value;
@@ -12,36 +12,36 @@ use super::tensor::{Data, Tensor};
 use crate::inference::model_infer_request::{InferInputTensor, InferRequestedOutputTensor};
 use crate::inference::{ModelInferRequest, ModelInferResponse};
 
-/// The values of an input for some rows.
+/// One input column.
 #[derive(Debug, Clone)]
 pub enum Given<'a> {
     /// Numbers, NaN where missing.
     Numbers(&'a [f64]),
-    /// Texts. A missing one is sent as an empty text, because the protocol has no other way.
+    /// Strings. A missing value is sent as an empty string, because the protocol has no null.
     Texts(Vec<Option<&'a str>>),
 }
 
-/// A question to another server.
+/// A request to a remote server.
 #[derive(Debug, Clone)]
 pub struct Question<'a> {
-    /// The name of the model there.
+    /// The remote model name.
     pub model: &'a str,
     /// The number of rows.
     pub rows: usize,
-    /// The inputs under their names there, in order.
+    /// The inputs with their remote names, in order.
     pub inputs: Vec<(&'a str, Given<'a>)>,
-    /// The name of a single tensor that has all inputs as its columns, instead of a tensor for each. Texts have no place in it.
+    /// If set, all inputs are sent as columns of one tensor with this name. It cannot hold strings.
     pub together: Option<&'a str>,
-    /// The only output that is wanted; `None` for all.
+    /// The requested output; `None` for all.
     pub output: Option<&'a str>,
 }
 
-/// The numbers of an answer, row by row.
+/// The numeric outputs of a response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Numbers {
-    /// Numbers for each row.
+    /// Values per row.
     pub width: usize,
-    /// The numbers.
+    /// The values in row-major order.
     pub values: Vec<f64>,
 }
 
@@ -81,7 +81,7 @@ impl From<Question<'_>> for ModelInferRequest {
     }
 }
 
-/// The numbers of all inputs, row by row.
+/// Encodes all inputs in row-major order.
 fn joined(rows: usize, inputs: &[(&str, Given<'_>)]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(8 * rows * inputs.len());
     for row in 0..rows {
@@ -112,11 +112,11 @@ fn texts_as_bytes(texts: &[Option<&str>]) -> Bytes {
 }
 
 impl Numbers {
-    /// The numbers of an answer for so many rows. Several tensors, or columns of a tensor, are numbers of the same row. If only one output
-    /// is wanted, others do not count: many servers give all of them whatever they are asked for.
+    /// Decodes a response with `rows` rows, concatenating the columns of all tensors. If one output is requested, the others are
+    /// ignored, because many servers always return all of them.
     ///
     /// # Errors
-    /// An [`InferError`], which calls the outputs of the other server inputs, because they come in.
+    /// An [`InferError`], whose message refers to the remote outputs as inputs.
     pub fn read(response: ModelInferResponse, rows: usize, wanted: Option<&str>) -> Result<Self, InferError> {
         let model = response.model_name;
         let mut raw = response.raw_output_contents.into_iter();
@@ -172,7 +172,7 @@ fn numbers(input: &Input, column: Vec<Value>) -> Result<Vec<f64>, InferError> {
         value => Err(InferError::Element {
             input: input.clone(),
             position,
-            reason: format!("is {value}, which is no number"),
+            reason: format!("is {value}, which is not a number"),
         }),
     };
     column.into_iter().enumerate().map(number).collect()
@@ -281,7 +281,7 @@ mod tests {
         let text = Numbers::read(answer("BYTES", &[1], b"\x02\0\0\0no"), 1, None)
             .unwrap_err()
             .to_string();
-        assert!(text.contains("which is no number"), "{text}");
+        assert!(text.contains("which is not a number"), "{text}");
         assert!(Numbers::read(answer("INT8", &[2], &[1]), 2, None).is_err());
     }
 }

@@ -11,31 +11,31 @@ use crate::inference;
 pub enum Datatype {
     /// One byte, 0 or 1.
     Bool,
-    /// An unsigned integer of 8 bits.
+    /// 8-bit unsigned integer.
     Uint8,
-    /// An unsigned integer of 16 bits.
+    /// 16-bit unsigned integer.
     Uint16,
-    /// An unsigned integer of 32 bits.
+    /// 32-bit unsigned integer.
     Uint32,
-    /// An unsigned integer of 64 bits.
+    /// 64-bit unsigned integer.
     Uint64,
-    /// An integer of 8 bits.
+    /// 8-bit signed integer.
     Int8,
-    /// An integer of 16 bits.
+    /// 16-bit signed integer.
     Int16,
-    /// An integer of 32 bits.
+    /// 32-bit signed integer.
     Int32,
-    /// An integer of 64 bits.
+    /// 64-bit signed integer.
     Int64,
-    /// An IEEE 754 number of 16 bits.
+    /// 16-bit IEEE 754 float.
     Fp16,
-    /// The upper half of an IEEE 754 number of 32 bits.
+    /// bfloat16: the upper half of a 32-bit IEEE 754 float.
     Bf16,
-    /// An IEEE 754 number of 32 bits.
+    /// 32-bit IEEE 754 float.
     Fp32,
-    /// An IEEE 754 number of 64 bits.
+    /// 64-bit IEEE 754 float.
     Fp64,
-    /// Bytes of any number; in Covey always a UTF-8 text.
+    /// Variable-length bytes; always a UTF-8 string in Covey.
     Bytes,
 }
 
@@ -57,7 +57,7 @@ impl Datatype {
         Self::Bytes,
     ];
 
-    /// The type of that name.
+    /// Looks up a type by its protocol name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|known| known.name() == name)
     }
@@ -94,7 +94,7 @@ impl Datatype {
     }
 }
 
-/// The type in which clients give values of a column. A timestamp is given in microseconds since 1970.
+/// The tensor type that clients use for a column. Timestamps are microseconds since the Unix epoch.
 impl From<DataType> for Datatype {
     fn from(data_type: DataType) -> Self {
         match data_type {
@@ -108,7 +108,7 @@ impl From<DataType> for Datatype {
     }
 }
 
-/// The type as the configuration of a model names it.
+/// The equivalent type in a model configuration.
 impl From<Datatype> for inference::DataType {
     fn from(datatype: Datatype) -> Self {
         match datatype {

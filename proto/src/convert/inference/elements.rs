@@ -1,6 +1,6 @@
-//! The elements of a tensor as values, from each form in which they are sent.
+//! Decodes tensor elements from each supported encoding.
 //!
-//! NaN is a missing value, because the protocol has no other. Infinite numbers are refused, as everywhere in Covey.
+//! NaN means a missing value, because the protocol has no null. Infinities are rejected, as everywhere in Covey.
 
 use covey_state::Value;
 
@@ -8,13 +8,13 @@ use super::datatype::Datatype;
 use super::error::{InferError, Input};
 use crate::inference::InferTensorContents;
 
-/// The length in front of each text.
+/// Size of a string's length prefix.
 const LENGTH_BYTES: usize = 4;
 
-/// Why an element is refused.
+/// Why an element is rejected.
 type Reason = String;
 
-/// The elements from their bytes. Refuses bytes that cannot be `count` elements before it reads them.
+/// Decodes raw bytes. Checks their length against `count` before reading them.
 pub(super) fn raw(
     input: &Input,
     datatype: Datatype,
@@ -54,7 +54,7 @@ pub(super) fn raw(
     values.map_err(|at| element(input, at))
 }
 
-/// The elements from the field for their type.
+/// Decodes the typed contents field.
 pub(super) fn typed(
     input: &Input,
     datatype: Datatype,
@@ -116,7 +116,7 @@ pub(super) fn typed(
     values.map_err(|at| element(input, at))
 }
 
-/// The elements from JSON, where null is a missing value, too.
+/// Decodes JSON elements, where null also means a missing value.
 pub(super) fn listed(
     input: &Input,
     datatype: Datatype,
@@ -132,20 +132,20 @@ pub(super) fn listed(
         (Datatype::Bool, value @ Value::Bool(_)) | (Datatype::Bytes, value @ Value::String(_)) => Ok(value),
         #[allow(
             clippy::cast_precision_loss,
-            reason = "the client has declared that these are such floats"
+            reason = "the client declared a float type"
         )]
         (Datatype::Fp32 | Datatype::Fp64, Value::Int64(number)) => rounded(datatype, number as f64),
         (Datatype::Fp32 | Datatype::Fp64, Value::Float64(float)) => rounded(datatype, float),
         (Datatype::Bool | Datatype::Bytes | Datatype::Fp32 | Datatype::Fp64, value) => {
-            Err(format!("is {value}, which is no {datatype}"))
+            Err(format!("is {value}, which is not a valid {datatype}"))
         }
         (_, value @ Value::Int64(_)) => Ok(value),
-        (_, value) => Err(format!("is {value}, which is no {datatype}")),
+        (_, value) => Err(format!("is {value}, which is not a valid {datatype}")),
     };
     all(values, fit).map_err(|at| element(input, at))
 }
 
-/// The number as the binary form of this type would have it.
+/// Rounds to the precision of `datatype`, to match the binary encoding.
 fn rounded(datatype: Datatype, float: f64) -> Result<Value, Reason> {
     match datatype {
         #[allow(clippy::cast_possible_truncation, reason = "the client has declared FP32")]
@@ -160,7 +160,7 @@ fn texts(input: &Input, bytes: &[u8], count: usize) -> Result<Vec<Value>, InferE
         expected,
         actual,
     };
-    // Each text takes at least the bytes of its length.
+    // Each string takes at least its length prefix.
     let mut values = Vec::with_capacity(count.min(bytes.len() / LENGTH_BYTES));
     let mut rest = bytes;
     while !rest.is_empty() {
@@ -222,10 +222,10 @@ fn unsigned(number: u64) -> Result<Value, Reason> {
 fn text(bytes: &[u8]) -> Result<Value, Reason> {
     std::str::from_utf8(bytes)
         .map(|text| Value::String(text.to_owned()))
-        .map_err(|_| "is no UTF-8 text".to_owned())
+        .map_err(|_| "is not valid UTF-8".to_owned())
 }
 
-/// The value of an IEEE 754 number of 16 bits: a sign, five bits of the exponent, ten of the fraction.
+/// Decodes an IEEE 754 half-precision float: 1 sign, 5 exponent and 10 fraction bits.
 fn half(bits: u16) -> f64 {
     let (exponent, fraction) = (i32::from(bits >> 10 & 0x1f), f64::from(bits & 0x3ff) / 1024.0);
     let magnitude = match exponent {

@@ -1,5 +1,4 @@
-//! What can be wrong with a request for a prediction, in the words of the Triton Inference Server where it has some: its clients
-//! compare them.
+//! Inference request errors. Messages match those of Triton Inference Server where it has one, because its clients compare them.
 
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -16,20 +15,20 @@ pub struct Input {
     pub model: String,
 }
 
-/// A request that cannot be carried out as it is.
+/// An invalid inference request.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum InferError {
-    /// The version is no number.
+    /// The version is not a number.
     #[error(
         "failed to get model version from specified version string '{0}', version should be an integral value > 0"
     )]
     Version(String),
-    /// A parameter has another type than it should have.
+    /// A parameter has the wrong type.
     #[error("invalid value type for '{name}' parameter, expected {expected}.")]
     Parameter {
         /// The name of the parameter.
         name: String,
-        /// The field of `InferParameter` that it should have.
+        /// The expected `InferParameter` field.
         expected: &'static str,
     },
     /// There are too many tensors, elements or dimensions, or none at all.
@@ -39,7 +38,7 @@ pub enum InferError {
         model: String,
         /// What was counted.
         what: &'static str,
-        /// The number.
+        /// The actual count.
         actual: usize,
         /// The limit.
         limit: usize,
@@ -58,7 +57,7 @@ pub enum InferError {
         /// Its element type.
         found: String,
     },
-    /// The tensor has other dimensions than rows, and columns if it has all inputs of the model.
+    /// The shape is not `[rows]` or, for a tensor with all model inputs, `[rows, columns]`.
     #[error(
         "unexpected shape for input '{}' for model '{}'. Expected [-1,1], got {shape}",
         .input.name,
@@ -70,7 +69,7 @@ pub enum InferError {
         /// Its shape.
         shape: String,
     },
-    /// Both forms of data are used.
+    /// Both typed and raw contents are set.
     #[error(
         "contents field must not be specified when using raw_input_contents for '{}' for model '{}'",
         .0.name,
@@ -97,7 +96,7 @@ pub enum InferError {
         /// The type of the tensor.
         expected: Datatype,
     },
-    /// The data is longer or shorter than the shape says.
+    /// The data length does not match the shape.
     #[error(
         "input {unit} mismatch for input '{}' for model '{}'. Expected {expected}, got {actual}",
         .input.name,
@@ -108,12 +107,12 @@ pub enum InferError {
         input: Input,
         /// What was counted: `byte size` or `element count`.
         unit: &'static str,
-        /// The number according to the shape.
+        /// The count implied by the shape.
         expected: usize,
-        /// The number in the data.
+        /// The count found in the data.
         actual: usize,
     },
-    /// The data ends within an element, or within its length.
+    /// The data ends inside a string or its length prefix.
     #[error(
         "incomplete string data for inference input '{}' for model '{}', expecting {expected} bytes but only {actual} bytes \
          available",
@@ -123,9 +122,9 @@ pub enum InferError {
     Text {
         /// The input.
         input: Input,
-        /// The bytes that should follow.
+        /// The number of bytes expected.
         expected: usize,
-        /// The bytes that follow.
+        /// The number of bytes remaining.
         actual: usize,
     },
     /// An element has no equivalent in Covey.
@@ -138,7 +137,7 @@ pub enum InferError {
         /// What is wrong with it.
         reason: String,
     },
-    /// No memory is shared with clients.
+    /// Shared memory is not supported.
     #[error("Unable to find shared memory region: '{0}'")]
     SharedMemory(String),
     /// The model has no such output.
@@ -152,13 +151,13 @@ pub enum InferError {
     /// An output is requested twice.
     #[error("output '{0}' already exists in request")]
     RepeatedOutput(String),
-    /// Texts have no greatest values.
+    /// Classification was requested for a string output.
     #[error("class result not available for output due to unsupported type '{0}'")]
     Classification(Datatype),
-    /// The body is no JSON object of the expected form.
+    /// The body is not a JSON object of the expected shape.
     #[error("failed to parse the request JSON buffer: {0}")]
     Json(String),
-    /// JSON has no such numbers.
+    /// The element type cannot be represented in JSON.
     #[error(
         "receiving {datatype} data via JSON is not supported. Please use the binary data format for input {input}"
     )]
@@ -173,7 +172,7 @@ pub enum InferError {
     HeaderLength {
         /// The length of the body.
         body: usize,
-        /// What the header says.
+        /// The header value.
         header: String,
     },
 }

@@ -1,4 +1,4 @@
-//! The protocol over HTTP: JSON, followed by the bytes of tensors that are sent in binary form; and KServe's first protocol.
+//! The HTTP binding: JSON followed by any binary tensor data. Also implements the KServe V1 protocol.
 
 mod answer;
 mod given;

@@ -1,4 +1,4 @@
-//! What a deployment looks like to clients: its inputs, outputs and versions.
+//! Client-facing deployment metadata: inputs, outputs and versions.
 
 use super::datatype::Datatype;
 use super::outputs::{LABEL, PREDICTION, PROBABILITIES, VALUES};
@@ -11,15 +11,15 @@ use crate::inference::{
     model_instance_group,
 };
 
-/// The size of a dimension that differs between requests: the number of rows.
+/// Marks a variable dimension: the number of rows.
 const ANY: i64 = -1;
 
-/// A deployment that can predict.
+/// A deployment that is ready to serve.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ServedModel {
     /// The name of the deployment.
     pub name: String,
-    /// The versions that its replicas serve now, in ascending order. The rest describes the last one.
+    /// The versions currently served, in ascending order. The other fields describe the last one.
     pub versions: Vec<u64>,
     /// The algorithm, or the format of an imported model.
     pub algorithm: String,
@@ -29,25 +29,25 @@ pub struct ServedModel {
     pub service: Option<String>,
     /// The names and types of the inputs that a request must have.
     pub inputs: Vec<(String, Datatype)>,
-    /// The names of the inputs of the model itself, which a request may have instead.
+    /// The model's raw input names, which a request may use instead.
     pub own_inputs: Vec<String>,
-    /// The names of the answers of a row, if there are several.
+    /// The output names, if there are several per row.
     pub answers: Vec<String>,
-    /// Whether these answers are the probabilities of classes.
+    /// Whether the outputs are class probabilities.
     pub classes: bool,
     /// The number of replicas.
     pub replicas: u32,
-    /// The largest number of rows in a request.
+    /// Maximum rows per request.
     pub rows_max: usize,
 }
 
 impl ServedModel {
-    /// The framework and the format, as the protocol asks for.
+    /// The framework and the format, as the protocol requires.
     fn platform(&self) -> String {
         format!("covey_{}", self.algorithm)
     }
 
-    /// The names, types and dimensions without the rows of the outputs, in their order.
+    /// The name, type and per-row dimensions of each output, in order.
     fn outputs(&self) -> Vec<(&'static str, Datatype, Vec<i64>)> {
         let width = vec![i64::try_from(self.answers.len()).unwrap_or(i64::MAX)];
         let mut outputs = vec![(PREDICTION, Datatype::Fp64, Vec::new())];
@@ -148,7 +148,7 @@ impl From<&ServedModel> for ModelConfig {
             parameters: parameters.into_iter().filter_map(parameter).collect(),
             backend: "covey".to_owned(),
             model_transaction_policy: Some(ModelTransactionPolicy { decoupled: false }),
-            // Models with several answers are always computed.
+            // Multi-output models are never cached.
             response_cache: Some(ModelResponseCache {
                 enable: model.answers.is_empty(),
             }),

@@ -1,7 +1,7 @@
 //! Predictions as output tensors.
 //!
-//! `prediction` is there for every model. A model that gives several answers for each row has all of them in `probabilities` if they
-//! belong to classes, otherwise in `values`; the name of the most probable class is in `label`.
+//! Every model has `prediction`. A multi-output model also returns `probabilities` if its outputs are classes, or `values`
+//! otherwise. `label` is the name of the most probable class.
 
 use std::cmp::Ordering;
 
@@ -14,7 +14,7 @@ use crate::v1::PredictReply;
 pub const PREDICTION: &str = "prediction";
 /// The output with the probability of each class.
 pub const PROBABILITIES: &str = "probabilities";
-/// The output with several numbers for each row that are no probabilities.
+/// The output with several numbers per row that are not probabilities.
 pub const VALUES: &str = "values";
 /// The output with the name of the most probable class.
 pub const LABEL: &str = "label";
@@ -28,7 +28,7 @@ pub struct Output {
     pub shape: Vec<usize>,
     /// The elements, row by row.
     pub data: OutputData,
-    /// Whether to return it as bytes, if the request says it.
+    /// Whether to use the binary encoding, if the request specifies it.
     pub binary: Option<bool>,
 }
 
@@ -50,7 +50,7 @@ impl Output {
         }
     }
 
-    /// The greatest values of each row as texts: `value:position`, followed by `:name` if they have names.
+    /// Returns each row's top `count` values as `value:position` strings, with `:name` appended if named.
     fn classified(self, count: usize, names: &[String]) -> Result<Self, InferError> {
         let OutputData::Numbers(numbers) = &self.data else {
             return Err(InferError::Classification(Datatype::Bytes));
@@ -61,7 +61,7 @@ impl Output {
             let mut places: Vec<usize> = (0..row.len()).collect();
             places.sort_by(|one, other| greatest_first(row[*one], row[*other]));
             texts.extend(places.into_iter().take(count).map(|place| {
-                // Six decimals, as Triton has.
+                // Six decimals, as in Triton.
                 let text = format!("{:.6}:{place}", row[place]);
                 match names.get(place).filter(|_| names.len() == width) {
                     Some(name) => format!("{text}:{name}"),
@@ -112,7 +112,7 @@ pub fn select(
     Ok(selected)
 }
 
-/// The output of that name; `None` if the model does not have it.
+/// Returns the named output, or `None` if the model lacks it.
 fn output(reply: &PredictReply, name: &str) -> Option<Output> {
     let (rows, width) = (reply.predictions.len(), reply.outputs.len());
     let (has_classes, has_values) = (width > 0 && reply.classes, width > 0 && !reply.classes);
@@ -143,7 +143,7 @@ fn output(reply: &PredictReply, name: &str) -> Option<Output> {
     })
 }
 
-/// The name of the most probable class of each row; of equal ones the first.
+/// The most probable class of each row. Ties go to the first.
 fn labels(reply: &PredictReply) -> Vec<String> {
     let rows = reply.values.chunks_exact(reply.outputs.len());
     let label = |row: &[f64]| {
@@ -153,7 +153,7 @@ fn labels(reply: &PredictReply) -> Vec<String> {
     rows.map(label).collect()
 }
 
-/// Orders numbers from the greatest to the smallest, and what is no number last.
+/// Orders numbers descending, with NaN last.
 fn greatest_first(one: f64, other: f64) -> Ordering {
     let key = |number: f64| {
         if number.is_nan() {

@@ -1,4 +1,4 @@
-//! The parameters of requests.
+//! Request parameters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,16 +13,16 @@ pub(super) type Parameters = BTreeMap<String, InferParameter>;
 /// The parameters that change how Covey predicts. Others are for other servers, and are ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Options {
-    /// The inputs are those of the model itself, even if it has a feature service.
+    /// The request has the model's raw inputs, even if the model has a feature service.
     pub raw: bool,
-    /// The time after which the answer is useless.
+    /// The request timeout.
     pub timeout: Option<Duration>,
-    /// 0 for the default; 1 for the most important requests, and greater numbers for others.
+    /// 0 is the default, 1 is the highest priority, and larger numbers are lower priorities.
     pub priority: u64,
 }
 
 impl Options {
-    /// The options among the parameters of a request.
+    /// Extracts the options from request parameters.
     pub(super) fn of(parameters: &Parameters) -> Result<Self, InferError> {
         let timeout = number(parameters, "timeout")?.filter(|micros| *micros > 0);
         Ok(Self {
@@ -33,7 +33,7 @@ impl Options {
     }
 }
 
-/// The parameter of that name as a flag.
+/// Reads a boolean parameter.
 pub(super) fn flag(parameters: &Parameters, name: &str) -> Result<Option<bool>, InferError> {
     match choice(parameters, name) {
         None => Ok(None),
@@ -42,7 +42,7 @@ pub(super) fn flag(parameters: &Parameters, name: &str) -> Result<Option<bool>, 
     }
 }
 
-/// The parameter of that name as a number that is not negative.
+/// Reads a non-negative integer parameter.
 pub(super) fn number(parameters: &Parameters, name: &str) -> Result<Option<u64>, InferError> {
     let given = match choice(parameters, name) {
         None => return Ok(None),
@@ -55,7 +55,7 @@ pub(super) fn number(parameters: &Parameters, name: &str) -> Result<Option<u64>,
         .ok_or_else(|| wrong(name, "uint64_param or a positive int64_param"))
 }
 
-/// The parameter of that name as a text.
+/// Reads a string parameter.
 pub(super) fn text<'a>(parameters: &'a Parameters, name: &str) -> Result<Option<&'a str>, InferError> {
     match choice(parameters, name) {
         None => Ok(None),

@@ -1,4 +1,4 @@
-//! Deployments as the models of a repository.
+//! The model repository API, backed by deployments.
 
 use tonic::Status;
 
@@ -42,7 +42,7 @@ fn entry(deployment: &v1::Deployment) -> ModelIndex {
     }
 }
 
-/// The name of the model to load. Refuses a model that comes with the request.
+/// Returns the name of the model to load. Rejects a model embedded in the request.
 pub fn to_load(request: RepositoryModelLoadRequest) -> Result<String, Status> {
     if let Some(parameter) = request.parameters.keys().next() {
         let reason = format!(
@@ -53,12 +53,12 @@ pub fn to_load(request: RepositoryModelLoadRequest) -> Result<String, Status> {
     named(request.repository_name, request.model_name)
 }
 
-/// The name of the model to unload. No model depends on another one, so parameters change nothing.
+/// The name of the model to unload. No model depends on another one, so parameters are ignored.
 pub fn to_unload(request: RepositoryModelUnloadRequest) -> Result<String, Status> {
     named(request.repository_name, request.model_name)
 }
 
-/// The name of the model, which clients of KServe send as the first field and all others as the second one.
+/// KServe clients send the model name in the first field; all others use the second.
 fn named(first: String, second: String) -> Result<String, Status> {
     match (first.is_empty(), second.is_empty()) {
         (true, false) => Ok(second),

@@ -1,4 +1,4 @@
-//! Requests for predictions.
+//! Inference requests.
 
 use std::collections::BTreeSet;
 
@@ -9,50 +9,50 @@ use super::parameters::{self, Options, Parameters};
 use super::tensor::{Data, Tensor};
 use crate::inference::ModelInferRequest;
 
-/// Limit of tensors in a request.
+/// Maximum tensors per request.
 pub const TENSORS_MAX: usize = 10_000;
 
 /// The name of the tensor that has all inputs of a model as its columns.
 const ALL_INPUTS: &str = "input";
 
-/// A request for predictions, with its tensors as columns.
+/// An inference request, with its tensors converted to columns.
 #[derive(Debug, Clone, PartialEq)]
 pub struct InferRequest {
     /// The name of the model, which is a deployment.
     pub model: String,
-    /// The version that should answer; `None` for the one that the deployment serves.
+    /// The requested version; `None` for the one that the deployment serves.
     pub version: Option<u64>,
-    /// The id that the answer repeats.
+    /// The request ID, echoed in the response.
     pub id: String,
-    /// How to predict.
+    /// Prediction options.
     pub options: Options,
     /// The inputs.
     pub columns: Columns,
     /// The requested outputs; empty for all.
     pub outputs: Vec<RequestedOutput>,
-    /// Whether outputs are returned as bytes where the request does not say it.
+    /// Whether outputs are binary unless the request specifies otherwise.
     pub binary: bool,
 }
 
 /// Inputs as columns of equal length.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Columns {
-    /// The names, one for each column, or only that of the tensor that has all columns.
+    /// One name per column, or just the tensor name if one tensor holds all columns.
     pub names: Vec<String>,
     /// The values.
     pub values: Vec<Vec<Value>>,
-    /// Whether the columns are in the order of the model, and their names do not matter.
+    /// Whether columns match the model's inputs by position instead of by name.
     pub in_order: bool,
 }
 
-/// An output that the client wants.
+/// An output requested by the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestedOutput {
     /// Its name.
     pub name: String,
-    /// How many of the greatest values of each row to return as texts, instead of all values as numbers.
+    /// If set, return this many top values per row as strings instead of all values as numbers.
     pub classes: Option<usize>,
-    /// Whether to return it as bytes, if the request says it.
+    /// Whether to use the binary encoding, if the request specifies it.
     pub binary: Option<bool>,
 }
 
@@ -94,7 +94,7 @@ impl TryFrom<ModelInferRequest> for InferRequest {
 }
 
 impl InferRequest {
-    /// The request with these tensors; `head` has everything else. `binary` tells how outputs are returned.
+    /// Builds a request from `tensors` and the other fields of `head`. `binary` is the default output encoding.
     pub(super) fn new(
         head: ModelInferRequest,
         tensors: Vec<Tensor>,
@@ -120,7 +120,7 @@ impl InferRequest {
     }
 }
 
-/// The number of a version; `None` if the text is empty.
+/// Parses a version number; `None` for the empty string.
 pub fn version(text: &str) -> Result<Option<u64>, InferError> {
     if text.is_empty() {
         return Ok(None);
@@ -141,7 +141,7 @@ fn requested(name: String, given: &Parameters) -> Result<RequestedOutput, InferE
     })
 }
 
-/// No region can be registered, so none that a tensor names exists.
+/// Shared memory regions cannot be registered, so any reference to one is an error.
 pub(super) fn refuse_shared_memory(given: &Parameters) -> Result<(), InferError> {
     match parameters::text(given, "shared_memory_region")? {
         Some(region) => Err(InferError::SharedMemory(region.to_owned())),

@@ -1,6 +1,6 @@
-//! Tensors of requests as columns of values.
+//! Converts request tensors to columns.
 //!
-//! Invariant: the work and the memory are bounded by the data that the client has sent, whatever the shape says.
+//! Invariant: time and memory are bounded by the data received, regardless of the declared shape.
 
 use bytes::Bytes;
 use covey_state::Value;
@@ -23,9 +23,9 @@ pub(super) struct Tensor {
 /// The elements of a tensor, in row-major order.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Data {
-    /// Little-endian, without padding; texts follow their lengths.
+    /// Little-endian, without padding; strings are length-prefixed.
     Raw(Bytes),
-    /// In the field for their type.
+    /// In the typed contents field.
     Typed(InferTensorContents),
     /// From JSON.
     Listed(Vec<Value>),
@@ -74,7 +74,7 @@ fn dimensions(shape: &[i64]) -> Option<(usize, usize)> {
     rows.checked_mul(width).map(|_| (rows, width))
 }
 
-/// The values of each column, from those of each row.
+/// Transposes row-major values into columns.
 fn transposed(values: Vec<Value>, (rows, width): (usize, usize)) -> Vec<Vec<Value>> {
     if width == 1 {
         return vec![values];
@@ -89,9 +89,9 @@ fn transposed(values: Vec<Value>, (rows, width): (usize, usize)) -> Vec<Vec<Valu
     columns
 }
 
-/// A shape as the protocol writes it.
+/// Formats a shape in the protocol's notation.
 fn shown(shape: &[i64]) -> String {
-    /// A longer shape is cut off.
+    /// Longer shapes are truncated.
     const SHOWN_MAX: usize = 8;
     let dimensions: Vec<String> = shape.iter().take(SHOWN_MAX).map(i64::to_string).collect();
     let more = if shape.len() > SHOWN_MAX { ",..." } else { "" };

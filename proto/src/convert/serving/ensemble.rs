@@ -1,4 +1,4 @@
-//! Several models of one deployment.
+//! Ensembles: deployments with several models.
 
 use covey_state::Value;
 use covey_state::deployment::Target;
@@ -8,7 +8,7 @@ use crate::convert::{InvalidField, all, each, non_empty, required};
 use crate::v1;
 use crate::v1::ensemble as wire;
 
-/// The weight of a model that gives none.
+/// Default weight of a member.
 const WEIGHT_DEFAULT: f64 = 1.0;
 
 impl TryFrom<v1::Ensemble> for Ensemble {

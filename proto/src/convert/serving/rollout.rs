@@ -1,4 +1,4 @@
-//! Rollouts. On the wire shares and differences are decimal numbers, in the domain whole millionths.
+//! Rollouts. Traffic shares and differences are floats on the wire and integer millionths in the domain.
 
 use covey_state::rollout::{Evidence, Limits, Move, Order, Progress, Rollout, Stage, Step, WHOLE};
 
@@ -6,11 +6,11 @@ use crate::convert::{InvalidField, all, each};
 use crate::v1;
 use crate::v1::{rollout as wire, rollout_status as status};
 
-/// Requests that a step needs, if the declaration does not say.
+/// Default minimum number of requests per step.
 const REQUESTS_MIN_DEFAULT: u64 = 100;
-/// The part of them that may fail, in millionths.
+/// Default maximum error rate, in millionths.
 const ERRORS_DEFAULT: u32 = 10_000;
-/// Labels that each version needs.
+/// Default minimum number of labels per version.
 const LABELS_MIN_DEFAULT: u64 = 200;
 
 impl TryFrom<v1::Rollout> for Rollout {
@@ -107,7 +107,7 @@ impl TryFrom<v1::steer_rollout_request::Order> for Order {
     }
 }
 
-/// What the log says; the caller adds what only the nodes know: the evidence of this step, and what it waits for.
+/// Converts the replicated state. The caller adds node-local data: the current step's evidence and what it is waiting for.
 impl From<Progress> for v1::RolloutStatus {
     fn from(progress: Progress) -> Self {
         let last = progress.history.last().map(|moved| stage(moved.to));
@@ -180,10 +180,10 @@ fn stage(stage: Stage) -> (String, u32) {
     (name.to_owned(), step)
 }
 
-/// Parts of a whole as a decimal number.
+/// Converts a fixed-point value to a float.
 #[allow(
     clippy::cast_precision_loss,
-    reason = "numbers of this size are exact, and larger ones are for people"
+    reason = "exact for typical values; larger ones are only displayed"
 )]
 pub(super) fn decimal_of(parts: u64, whole: f64) -> f64 {
     parts as f64 / whole
@@ -193,23 +193,23 @@ fn decimal(millionths: u64) -> f64 {
     decimal_of(millionths, f64::from(WHOLE))
 }
 
-/// A decimal number in millionths.
+/// Converts a float to millionths.
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "it is checked to be positive, and too large ones become the largest"
+    reason = "checked to be non-negative, and the cast saturates"
 )]
 pub(super) fn millionths(field: &str, number: f64) -> Result<u64, InvalidField> {
     match number.is_finite() && number >= 0.0 {
         true => Ok((number * f64::from(WHOLE)).round() as u64),
         false => Err(InvalidField::new(
             field,
-            format!("{number} is not a finite number from 0 on"),
+            format!("{number} is not a finite, non-negative number"),
         )),
     }
 }
 
-/// A part of a whole, in millionths.
+/// Converts a fraction from 0 to 1 to millionths.
 fn part(field: &str, number: f64) -> Result<u32, InvalidField> {
     let part = u32::try_from(millionths(field, number)?).ok();
     let is_part = part.filter(|part| *part <= WHOLE);
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(
             wire.steps,
             declared().steps,
-            "shares come back as they were written"
+            "shares round-trip exactly"
         );
         assert_eq!(Rollout::try_from(wire), Ok(rollout));
     }

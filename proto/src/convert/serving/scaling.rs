@@ -1,4 +1,4 @@
-//! Numbers of replicas that follow the load.
+//! Replica autoscaling.
 
 use covey_state::scaling::{Aim, CALM_MICROS_DEFAULT, Scaled, ScaledAt, Scaling};
 
@@ -7,7 +7,7 @@ use crate::convert::{InvalidField, all, required};
 use crate::v1;
 use crate::v1::scaling as wire;
 
-/// Requests in flight and processors are counted in thousandths.
+/// In-flight requests and CPUs are stored in thousandths.
 const THOUSAND: f64 = 1_000.0;
 
 impl TryFrom<v1::Scaling> for Scaling {

@@ -9,11 +9,11 @@ use super::InvalidField;
 use crate::v1;
 use crate::v1::value::Kind;
 
-/// The list or the vector.
+/// Decodes a list or vector.
 pub(super) fn from_wire(kind: Kind) -> Result<Value, InvalidField> {
     match kind {
         Kind::Vector(vector) => Vector::new(&vector.values).map(Value::Vector).ok_or_else(|| {
-            let reason = format!("a vector has 1 to {DIMENSION_MAX} finite numbers");
+            let reason = format!("a vector must have 1 to {DIMENSION_MAX} finite numbers");
             InvalidField::new("", reason)
         }),
         Kind::BoolList(list) => of(DataType::Bool, list.values, Value::Bool),
@@ -29,15 +29,15 @@ pub(super) fn from_wire(kind: Kind) -> Result<Value, InvalidField> {
             Value::Bytes(bytes.as_ref().into())
         }),
         Kind::DateList(list) => of(DataType::Date, list.values, Value::Date),
-        _ => Err(InvalidField::new("", "it is no list")),
+        _ => Err(InvalidField::new("", "expected a list")),
     }
 }
 
 fn of<T>(data_type: DataType, values: Vec<T>, value: fn(T) -> Value) -> Result<Value, InvalidField> {
-    let element = Element::new(data_type).expect("it is a type of single values");
+    let element = Element::new(data_type).expect("the element type is scalar");
     let values: Vec<Value> = values.into_iter().map(value).collect();
     let list = List::new(element, &values).map(Value::List);
-    list.ok_or_else(|| InvalidField::new("", "a list holds finite numbers only"))
+    list.ok_or_else(|| InvalidField::new("", "a list may contain only finite numbers"))
 }
 
 /// The list as a message.

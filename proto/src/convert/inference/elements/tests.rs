@@ -1,4 +1,4 @@
-//! Tests of the element types in each form.
+//! Tests each element type in each encoding.
 
 use bytes::Bytes;
 
@@ -88,7 +88,7 @@ fn elements_that_covey_does_not_have_are_named_with_their_position() {
         refused(Datatype::Uint64, &[255; 8]),
         "element 0 of input 'x' for model 'm' is 18446744073709551615, more than 9223372036854775807"
     );
-    assert!(refused(Datatype::Bytes, b"\x01\0\0\0\xff").ends_with("is no UTF-8 text"));
+    assert!(refused(Datatype::Bytes, b"\x01\0\0\0\xff").ends_with("is not valid UTF-8"));
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_number_is_the_same_from_json_and_from_its_bytes() {
     let refused = listed(&input(), Datatype::Int32, vec![Value::Float64(0.5)]).unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "element 0 of input 'x' for model 'm' is 0.5, which is no INT32"
+        "element 0 of input 'x' for model 'm' is 0.5, which is not a valid INT32"
     );
     assert!(listed(&input(), Datatype::Fp16, Vec::new()).is_err());
 }

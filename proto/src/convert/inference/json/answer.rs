@@ -1,4 +1,4 @@
-//! Answers to requests for predictions over HTTP.
+//! HTTP inference responses.
 
 use serde::Serialize;
 
@@ -39,7 +39,7 @@ impl Serialize for OutputData {
     }
 }
 
-/// The body of the answer. If outputs are in it as bytes, after the JSON object, also the length of that object.
+/// Encodes the response body. Also returns the JSON length if binary outputs follow the JSON.
 pub fn infer_answer(answer: &InferAnswer) -> serde_json::Result<(Vec<u8>, Option<usize>)> {
     let mut raw = Vec::new();
     let tensor = |output: &'_ Output| {

@@ -10,15 +10,15 @@ use crate::convert::inference::parameters::Parameters;
 use crate::inference::InferParameter;
 use crate::inference::infer_parameter::ParameterChoice;
 
-/// Parameters by their names.
+/// Parameters by name.
 pub(super) type Given = BTreeMap<String, Parameter>;
 
-/// The value of a parameter. Lists and objects are not among the types of the protocol: they are passed over without being kept, because
-/// they would take many times the memory of their text.
+/// A parameter value. The protocol has no list or object parameters, so these are skipped: parsing them would take many times
+/// their size in memory.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Parameter(Option<ParameterChoice>);
 
-/// The parameters in the form of gRPC, without those that it does not have.
+/// Converts to gRPC parameters, dropping unsupported types.
 pub(super) fn parameters_of(given: Option<Given>) -> Parameters {
     let parameter = |(name, Parameter(choice)): (String, Parameter)| {
         let parameter_choice = Some(choice?);

@@ -1,4 +1,4 @@
-//! KServe's first protocol: rows instead of tensors.
+//! The KServe V1 protocol, which uses rows instead of tensors.
 
 use covey_state::Value;
 use serde::Deserialize;
@@ -12,7 +12,7 @@ use crate::convert::inference::outputs::OutputData;
 use crate::convert::inference::parameters::Options;
 use crate::convert::inference::request::{Columns, InferRequest, TENSORS_MAX};
 
-/// The rows, under either of their two names.
+/// The request body, with rows in `instances` or `inputs`.
 #[derive(Deserialize)]
 struct Body {
     #[serde(alias = "inputs")]
@@ -21,7 +21,7 @@ struct Body {
     parameters: Option<Given>,
 }
 
-/// The request with this body to a model.
+/// Parses a V1 request body for `model`.
 pub fn predict_request(model: &str, body: &[u8]) -> Result<InferRequest, InferError> {
     let body: Body = read(body)?;
     Ok(InferRequest {
@@ -35,7 +35,7 @@ pub fn predict_request(model: &str, body: &[u8]) -> Result<InferRequest, InferEr
     })
 }
 
-/// The answer: for each row a number, or an object if the model has several outputs.
+/// Builds the response: one number per row, or one object if the model has several outputs.
 pub fn predict_answer(answer: &InferAnswer) -> Json {
     let rows = answer.outputs.first().map_or(0, |output| output.shape[0]);
     let cell = |data: &OutputData, row: usize, rows: usize| match data {
@@ -57,7 +57,7 @@ pub fn predict_answer(answer: &InferAnswer) -> Json {
     json!({ "predictions": (0..rows).map(prediction).collect::<Vec<Json>>() })
 }
 
-/// Rows as columns. All rows must have the form of the first one.
+/// Transposes rows into columns. All rows must have the same shape as the first.
 fn columns(instances: Vec<Instance>) -> Result<Columns, InferError> {
     let names: Vec<String> = match instances.first() {
         None => return Err(InferError::Json("`instances` is empty".to_owned())),
@@ -107,7 +107,7 @@ fn ordered(names: &[String], mut fields: Vec<(String, Value)>) -> Option<Vec<Val
 }
 
 fn uneven(row: usize) -> InferError {
-    InferError::Json(format!("row {row} has other values than the first one"))
+    InferError::Json(format!("row {row} has different fields than the first row"))
 }
 
 fn finite(value: Value, row: usize) -> Result<Value, InferError> {
@@ -152,7 +152,7 @@ mod tests {
         ] {
             let refused = predict_request("m", format!("{{\"instances\": {rows}}}").as_bytes());
             let refused = refused.unwrap_err().to_string();
-            assert!(refused.contains("row 1 has other values"), "{rows}: {refused}");
+            assert!(refused.contains("row 1 has different fields"), "{rows}: {refused}");
         }
         assert!(predict_request("m", br#"{"instances": []}"#).is_err());
         assert!(predict_request("m", br#"{"instances": [[]]}"#).is_err());

@@ -1,4 +1,4 @@
-//! What the server says of its models, as JSON with the field names of the messages.
+//! Model metadata, configuration and statistics as JSON, using the protobuf field names.
 
 use serde_json::{Map, Value as Json, json};
 
@@ -80,7 +80,7 @@ pub fn config(message: &ModelConfig) -> Json {
     })
 }
 
-/// What a node has counted and measured.
+/// A node's inference statistics.
 pub fn statistics(message: &ModelStatisticsResponse) -> Json {
     let models = message.model_stats.iter().map(of_model);
     json!({ "model_stats": models.collect::<Vec<Json>>() })

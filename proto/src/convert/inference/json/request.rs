@@ -1,4 +1,4 @@
-//! Requests for predictions over HTTP: a JSON object, and after it the bytes of the tensors that are not in it.
+//! HTTP inference requests: a JSON object followed by any binary tensor data.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -13,7 +13,7 @@ use crate::convert::inference::tensor::{Data, Tensor};
 use crate::inference::ModelInferRequest;
 use crate::inference::model_infer_request::InferRequestedOutputTensor;
 
-/// The JSON object. Fields that it does not need, such as the model's name, are ignored.
+/// The JSON object. Unused fields, such as the model name, are ignored.
 #[derive(Deserialize)]
 struct Body {
     #[serde(default)]
@@ -43,8 +43,8 @@ struct OutputTensor {
     parameters: Option<Given>,
 }
 
-/// The request with this body to a model. `header` is the value of the header `Inference-Header-Content-Length`: the length of the
-/// JSON object, if there are bytes after it.
+/// Parses a request body. `header` is the `Inference-Header-Content-Length` value: the length of the JSON object when binary data
+/// follows it.
 pub fn infer_request(
     (model, version): (&str, &str),
     body: &Bytes,
@@ -98,7 +98,7 @@ pub fn infer_request(
     InferRequest::new(head, tensors, false)
 }
 
-/// The request whose whole body is the data of a model's only input.
+/// Parses a request whose entire body is the data of the model's only input.
 pub fn raw_request(model: &ServedModel, version: &str, body: Bytes) -> Result<InferRequest, InferError> {
     let [(name, datatype)] = model.inputs.as_slice() else {
         return Err(InferError::Limit {
@@ -129,7 +129,7 @@ pub fn raw_request(model: &ServedModel, version: &str, body: Bytes) -> Result<In
     InferRequest::new(head, vec![tensor], true)
 }
 
-/// A tensor with its data, which is taken from the beginning of `rest` if it is not in the JSON object.
+/// Builds a tensor, taking its data from the front of `rest` unless it is inline in the JSON.
 fn tensor(model: &str, input: InputTensor, rest: &mut Bytes) -> Result<Tensor, InferError> {
     let given = parameters_of(input.parameters);
     refuse_shared_memory(&given)?;

@@ -1,4 +1,4 @@
-//! JSON values as values of columns, without a tree of JSON in between.
+//! Deserializes JSON directly into column values, without an intermediate tree.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -9,15 +9,15 @@ use serde::{Deserialize, de};
 
 use crate::convert::inference::error::InferError;
 
-/// Limit of lists in lists.
+/// Maximum list nesting depth.
 const NESTING_MAX: usize = 8;
 
-/// Reads a JSON object of this form.
+/// Deserializes JSON into `T`.
 pub(super) fn read<T: de::DeserializeOwned>(json: &[u8]) -> Result<T, InferError> {
     serde_json::from_slice(&without_nan(json)).map_err(|error| InferError::Json(error.to_string()))
 }
 
-/// The same JSON with null in place of the word NaN, with which many programs write a missing number.
+/// Replaces bare `NaN` tokens, which many clients emit for missing numbers, with `null`.
 fn without_nan(json: &[u8]) -> Cow<'_, [u8]> {
     const NAN: &[u8] = b"NaN";
     if !json.windows(NAN.len()).any(|word| word == NAN) {
@@ -47,27 +47,27 @@ fn without_nan(json: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(clean)
 }
 
-/// The elements of a tensor, as one list or as lists in lists.
+/// Tensor elements, as a flat or nested list.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(super) struct Elements(pub(super) Vec<Value>);
 
-/// A row of KServe's first protocol.
+/// A KServe V1 row.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Instance {
     /// Values in the order of the inputs.
     Listed(Vec<Value>),
-    /// Values with the names of the inputs.
+    /// Values keyed by input name.
     Named(Vec<(String, Value)>),
 }
 
-/// What a JSON value is for the columns.
+/// A parsed JSON value.
 enum Item {
     One(Value),
     List(Vec<Value>),
     Object(Vec<(String, Value)>),
 }
 
-/// Reads a value at this depth of lists.
+/// Deserializes a value, tracking the nesting depth.
 #[derive(Clone, Copy)]
 struct Reader {
     depth: usize,
@@ -105,7 +105,7 @@ impl<'de> Visitor<'de> for Reader {
     type Value = Item;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a number, a text, true, false, null or a list of these")
+        formatter.write_str("a number, a string, true, false, null or a list of these")
     }
 
     fn visit_unit<E>(self) -> Result<Item, E> {
@@ -122,7 +122,7 @@ impl<'de> Visitor<'de> for Reader {
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Item, E> {
         let number = i64::try_from(number);
-        let number = number.map_err(|_| E::custom(format!("an integer is more than {}", i64::MAX)))?;
+        let number = number.map_err(|_| E::custom(format!("an integer exceeds {}", i64::MAX)))?;
         Ok(Item::One(Value::Int64(number)))
     }
 
@@ -148,7 +148,7 @@ impl<'de> Visitor<'de> for Reader {
             match item {
                 Item::One(value) => values.push(value),
                 Item::List(mut list) => values.append(&mut list),
-                Item::Object(_) => return Err(A::Error::custom("an object is no element of a tensor")),
+                Item::Object(_) => return Err(A::Error::custom("a tensor element cannot be an object")),
             }
         }
         Ok(Item::List(values))
@@ -161,7 +161,7 @@ impl<'de> Visitor<'de> for Reader {
                 depth: self.depth + 1,
             })? {
                 Item::One(value) => value,
-                // Some clients send each value as a list of one.
+                // Some clients send each value as a single-element list.
                 Item::List(mut list) if list.len() == 1 => list.remove(0),
                 Item::List(_) | Item::Object(_) => {
                     return Err(A::Error::custom(format!("`{name}` must have one value")));

@@ -1,4 +1,4 @@
-//! Tests of requests over gRPC that no client builds by itself.
+//! Tests gRPC requests that standard clients do not produce.
 
 use bytes::Bytes;
 

@@ -1,4 +1,4 @@
-//! Tests of requests over HTTP that no client builds by itself.
+//! Tests HTTP requests that standard clients do not produce.
 
 use super::*;
 use crate::convert::inference::datatype::Datatype;
