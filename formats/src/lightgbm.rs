@@ -80,7 +80,7 @@ fn forest(parts: &Parts<'_>) -> Result<Forest> {
         None => classes,
     };
     if outputs != classes {
-        return Err(head.broken("it differs from num_class", "it is not num_class"));
+        return Err(head.broken("num_tree_per_iteration", "it differs from num_class"));
     }
     if outputs == 0 || !parts.count.is_multiple_of(outputs) {
         let reason = format!("{} trees do not make rounds of {outputs}", parts.count);

@@ -124,7 +124,7 @@ fn models_that_have_no_exact_values_are_refused_by_name() {
         ("lightgbm/linear.txt", "linear leaves"),
         ("xgboost/3.2-linear.json", "means of the inputs"),
         ("onnx/random_forest.onnx", "how many training rows"),
-        ("combine several inputs", "several inputs together"),
+        ("catboost/combinations.json", "combine several inputs"),
         ("catboost/unseen_classes.json", "training never saw"),
     ];
     for (file, reason) in refused {
