@@ -1,8 +1,8 @@
-//! What standard tools find at a node's client port: health checks, gRPC reflection, metrics, and request ids.
+//! Standard endpoints on the client port: health checks, gRPC reflection, metrics, and request IDs.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "support/http.rs"]
@@ -83,7 +83,7 @@ macro_rules! reflected {
             .message_response
             .unwrap();
         let MessageResponse::ListServicesResponse(listed) = answer else {
-            panic!("{answer:?} is no list of services");
+            panic!("expected a list of services, got {answer:?}");
         };
         listed
             .service
@@ -107,7 +107,7 @@ async fn new_and_old_clients_of_reflection_find_the_services() {
     }
 }
 
-/// The header and the body of a web page.
+/// Sends a GET request and returns the response headers and body.
 async fn page(node: &Node, path: &str) -> (String, String) {
     let mut stream = TcpStream::connect(node.api()).await.unwrap();
     let request = format!(
@@ -190,7 +190,7 @@ async fn a_request_keeps_its_id_on_every_node_that_it_passes() {
     }
     let mut registry = RegistryClient::new(cluster.node(0).channel());
     let refused = registry.create_model(create("delay", "order-17")).await;
-    let refused = refused.expect_err("an id that makes no repetition safe is none");
+    let refused = refused.expect_err("an ID that cannot deduplicate retries is invalid");
     assert_eq!(refused.code(), tonic::Code::InvalidArgument);
     assert!(refused.message().contains("order-17"), "{refused}");
     let without = registry.list_models(v1::ListModelsRequest {}).await.unwrap();
@@ -204,7 +204,7 @@ async fn a_request_keeps_its_id_on_every_node_that_it_passes() {
     // The request goes through a follower; the leader's node must log the same request id.
     let names = |position: usize, text: &str| cluster.node(position).log().contains(text);
     until(
-        "a leader's node to name a request that came to another",
+        "the leader to log the ID of a forwarded request",
         || async {
             let id = format!("{:032x}", uuid::Uuid::new_v4().as_u128());
             for position in 0..3 {
@@ -221,10 +221,10 @@ async fn a_request_keeps_its_id_on_every_node_that_it_passes() {
     .await;
 }
 
-/// Opens more and more requests that never end, until one is refused.
+/// Opens requests that never complete until one is rejected.
 async fn fill(node: &Node) -> (JoinSet<tonic::Status>, tonic::Status) {
     let mut unanswered = JoinSet::new();
-    // A node takes 2,048 requests at one time, whatever the connections.
+    // A node admits 2,048 concurrent requests across all connections.
     for _ in 0..15 {
         let endpoint = Endpoint::from_shared(format!("http://{}", node.api())).unwrap();
         let channel = endpoint.connect().await.unwrap();
@@ -251,7 +251,7 @@ async fn a_node_with_too_many_unanswered_requests_says_so_and_still_answers_its_
     assert!(node.status().await.is_some());
 
     drop(unanswered);
-    until("a node that has room again to answer", || async {
+    until("the node to accept requests again", || async {
         let mut registry = RegistryClient::new(node.channel());
         registry.list_models(v1::ListModelsRequest {}).await.ok()
     })
@@ -265,7 +265,7 @@ async fn pages_of_other_sites_cannot_use_a_node_through_a_browser_and_programs_c
     let list = "POST /covey.v1.Registry/ListModels";
     let json = "Content-Type: application/json";
     for (request, headers, expected) in [
-        // The service has read it, and misses the rows.
+        // The request reaches the service, which rejects it for having no rows.
         ("POST /v1/models/none:predict", "", 400),
         ("POST /v1/models/none:predict", "Sec-Fetch-Site: cross-site", 403),
         (

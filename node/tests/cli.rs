@@ -1,8 +1,8 @@
-//! The command line as a user meets it: the built binary, its output and its exit codes, without a cluster.
+//! End-to-end tests of the CLI's output and exit codes, without a cluster.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 use std::path::Path;
@@ -37,7 +37,7 @@ fn code(output: &Output) -> i32 {
     output.status.code().unwrap()
 }
 
-/// The lines of a help text that list subcommands.
+/// Returns the subcommands listed in a help text.
 fn verbs_of(help: &str) -> Vec<String> {
     let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let lines = lines
@@ -52,7 +52,7 @@ fn verbs_of(help: &str) -> Vec<String> {
         .collect()
 }
 
-/// Checks the help of a verb and of all its subcommands. Returns the number of checked help texts.
+/// Checks the help of a command and of all its subcommands. Returns the number of checked help texts.
 fn look_at_help(verb: &[&str]) -> usize {
     let output = covey(&[verb, &["--help"]].concat());
     assert_eq!(
@@ -80,7 +80,7 @@ fn look_at_help(verb: &[&str]) -> usize {
 #[test]
 fn every_verb_explains_itself_with_examples() {
     let seen = look_at_help(&[]);
-    assert!(seen > 45, "only {seen} verbs were found");
+    assert!(seen > 45, "only {seen} commands were found");
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn completion_scripts_know_the_verbs() {
         assert_eq!(code(&output), 0);
         assert!(
             stdout(&output).contains("decommission"),
-            "the script for {shell} does not know the verbs"
+            "the {shell} script lacks subcommands"
         );
     }
 }
@@ -245,7 +245,7 @@ fn an_ordinary_user_without_tools_is_told_which_packages_to_install_and_nothing_
 
     let script = Path::new("../deploy/prerequisites.sh");
     let folder = tempfile::tempdir().unwrap();
-    // The standard tools of Debian, and an `id` that never reports root; none of the tools that building Covey needs.
+    // Provide standard Debian tools and an `id` that never reports root, but no build tools.
     let tools = folder.path().join("bin");
     std::fs::create_dir(&tools).unwrap();
     for tool in ["bash", "dirname", "sed", "sort", "head", "cut"] {

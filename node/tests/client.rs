@@ -1,8 +1,8 @@
-//! The client library with real nodes: it continues when a node is gone, and a write that it sends twice is applied once.
+//! The client library against real nodes: it fails over when a node dies, and a retried write is applied once.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "support/nodes.rs"]

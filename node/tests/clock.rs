@@ -1,8 +1,8 @@
-//! A cluster of real nodes in which one has a wrong clock. That node accepts no writes, and the others are not affected.
+//! Clock skew on real nodes: the skewed node rejects writes, and the others are unaffected.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "support/nodes.rs"]
@@ -38,7 +38,7 @@ async fn create_everywhere(node: &Node, prefix: &str) {
     }
 }
 
-/// Whether the error is the refusal of a node whose clock is doubted, and names the node and its offset.
+/// Whether the status is a clock skew error that names the node and its offset.
 fn is_of_clock(refused: &Status, node: &str) -> bool {
     let code = refused.metadata().get("covey-code").map(|code| code.as_bytes());
     let node = format!("node {node}");
@@ -48,7 +48,7 @@ fn is_of_clock(refused: &Status, node: &str) -> bool {
         && parts.iter().all(|part| refused.message().contains(part))
 }
 
-/// The node with this id, once it reports that its clock is doubted and it leads no group.
+/// Returns node `id` once it reports clock skew and leads no group.
 async fn given_up(seen_by: &Node, id: &str) -> Option<v1::Node> {
     let status = seen_by.status().await?;
     let node = status.nodes.into_iter().find(|node| node.id == id)?;
@@ -65,8 +65,8 @@ async fn a_node_that_starts_a_day_ahead_writes_nothing_until_its_clock_is_right_
     cluster.node_mut(2).kill();
     cluster.node_mut(2).break_at("clock::wall=return(86400)");
     cluster.node_mut(2).start(None);
-    until("the node answers", || cluster.node(2).status()).await;
-    // Even the first write is refused, because the node compared its clock with the others before.
+    until("the node responds", || cluster.node(2).status()).await;
+    // Even the first write is rejected, because the node has already compared its clock with its peers.
     let refused = create(cluster.node(2), "of-tomorrow").await.unwrap_err();
     assert!(is_of_clock(&refused, &id), "{refused:?}");
     create_everywhere(cluster.node(0), "first").await;
@@ -126,6 +126,6 @@ async fn a_leader_whose_clock_jumps_a_day_ahead_hands_over_and_no_request_is_too
     // majority.
     create_everywhere(cluster.node(1), "second").await;
     create_everywhere(cluster.node(2), "third").await;
-    until("the node has handed over", || given_up(cluster.node(1), "n1")).await;
+    until("the node has transferred leadership", || given_up(cluster.node(1), "n1")).await;
     create_everywhere(cluster.node(2), "fourth").await;
 }

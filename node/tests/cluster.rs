@@ -2,7 +2,7 @@
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "support/nodes.rs"]
@@ -52,7 +52,7 @@ async fn a_directory_is_initialised_once_and_a_node_alone_makes_a_cluster() {
 
     node.start(None);
     let all_led = |status: &v1::ClusterStatus| status.groups_without_leader == 0;
-    let status = until("every group is led", || async {
+    let status = until("every group has a leader", || async {
         node.status().await.filter(all_led)
     })
     .await;
@@ -79,14 +79,14 @@ async fn a_directory_is_initialised_once_and_a_node_alone_makes_a_cluster() {
 
     node.start(None);
     let as_before = |later: &v1::ClusterStatus| {
-        // What is free on the machine's disk changes all the time.
+        // Free disk space changes constantly.
         let node = v1::Node {
             disk_free_bytes: status.nodes[0].disk_free_bytes,
             ..later.nodes[0].clone()
         };
         (&later.id, [node].as_slice()) == (&status.id, status.nodes.as_slice())
     };
-    until("the node is what it was, every group led again", || async {
+    until("the node has its previous status and leads every group", || async {
         node.status().await.filter(as_before)
     })
     .await;
@@ -175,7 +175,7 @@ async fn a_fourth_node_takes_over_and_the_first_one_leaves_for_good() {
     set_state(cluster.node(fourth), "n1", v1::NodeState::Decommissioning)
         .await
         .unwrap();
-    until("n1 holds nothing", || async {
+    until("n1 has no replicas", || async {
         let status = cluster.node(fourth).status().await?;
         let first = status.nodes.iter().find(|node| node.id == "n1")?;
         (first.replicas == 0 && status.groups_moving == 0 && status.groups_without_leader == 0).then_some(())
@@ -189,7 +189,7 @@ async fn a_fourth_node_takes_over_and_the_first_one_leaves_for_good() {
             .then_some(())
     })
     .await;
-    let removed = until("n1 may go", || async {
+    let removed = until("n1 can be removed", || async {
         set_state(cluster.node(fourth), "n1", v1::NodeState::Removed)
             .await
             .ok()
@@ -206,7 +206,7 @@ async fn a_fourth_node_takes_over_and_the_first_one_leaves_for_good() {
 
 /// Waits until the node reports that it has been removed.
 async fn is_out(node: &Node) {
-    until("the node knows that it is out", || async {
+    until("the node reports its removal", || async {
         let mut client = ClusterClient::new(node.channel());
         let refused = client.get_status(v1::GetStatusRequest {}).await.err()?;
         (refused.code() == Code::FailedPrecondition && refused.message().contains("has been removed"))

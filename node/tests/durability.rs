@@ -1,8 +1,8 @@
-//! Three nodes, of which one dies during writes: every acknowledged row must be stored exactly once.
+//! One of three nodes dies during writes: every acknowledged row must be stored exactly once.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[allow(dead_code, reason = "the feature store's own tests use the rest")]
@@ -47,7 +47,7 @@ fn numbered(number: u64) -> v1::PushRequest {
     }
 }
 
-/// Repeats a push through the given nodes until one acknowledges it.
+/// Retries a push through the given nodes until one acknowledges it.
 async fn acknowledged(nodes: &[&Node], request: v1::PushRequest) {
     let mut turn = 0;
     let reply = until("a push to be acknowledged", || {
@@ -108,7 +108,7 @@ async fn all_hold(cluster: &Nodes, rows: u64) {
             };
             counts.iter().all(|count| number(count) >= rows.cast_signed())
         };
-        let counts = until("every acknowledged row to be here", || async {
+        let counts = until("every acknowledged row to be replicated", || async {
             counted(node).await.filter(at_least)
         })
         .await;
@@ -116,7 +116,7 @@ async fn all_hold(cluster: &Nodes, rows: u64) {
     }
 }
 
-/// The value of a metric of a node.
+/// Reads a metric from a node.
 async fn measured(node: &Node, name: &str) -> Option<f64> {
     let mut stream = TcpStream::connect(node.api()).await.ok()?;
     let request = format!(
@@ -164,7 +164,7 @@ async fn a_node_whose_state_cannot_be_written_ends_and_says_so_instead_of_runnin
     a_node_that_cannot_write_ends("statedb::write=60*off->return").await;
 }
 
-/// The node must end and report the reason. After a restart it must have every row that was acknowledged meanwhile.
+/// The node must exit and report the reason. After a restart it must have every row that was acknowledged meanwhile.
 async fn a_node_that_cannot_write_ends(fault: &str) {
     let mut cluster = Nodes::start(3, 2).await;
     FeaturesClient::new(cluster.node(0).channel())
@@ -184,8 +184,8 @@ async fn a_node_that_cannot_write_ends(fault: &str) {
             acknowledged(&[cluster.node(0), cluster.node(2)], numbered(pushes)).await;
         }
     });
-    ended.await.expect("a node that cannot write ends");
-    assert!(!cluster.node_mut(1).ended().await, "it must not end well");
+    ended.await.expect("a node that cannot write exits");
+    assert!(!cluster.node_mut(1).ended().await, "the exit status must be nonzero");
     let log = cluster.node(1).log();
     assert!(log.contains("start the node again"), "{log}");
 

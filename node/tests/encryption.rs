@@ -1,8 +1,8 @@
-//! Nodes that encrypt what they store, among others that do not.
+//! Encryption at rest in a cluster with both encrypted and unencrypted nodes.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "support/nodes.rs"]
@@ -22,12 +22,12 @@ use tonic::Code;
 use nodes::{Node, Nodes, until};
 
 const SECRET: &str = "only for those who have the key";
-/// Few, so that a node that was away gets a snapshot.
+/// Keeps logs short, so that a lagging node needs a snapshot.
 const SHORT_LOGS: [&str; 2] = ["--snapshot-every", "40"];
 /// The exit code of `covey verify` when a replica did not take part.
 const NOT_COMPARED: i32 = 3;
 
-/// Repeats what is not answered in time: the node that led may just have been killed.
+/// Creates models, retrying on timeouts because the leader may just have been killed.
 async fn create_models(node: &Node, numbers: Range<usize>) {
     let registry = RegistryClient::new(node.channel());
     for number in numbers {
@@ -35,7 +35,7 @@ async fn create_models(node: &Node, numbers: Range<usize>) {
             name: format!("model-{number}"),
             description: SECRET.to_owned(),
         };
-        until("the model is there", || async {
+        until("the model exists", || async {
             let created = registry.clone().create_model(request.clone()).await;
             match created.map_err(|status| status.code()) {
                 Ok(_) | Err(Code::AlreadyExists) => Some(()),
@@ -47,9 +47,9 @@ async fn create_models(node: &Node, numbers: Range<usize>) {
     }
 }
 
-/// Whether the secret stands in any file of a directory.
+/// Whether any file under `directory` contains the secret.
 fn tells(directory: &Path) -> bool {
-    // Files and directories may be gone again: the node works.
+    // The node is running, so files and directories may disappear.
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).any(|path| match path.is_dir() {
         true => tells(&path),
@@ -62,7 +62,7 @@ fn tells(directory: &Path) -> bool {
     })
 }
 
-/// The files below a directory that hold what users have written, each with the data key that it is encrypted with.
+/// Returns the user data files under `directory`, each with the ID of its data key.
 fn data_keys(directory: &Path) -> Vec<(PathBuf, String)> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let of_path = |path: PathBuf| match path.is_dir() {
@@ -72,7 +72,7 @@ fn data_keys(directory: &Path) -> Vec<(PathBuf, String)> {
                 .extension()
                 .is_some_and(|ending| ending == "sst" || ending == "log");
             let is_chunk = path.components().any(|part| part.as_os_str() == "artifacts");
-            // The id of the key stands behind the mark of the format.
+            // The key ID follows the magic bytes.
             let header = fs::read(&path).unwrap_or_default().get(8..16).map(hex::encode);
             let header = header.filter(|_| is_of_database || is_chunk);
             header.map(|key| (path, key)).into_iter().collect()
@@ -89,7 +89,7 @@ fn newest_key(node: &Node) -> String {
     last["id"].as_str().unwrap().to_owned()
 }
 
-/// Waits until all replicas can be compared, which a node that still catches up cannot. They must be the same.
+/// Waits until all replicas have caught up enough to be compared, and asserts that they are equal.
 async fn all_equal(node: &Node) {
     let endpoint = format!("http://{}", node.api());
     let verified = until("all replicas can be compared", || {
@@ -115,7 +115,7 @@ async fn a_node_encrypts_what_it_had_exchanges_snapshots_with_others_and_refuses
     create_models(cluster.node(0), 0..60).await;
     assert!(cluster.node_mut(1).stop().await);
     assert!(tells(cluster.node(1).dir()));
-    // It misses more than the logs keep, so a plain node sends it a snapshot.
+    // The node falls behind the retained logs, so an unencrypted node sends it a snapshot.
     create_models(cluster.node(0), 60..220).await;
     cluster.node_mut(1).settle_on(&with_key);
     cluster.node_mut(1).start(None);
@@ -123,7 +123,7 @@ async fn a_node_encrypts_what_it_had_exchanges_snapshots_with_others_and_refuses
     all_equal(cluster.node(1)).await;
     assert!(!tells(cluster.node(1).dir()));
 
-    // The other way round: with one of the plain nodes away, the encrypted one holds half of what is sent.
+    // The reverse direction: with one unencrypted node down, the encrypted node holds half of the data to send.
     cluster.node_mut(2).kill();
     create_models(cluster.node(0), 220..380).await;
     cluster.node_mut(2).start(None);
@@ -135,7 +135,7 @@ async fn a_node_encrypts_what_it_had_exchanges_snapshots_with_others_and_refuses
     cluster.node_mut(1).start(None);
     assert!(
         !cluster.node_mut(1).ended().await,
-        "without its key it must not start"
+        "the node must not start without its key"
     );
     let log = cluster.node(1).log();
     assert!(log.contains("give its key with --key-file"), "{log}");
@@ -181,7 +181,7 @@ async fn a_running_node_writes_everything_anew_when_its_operator_brings_another_
         ready((is_done && stored.len() > 2).then_some(()))
     })
     .await;
-    // The former key is not needed any more.
+    // The old key is no longer needed.
     fs::write(&key, &present).unwrap();
     cluster.node_mut(0).kill();
     cluster.node_mut(0).start(None);

@@ -3,7 +3,7 @@
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "support/nodes.rs"]
@@ -13,12 +13,12 @@ use std::process::{Child, Stdio};
 
 use nodes::{Node, until};
 
-/// A process that ends with the test.
+/// A process that is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // An error means that the process has already ended.
+        // An error means that the process has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -38,7 +38,7 @@ async fn a_node_makes_its_cluster_when_it_first_starts_and_no_second_one() {
     let root = tempfile::tempdir().unwrap();
     let node = Node::new(root.path(), 1);
     let first = start(&node, "flights");
-    let made = until("the node has made its cluster", || node.status()).await;
+    let made = until("the node has initialized its cluster", || node.status()).await;
     assert_eq!((made.name.as_str(), made.nodes.len()), ("flights", 1));
     drop(first);
 

@@ -2,7 +2,7 @@
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "support/nodes.rs"]
@@ -40,7 +40,7 @@ async fn nodes_that_all_got_new_addresses_find_each_other_through_the_one_that_i
     }
     assert_eq!(found_each_other(&cluster).await, before.id);
 
-    // At their former addresses the nodes need no such option.
+    // Back at their original addresses, the nodes need no `--join`.
     for (position, addresses) in former.into_iter().enumerate() {
         cluster.node_mut(position).kill();
         cluster.node_mut(position).move_to(addresses);
@@ -90,7 +90,7 @@ async fn found_each_other(cluster: &Nodes) -> String {
         let told = status.nodes.iter().map(|node| node.peer_addr.as_str());
         told.collect::<BTreeSet<_>>() == now
     };
-    until("the catalog says where they are now", || async {
+    until("the catalog has the current addresses", || async {
         cluster.status().await.filter(is_told)
     })
     .await

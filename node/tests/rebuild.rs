@@ -1,8 +1,8 @@
-//! A node with a damaged write-ahead log discards its data and copies it from the others, but only when they do not need it.
+//! A node with a corrupt write-ahead log discards its data and rebuilds from its peers, but only when they do not need that data.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "support/nodes.rs"]
@@ -71,8 +71,8 @@ async fn a_node_with_a_damaged_write_ahead_log_begins_anew_but_not_while_its_ent
     fs::write(&witness, "what is erased with the log").unwrap();
     cluster.node_mut(0).start(None);
 
-    // One of three voters is down and another one is damaged, so the groups still need the entries of the damaged one.
-    until("the node says that it cannot begin anew", || {
+    // One of three voters is down and another is corrupt, so the groups still need the corrupt node's entries.
+    until("the node reports that it cannot rebuild yet", || {
         let log = cluster.node(0).log();
         ready(log.contains("this node cannot begin anew yet").then_some(()))
     })
@@ -112,7 +112,7 @@ async fn a_chunk_of_a_file_that_has_gone_bad_is_fetched_anew_before_anybody_need
     cluster.node_mut(1).kill();
     flip(&file);
     cluster.node_mut(1).start(None);
-    until("the file is whole again", || {
+    until("the file is repaired", || {
         let found = fs::read(&file).unwrap_or_default();
         ready((found == whole).then_some(()))
     })

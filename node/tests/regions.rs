@@ -1,9 +1,9 @@
 //! Three regions that are 40 to 120 ms apart: a namespace survives the failures that it declares, leadership fails over within
-//! its policy, and reads near the user are answered within the region.
+//! its policy, and reads near the user are served within the region.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "features/definitions.rs"]
@@ -59,7 +59,7 @@ impl World {
             world
                 .map
                 .put(world.nodes.node(position).process().unwrap(), region);
-            until("the node answers", || world.nodes.node(position).status()).await;
+            until("the node responds", || world.nodes.node(position).status()).await;
         }
         world.nodes.settled(places.len()).await;
         world
@@ -206,7 +206,7 @@ async fn the_loss_of_the_home_region_is_survived_and_led_from_elsewhere_until_it
     declare(world.at("us"), "payments").await;
     for group in groups.clone() {
         until(
-            "two voters are at home, two in us and one in ap, and home leads",
+            "two voters are in eu, two in us and one in ap, and eu leads",
             || async {
                 let (voters, learners, leads) = world.members(world.at("us"), group).await?;
                 let wanted = Counts::from([("ap", 1), ("eu", 2), ("us", 2)]);
@@ -223,16 +223,16 @@ async fn the_loss_of_the_home_region_is_survived_and_led_from_elsewhere_until_it
 
     world.lose(|position| places[position].0 == "eu");
     let lost_at = Instant::now();
-    until("writes go on without the home region", || async {
+    until("writes resume without the primary region", || async {
         write(world.at("us"), &AIRPORTS[..3], 4.0).await.then_some(())
     })
     .await;
     println!(
-        "writes go on {} ms after the loss of the home region",
+        "writes resumed {} ms after the loss of the primary region",
         lost_at.elapsed().as_millis()
     );
     let fresh = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
-    let found = until("what was acknowledged is there", || {
+    let found = until("the acknowledged rows can be read", || {
         read(world.at("ap"), &AIRPORTS, &fresh)
     })
     .await;
@@ -244,7 +244,7 @@ async fn the_loss_of_the_home_region_is_survived_and_led_from_elsewhere_until_it
         world.map.put(node.process().unwrap(), "eu");
     }
     for group in groups {
-        until("home leads again", || async {
+        until("the primary region leads again", || async {
             let (.., leads) = world.members(world.at("us"), group).await?;
             (leads == "eu").then_some(())
         })
@@ -272,11 +272,11 @@ async fn reads(node: &Node) -> BTreeMap<String, u64> {
     by_node
 }
 
-/// A read that may be two seconds old must be answered within the region. A round trip to the leader's region takes twice as long
-/// as the limit that is checked here.
+/// A read with a staleness bound of two seconds must be served within the region. A round trip to the leader's region takes twice
+/// the limit checked here.
 async fn reads_stay_in_the_region(world: &World) {
     let bounded = v1::consistency::Kind::BoundedMs(2_000);
-    until("the learner has what was written", || async {
+    until("the learner has caught up", || async {
         let found = read(world.at("ap"), &AIRPORTS, &bounded).await?;
         (wind(&found) == [3.0; 6].map(float)).then_some(())
     })
@@ -291,7 +291,7 @@ async fn reads_stay_in_the_region(world: &World) {
     }
     times.sort();
     println!(
-        "a bounded read in ap takes {} us, the way to eu and back 120 ms",
+        "a bounded read in ap takes {} us; the round trip to eu takes 120 ms",
         times[10].as_micros()
     );
     assert!(times[10] < Duration::from_millis(60), "{times:?}");
@@ -311,7 +311,7 @@ async fn the_loss_of_a_zone_at_home_is_survived_and_the_other_region_reads_its_o
         .unwrap();
     declare(world.at("ap"), "default").await;
     for group in 1..=GROUPS {
-        until("three voters are at home and a learner is in ap", || async {
+        until("three voters are in eu and a learner is in ap", || async {
             let (voters, learners, leads) = world.members(world.at("ap"), group).await?;
             let wanted = (Counts::from([("eu", 3)]), Counts::from([("ap", 1)]));
             ((voters, learners) == wanted && leads == "eu").then_some(())
@@ -327,7 +327,7 @@ async fn the_loss_of_a_zone_at_home_is_survived_and_the_other_region_reads_its_o
     reads_stay_in_the_region(&world).await;
 
     // Determines the zone of the group's leader, because only the loss of that zone has an effect.
-    let led = until("somebody at home leads", || async {
+    let led = until("the group has a leader", || async {
         let request = v1::GetGroupRequest { group: 1 };
         let detail = ClusterClient::new(world.at("ap").channel())
             .get_group(request)
@@ -343,10 +343,10 @@ async fn the_loss_of_a_zone_at_home_is_survived_and_the_other_region_reads_its_o
     .await;
     let lost: usize = led.trim_start_matches('n').parse::<usize>().unwrap() - 1;
     world.lose(|position| position == lost);
-    until("writes go on without the zone", || async {
+    until("writes resume without the zone", || async {
         write(world.at("ap"), &AIRPORTS, 5.0).await.then_some(())
     })
     .await;
-    let (.., leads) = until("somebody leads", || world.members(world.at("ap"), 1)).await;
+    let (.., leads) = until("a new leader is elected", || world.members(world.at("ap"), 1)).await;
     assert_eq!(leads, "eu", "a learner cannot lead");
 }

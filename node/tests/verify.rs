@@ -1,8 +1,8 @@
-//! `covey verify` on real nodes: it compares replicas, reports differences, and rebuilds damaged replicas.
+//! `covey verify` on real nodes: it compares replicas, reports differences, and rebuilds corrupt replicas.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "support/nodes.rs"]
@@ -26,9 +26,9 @@ use tonic::transport::Endpoint;
 use nodes::{Node, Nodes, until};
 
 const G1: GroupId = GroupId::new(1);
-/// Enough models that each kind of records fills several blocks of a file.
+/// Enough models that each record type fills several blocks of a file.
 const MODELS: usize = 300;
-/// After how many percent of that file stand the catalog, the answers that are remembered, and the audit trail.
+/// Offsets into that file, in percent, of the catalog, the cached responses, and the audit log.
 const CATALOG: usize = 0;
 const ANSWERS: usize = 30;
 const AUDIT_TRAIL: usize = 75;
@@ -67,7 +67,7 @@ async fn create_models(node: &Node) {
 /// Opens the state of a stopped node. This also moves the content of its write-ahead log into tables.
 async fn open_state(node: &Node) -> StateDb {
     let path = node.dir().join("state");
-    until("the state is free", || {
+    until("the state database is unlocked", || {
         std::future::ready(StateDb::open(&path, StateDbConfig::default()).ok())
     })
     .await
@@ -155,7 +155,7 @@ async fn a_damaged_catalog_is_not_read_again_and_again() {
     assert!((1..100).contains(&reads), "{reads} reads");
 }
 
-/// Flips a bit at this percentage of a node's largest table, and waits until nothing of the damage is left. Returns the node's log.
+/// Flips a bit at this percentage of a node's largest table, and waits until the corruption is repaired. Returns the node's log.
 async fn flip_and_repair(percent: usize) -> String {
     let mut cluster = Nodes::start_with(3, 1, &["--verify-every", "2s"]).await;
     create_models(cluster.node(0)).await;
@@ -165,11 +165,11 @@ async fn flip_and_repair(percent: usize) -> String {
     flip_in_largest(&cluster.node(1).dir().join("state").join("db"), percent);
     cluster.node_mut(1).start(None);
 
-    // The comparison of replicas finds the damage, or a read does, or RocksDB during compaction. The node may then end, and expects to
-    // be restarted.
+    // The corruption is detected by replica comparison, a read, or RocksDB compaction. The node may then exit, and expects to be
+    // restarted.
     let request = cluster.node(1).dir().join("state").join("db.rewrite");
     let is_rewritten = |node: &Node| node.log().contains("rewriting the database");
-    until("the node knows that it has a damaged block", || {
+    until("the node detects the corrupt block", || {
         keep_running(cluster.node_mut(1));
         std::future::ready((request.exists() || is_rewritten(cluster.node(1))).then_some(()))
     })
@@ -182,9 +182,9 @@ async fn flip_and_repair(percent: usize) -> String {
         std::future::ready(equal.then_some(()))
     })
     .await;
-    assert!(cluster.node(1).log().contains(".sst"), "the file is named");
+    assert!(cluster.node(1).log().contains(".sst"), "the log names the file");
 
-    // If the damaged block is still in its file, the next start rewrites the database.
+    // If the corrupt block is still in its file, the next start rewrites the database.
     cluster.node_mut(1).kill();
     cluster.node_mut(1).start(None);
     cluster.settled(3).await;
@@ -197,14 +197,14 @@ async fn flip_and_repair(percent: usize) -> String {
     cluster.node(1).log()
 }
 
-/// Restarts a node whose process has ended on its own, like a supervisor.
+/// Restarts a node whose process has exited on its own, like a supervisor.
 fn keep_running(node: &mut Node) {
     if !node.runs() {
         node.start(None);
     }
 }
 
-/// Flips a bit in the largest table, after so many percent of it.
+/// Flips a bit at `percent` of the way through the largest table.
 fn flip_in_largest(directory: &Path, percent: usize) {
     let files = fs::read_dir(directory)
         .unwrap()
@@ -223,10 +223,10 @@ fn flip_in_largest(directory: &Path, percent: usize) {
 async fn a_damaged_replica_is_not_erased_while_no_majority_is_intact_without_it() {
     let mut cluster = Nodes::start(3, 1).await;
     create_model(cluster.node(0), "before").await;
-    // The damaged replica must be kept even if it leads, because it cannot transfer leadership to the node that is down.
+    // The corrupt replica must be kept even if it leads, because it cannot transfer leadership to the node that is down.
     lead(cluster.node(1)).await;
     assert!(cluster.node_mut(2).stop().await);
-    // One of three voters is down and another one is damaged, so the group needs the vote of the damaged one.
+    // One of three voters is down and another is corrupt, so the group needs the corrupt replica's vote.
     let peer = Endpoint::from_shared(format!("http://{}", cluster.node(1).peer())).unwrap();
     let status = cluster.status().await.unwrap();
     let id_of = |node: &Node| -> NodeId {
@@ -247,7 +247,7 @@ async fn a_damaged_replica_is_not_erased_while_no_majority_is_intact_without_it(
         .condemn(request)
         .await
         .unwrap();
-    until("the node says that it cannot be rebuilt", || {
+    until("the node reports that it cannot be rebuilt", || {
         let log = cluster.node(1).log();
         let told = log.contains("a damaged replica cannot be rebuilt yet") && log.contains("no majority");
         std::future::ready(told.then_some(()))

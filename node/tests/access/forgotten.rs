@@ -1,4 +1,4 @@
-//! A person who is erased takes the training sets and the batch predictions along that hold them.
+//! Erasing a person also erases the training sets and batch predictions that contain them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use covey_client::{Client, TableBuilder, v1};
 use crate::nodes::{Nodes, until};
 use crate::people::run;
 
-/// The file of a batch prediction has this name of somebody whom no view knows. Compression keeps a text whole that it has not met before.
+/// A name that occurs in a batch prediction file but in no view. Compression leaves the first occurrence of a string intact.
 const SOMEBODY: &str = "Zk3vQx9TqLw8RbY1";
 
-/// Has the model predict for somebody and for `p8`, in a file.
+/// Runs a batch prediction over a file with `SOMEBODY` and `p8`.
 async fn predict(admin: &Client) {
     let people: ArrayRef = Arc::new(StringArray::from(vec![SOMEBODY, "p8"]));
     let rows = RecordBatch::try_from_iter([("person", people)]).unwrap();
@@ -40,7 +40,7 @@ async fn predict(admin: &Client) {
     run(admin, request).await;
 }
 
-/// Erases a person. Returns what went, without the numbers.
+/// Erases a person. Returns the kind and name of each erased object.
 async fn erase(admin: &Client, person: &str, expected_left: &[&str]) -> Vec<(String, String)> {
     let request = v1::EraseEntitiesRequest {
         entities: Some(TableBuilder::default().texts("person", [person]).build()),
@@ -66,9 +66,9 @@ async fn erase(admin: &Client, person: &str, expected_left: &[&str]) -> Vec<(Str
     erased.map(|thing| (thing.kind, thing.name)).collect()
 }
 
-/// Whether any file below a directory has this text in it.
+/// Whether any file under `directory` contains `text`.
 pub(crate) fn holds(directory: &Path, text: &str) -> bool {
-    // Files may be gone again: the node works.
+    // The node is running, so files may disappear.
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     entries.map(|entry| entry.path()).any(|path| match path.is_dir() {
         true => holds(&path, text),
@@ -79,19 +79,19 @@ pub(crate) fn holds(directory: &Path, text: &str) -> bool {
     })
 }
 
-/// Checks it, and that other jobs stay as they are.
+/// Checks that erasure covers the affected jobs and leaves other jobs unchanged.
 pub(crate) async fn check(nodes: &Nodes, admin: &Client, scientist: &Client) {
     predict(admin).await;
     let batch = |id: &str| ("batch prediction".to_owned(), id.to_owned());
     let directory = nodes.node(0).dir().join("artifacts");
     assert!(holds(&directory, SOMEBODY));
     assert_eq!(erase(admin, SOMEBODY, &[]).await, [batch("of-a-file")]);
-    until("no file has the name of who was erased", || async {
+    until("no file contains the erased name", || async {
         (!holds(&directory, SOMEBODY)).then_some(())
     })
     .await;
 
-    // The rows of the other job are those of a training set.
+    // The other job reads its rows from a training set.
     let erased = erase(admin, "p7", &["model `risk@1`"]).await;
     assert!(erased.contains(&batch("scores")), "{erased:?}");
     assert!(

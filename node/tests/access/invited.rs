@@ -13,7 +13,7 @@ use tonic::{Code, Request};
 use crate::encrypted::{Certificates, covey};
 use crate::nodes::{Node, Nodes, until};
 
-/// A cluster of one node with a certificate, which asks nobody for a token.
+/// Starts a single-node cluster with TLS and authentication disabled.
 async fn founded(certificates: &Certificates) -> (Nodes, Client) {
     let (mut nodes, options) = (Nodes::empty(), certificates.options("covey-1"));
     let node = nodes
@@ -26,9 +26,9 @@ async fn founded(certificates: &Certificates) -> (Nodes, Client) {
     (nodes, client)
 }
 
-/// Waits until the nodes with these certificates answer, and no others.
+/// Waits until exactly the nodes with these certificates are reachable.
 async fn until_reachable(client: &Client, names: &[&str]) {
-    until(&format!("{names:?} answer"), || async {
+    until(&format!("{names:?} are reachable"), || async {
         let status = client.cluster().get_status(v1::GetStatusRequest {}).await.ok()?;
         let nodes = status
             .into_inner()
@@ -43,7 +43,7 @@ async fn until_reachable(client: &Client, names: &[&str]) {
     .await;
 }
 
-/// What `covey node add` prints and remarks, with the key of the authority in this folder or not.
+/// Returns the stdout and stderr of `covey node add`. `folder` may or may not contain the CA key.
 fn add(nodes: &Nodes, certificates: &Certificates, folder: &str) -> (String, String) {
     let (endpoint, ca) = (
         format!("https://{}", nodes.node(0).api()),
@@ -70,7 +70,7 @@ fn invitation(nodes: &Nodes, certificates: &Certificates) -> String {
     token.strip_prefix("COVEY_TOKEN=").unwrap().to_owned()
 }
 
-/// Why a node in a new folder does not start with this token.
+/// Starts a node with `token` in a new directory and returns its error output.
 fn refusal(at: &Node, token: &str) -> String {
     let folder = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));
@@ -151,6 +151,6 @@ async fn the_answer_for_one_token_does_not_hold_for_another_that_comes_under_the
         claimed.map(drop).map_err(|status| status.code())
     };
     assert_eq!(claim(&good).await, Ok(()));
-    assert_eq!(claim(&good).await, Ok(()), "a repeat is the same use");
+    assert_eq!(claim(&good).await, Ok(()), "a retry counts as the same use");
     assert_eq!(claim(&revoked).await, Err(Code::Unauthenticated));
 }

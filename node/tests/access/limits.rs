@@ -1,4 +1,4 @@
-//! What one sender may take of a node and its disks: the limits of its role, and never the room of all.
+//! Per-caller rate limits and storage quotas. Role limits apply, and no caller can starve the others.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use crate::nodes::{Nodes, until};
 use crate::people::declare;
 use crate::world::{good_token, guarded};
 
-/// A client that reports the first refusal, on a connection of its own.
+/// Creates a client with its own connection and no retries.
 fn impatient(nodes: &Nodes, token: &str) -> Client {
     let builder = Client::builder(&format!("http://{}", nodes.node(0).api()));
     builder.token(token).without_retries().connect_lazy().unwrap()
 }
 
-/// A token with a role of its own that has these limits.
+/// Creates a role with these limits and returns a token for it.
 async fn limited(admin: &Client, name: &str, limits: v1::Limits) -> String {
     let grant = v1::Grant {
         actions: vec!["write".to_owned()],
@@ -38,14 +38,14 @@ async fn limited(admin: &Client, name: &str, limits: v1::Limits) -> String {
     good_token(admin, &format!("t-{name}"), name).await
 }
 
-/// Asks until a request is refused.
+/// Sends requests until one is rejected.
 async fn refusal(client: &Client) -> Status {
     for _ in 0..1_000 {
         if let Err(status) = client.registry().list_models(v1::ListModelsRequest {}).await {
             return status;
         }
     }
-    panic!("a thousand requests were answered");
+    panic!("none of 1,000 requests was rejected");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,12 +78,12 @@ async fn a_role_holds_its_senders_to_requests_and_bytes_and_says_when_to_try_aga
             .is_ok()
     );
 
-    // The calls of operators count, too.
+    // Administrative calls also count.
     let client = impatient(&nodes, &slow);
     let mut answered = 0;
     while client.access().who_am_i(v1::WhoAmIRequest {}).await.is_ok() {
         answered += 1;
-        assert!(answered < 1_000, "a thousand requests were answered");
+        assert!(answered < 1_000, "none of 1,000 requests was rejected");
     }
 
     let mut channel = nodes.node(0).channel();
@@ -102,7 +102,7 @@ async fn a_role_holds_its_senders_to_requests_and_bytes_and_says_when_to_try_aga
             return;
         }
     }
-    panic!("a thousand requests over HTTP were answered");
+    panic!("none of 1,000 HTTP requests was rejected");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -111,7 +111,7 @@ async fn one_sender_with_many_connections_leaves_room_to_the_others() {
     let [greedy, modest] = ["greedy", "modest"].map(|name| good_token(&admin, name, "engineer"));
     let (greedy, modest) = (greedy.await, modest.await);
     let mut unanswered = JoinSet::new();
-    // A node takes 2,048 requests at one time, whatever the connections.
+    // A node admits 2,048 concurrent requests across all connections.
     for _ in 0..15 {
         let client = impatient(&nodes, &greedy);
         for _ in 0..200 {
@@ -134,7 +134,7 @@ async fn one_sender_with_many_connections_leaves_room_to_the_others() {
     assert!(answered.is_ok(), "{answered:?}");
 }
 
-/// Pushes a row for each of so many people, who are spread over the groups. The same number of them is the same request.
+/// Pushes one row per person, spread over the groups. The request ID is derived from `people`.
 async fn push(client: &Client, people: usize) -> Result<u64, Status> {
     let names: Vec<String> = (0..people).map(|number| format!("p{number}")).collect();
     let rows = TableBuilder::default()
@@ -158,14 +158,14 @@ async fn push(client: &Client, people: usize) -> Result<u64, Status> {
 async fn a_sender_stores_no_more_rows_than_its_role_says_also_after_a_restart() {
     let (mut nodes, admin) = guarded(1).await;
     declare(&admin).await;
-    until("the view takes rows", || async { push(&admin, 40).await.ok() }).await;
+    until("the view accepts rows", || async { push(&admin, 40).await.ok() }).await;
     let limits = v1::Limits {
         stored_rows: 30,
         ..v1::Limits::default()
     };
     let feeder = impatient(&nodes, &limited(&admin, "feeder", limits).await);
     assert_eq!(push(&feeder, 20).await.unwrap(), 20);
-    assert_eq!(push(&feeder, 20).await.unwrap(), 20, "a repeat needs no room");
+    assert_eq!(push(&feeder, 20).await.unwrap(), 20, "a retry uses no quota");
     let told = "sender `t-feeder` is at 20 rows, and its limit `stored_rows` of 30 has no room for 11 more";
     let refused = push(&feeder, 11).await.unwrap_err();
     assert!(refused.message().starts_with(told), "{refused}");
@@ -173,11 +173,11 @@ async fn a_sender_stores_no_more_rows_than_its_role_says_also_after_a_restart() 
 
     nodes.node_mut(0).kill();
     nodes.node_mut(0).start(None);
-    until("the node takes rows again", || async {
+    until("the node accepts rows again", || async {
         push(&admin, 41).await.ok()
     })
     .await;
-    let refused = until("the node answers the feeder", || async {
+    let refused = until("the node responds to the feeder", || async {
         let refused = push(&feeder, 11).await.unwrap_err();
         (refused.code() != Code::Unavailable).then_some(refused)
     });
@@ -185,5 +185,5 @@ async fn a_sender_stores_no_more_rows_than_its_role_says_also_after_a_restart() 
     assert_eq!(push(&feeder, 10).await.unwrap(), 10);
 
     let colleague = impatient(&nodes, &good_token(&admin, "colleague", "feeder").await);
-    assert_eq!(push(&colleague, 30).await.unwrap(), 30, "each has its own count");
+    assert_eq!(push(&colleague, 30).await.unwrap(), 30, "usage is counted per caller");
 }

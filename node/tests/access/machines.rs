@@ -1,7 +1,7 @@
-//! Several machines on one: network namespaces on a bridge of their own, which nothing else reaches. Each has an address, a folder, and a
-//! user without settings.
+//! Simulates machines as network namespaces on an isolated bridge. Each has an address, a directory and an empty user
+//! configuration.
 //!
-//! Invariant: dropping them ends all that runs there, and removes the namespaces.
+//! Invariant: dropping them kills their processes and removes the namespaces.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -26,7 +26,7 @@ pub(crate) struct Machines {
 }
 
 impl Machines {
-    /// Connects machines with these names and addresses. Fails where namespaces cannot be made, as without root.
+    /// Connects machines with these names and addresses. Fails if namespaces cannot be created, e.g. without root.
     pub(crate) fn make(machines: &[(&'static str, Ipv4Addr)]) -> Result<Self, String> {
         let this = Self {
             tag: format!("ca{}", std::process::id()),
@@ -61,23 +61,23 @@ impl Machines {
         Ok(this)
     }
 
-    /// The folder in which the commands of a machine run.
+    /// Returns the working directory of a machine.
     pub(crate) fn folder(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    /// Runs a command line of `covey` on a machine, with this on its standard input.
+    /// Runs a `covey` command line on a machine, with `input` on stdin.
     pub(crate) fn run(&self, name: &str, line: &str, input: &str) -> Output {
         let mut command = self.command(name, line);
         command.stdin(Stdio::piped());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        // An error means that the command has ended without reading it.
+        // An error means that the command exited without reading stdin.
         let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
         child.wait_with_output().unwrap()
     }
 
-    /// Runs a command line that has to succeed, and returns what it has printed and remarked.
+    /// Runs a command line that must succeed, and returns its stdout and stderr.
     pub(crate) fn does(&self, name: &str, line: &str, input: &str) -> (String, String) {
         let output = self.run(name, line, input);
         let [printed, remarked] =
@@ -86,7 +86,7 @@ impl Machines {
         (printed, remarked)
     }
 
-    /// Starts a command line that goes on until the machines are dropped.
+    /// Starts a command line that runs until the machines are dropped.
     pub(crate) fn start(&mut self, name: &str, line: &str) {
         let log = File::options()
             .create(true)
@@ -99,12 +99,12 @@ impl Machines {
         self.running.push(command.spawn().unwrap());
     }
 
-    /// What the started commands of a machine have said.
+    /// Returns the output of a machine's background commands.
     pub(crate) fn log(&self, name: &str) -> String {
         fs::read_to_string(self.log_path(name)).unwrap_or_default()
     }
 
-    /// Does something on a thread that is on a machine.
+    /// Runs `work` on a thread in a machine's network namespace.
     pub(crate) fn within<T, F>(&self, name: &str, work: F) -> JoinHandle<T>
     where
         T: Send + 'static,
@@ -148,12 +148,12 @@ impl Machines {
 impl Drop for Machines {
     fn drop(&mut self) {
         for child in &mut self.running {
-            // An error means that the process has already ended.
+            // An error means that the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
         for name in self.names.iter().chain(&["hub"]) {
-            // One that was never made is not there.
+            // Fails if the namespace was never created.
             let _ = ip(&["netns", "del", &self.namespace(name)]);
             if thread::panicking() {
                 eprintln!("---- log of {name} ----\n{}", self.log(name));
@@ -164,7 +164,7 @@ impl Drop for Machines {
 
 fn ip(arguments: &[&str]) -> Result<(), String> {
     let output = Command::new("ip").args(arguments).output();
-    let output = output.map_err(|error| format!("`ip` cannot be run: {error}"))?;
+    let output = output.map_err(|error| format!("cannot run `ip`: {error}"))?;
     match output.status.success() {
         true => Ok(()),
         false => {

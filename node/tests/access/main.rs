@@ -1,8 +1,8 @@
-//! Who may do what, on real nodes: every call with every role, and the way of an operator from an open cluster to a guarded one.
+//! Access control tests on real nodes: every call with every role, and the operator workflow for securing a cluster.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 mod documented;

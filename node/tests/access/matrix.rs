@@ -1,11 +1,10 @@
-//! Every call with every built-in role, by token and by certificate, and with everything that proves nothing: no credentials, and those
-//! that are made up, ended, revoked, for somebody else, or of another cluster. What each is answered follows from the table of what calls
-//! need.
+//! Tests every call with every built-in role, by token and by certificate, and with missing, forged, expired, revoked,
+//! wrong-audience and foreign credentials. The expected outcome comes from the table of required permissions.
 //!
-//! No call is carried out: gRPC calls, also those that come as JSON, have a compression that no service knows, and HTTP requests a method
-//! that no route has. Where the table tells the methods of a route apart, the right one is sent, and names nothing that there is. All are
-//! refused by the services, behind the guard. At the port for peers nobody gets a connection but nodes, which may do no more there than with
-//! their role, and ask who else there is.
+//! No call is executed: gRPC calls, including those sent as JSON, use an unsupported compression, and HTTP requests use an
+//! unknown method. Where the table distinguishes a route's methods, the real method is sent for a nonexistent object. The
+//! services reject all of these after authorization. Only nodes can connect to the peer port, where they are limited to their
+//! role and to peer discovery.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -29,42 +28,42 @@ use crate::world::{good_token, token, until_token_is};
 /// An empty gRPC message.
 const EMPTY: &[u8] = &[0; 5];
 
-/// What nodes ask each other before they belong to a group.
+/// Calls that nodes make to each other before they belong to a group.
 const ASKED_BY_NODES: [&str; 2] = ["covey.v1.Cluster/Meet", "covey.v1.Cluster/GetStatus"];
 
 /// An HTTP method that no route has.
 const UNKNOWN_METHOD: &str = "BREW";
 
-/// What becomes of a request.
+/// The outcome of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// There is no connection to send it on.
+    /// The connection failed.
     Unsent,
-    /// The node does not know who sends it.
+    /// The caller is not authenticated.
     Unknown,
-    /// The sender has no right to it.
+    /// The caller lacks permission.
     Denied,
-    /// It got past the guard.
+    /// The request passed authorization.
     LetIn,
 }
 
-/// What a sender is to the cluster.
+/// How the cluster classifies a caller.
 #[derive(Debug, Clone)]
 enum Standing {
-    /// It has the certificate of another cluster, or one that has ended.
+    /// Presents a foreign or expired certificate.
     Stranger,
-    /// It proves nothing.
+    /// Has no valid credentials.
     Nobody,
-    /// It is known, and has this role or none.
+    /// Authenticated, with an optional role.
     Known(Option<String>),
 }
 
-/// Somebody who tries every call.
+/// A caller that tries every call.
 struct Sender {
     name: String,
     standing: Standing,
     channel: Channel,
-    /// The same to the port for peers.
+    /// Channel to the peer port.
     peer_channel: Channel,
     is_node: bool,
     token: Option<String>,
@@ -79,11 +78,11 @@ enum Protocol {
     Page,
 }
 
-/// The ways to make a call.
+/// Returns the protocols that a call supports.
 fn protocols(name: &str) -> &'static [Protocol] {
     match name {
         "page" | "metrics" => &[Protocol::Page],
-        // The first part of a gRPC path has the package of the service.
+        // The first segment of a gRPC path contains the service's package.
         name if !name.split('/').next().unwrap_or_default().contains('.') => &[Protocol::Http],
         name if json::Method::named(name).is_some_and(|method| method.is_single()) => {
             &[Protocol::Grpc, Protocol::Json]
@@ -146,11 +145,11 @@ async fn fate(channel: &Channel, token: Option<&str>, (protocol, name): (Protoco
         (Protocol::Http, 400 | 404 | 405, _) | (Protocol::Page, 200, _) => Fate::LetIn,
         (Protocol::Json | Protocol::Http | Protocol::Page, 401, None) => Fate::Unknown,
         (Protocol::Json | Protocol::Http | Protocol::Page, 403, None) => Fate::Denied,
-        other => panic!("{name} was answered {other:?}"),
+        other => panic!("{name} returned {other:?}"),
     }
 }
 
-/// What the table says.
+/// Returns the outcome that the permission table specifies.
 fn expected(call: &Call, standing: &Standing) -> Fate {
     let role = match (standing, call.needs) {
         (Standing::Stranger, _) => return Fate::Unsent,
@@ -172,7 +171,7 @@ fn expected(call: &Call, standing: &Standing) -> Fate {
     if allowed { Fate::LetIn } else { Fate::Denied }
 }
 
-/// A cluster with certificates, tokens and an identity provider, and those who send requests to it.
+/// A cluster with certificates, tokens and an identity provider, plus its callers.
 struct World {
     nodes: Nodes,
     ours: Certificates,
@@ -219,7 +218,7 @@ impl World {
         });
     }
 
-    /// Those who show a token, or nothing.
+    /// Adds callers that present a token or no credentials.
     async fn add_tokens(&mut self, admin: &Client, provider: &Provider) {
         let plain = self.ours.identity(None);
         for role in built_in() {
@@ -236,14 +235,14 @@ impl World {
         admin.access().revoke_token(request).await.unwrap();
         until_token_is(admin, "short", "expired").await;
         for (name, token) in [
-            ("nothing", None),
+            ("no credentials", None),
             ("an expired token", Some(expired)),
             ("a revoked token", Some(revoked)),
-            ("a made-up token", Some("covey_1".to_owned())),
-            ("a statement for others", Some(provider.token("other", 600))),
-            ("an ended statement", Some(provider.token("covey", -600))),
+            ("a forged token", Some("covey_1".to_owned())),
+            ("a JWT for another audience", Some(provider.token("other", 600))),
+            ("an expired JWT", Some(provider.token("covey", -600))),
             (
-                "that of another issuer",
+                "a JWT from another issuer",
                 Some(Provider::new().token("covey", 600)),
             ),
         ] {
@@ -253,7 +252,7 @@ impl World {
         self.add("a user without a role", Standing::Known(None), plain, known);
     }
 
-    /// Those who show a certificate.
+    /// Adds callers that present a certificate.
     async fn add_certificates(&mut self, admin: &Client) {
         let folder = self.ours.folder();
         let create = |name: &str, life: &str, folder: &str| {
@@ -279,23 +278,23 @@ impl World {
         self.ours.node("covey-9");
         let node = self.ours.identity(Some("covey-9"));
         let standing = Standing::Known(Some(NODE.to_owned()));
-        self.add("the certificate of a node", standing, node, None);
+        self.add("a node certificate", standing, node, None);
 
         let ended = self.ours.identity(Some("ended"));
         let ends_at = ended.subject().unwrap().ends_at;
-        until("the certificate has ended", || async {
+        until("the certificate has expired", || async {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
             (now.as_secs() > ends_at.unsigned_abs()).then_some(())
         })
         .await;
-        self.add("an ended certificate", Standing::Stranger, ended, None);
-        // The authority of another cluster has signed it, and this one is believed to be the right one.
+        self.add("an expired certificate", Standing::Stranger, ended, None);
+        // Signed by another cluster's CA. The client also trusts this cluster's CA.
         let theirs = Certificates::new("ours");
         create("admin", "1d", &theirs.folder());
         let both = [&self.ours, &theirs].map(|each| std::fs::read(each.path("ca.crt")).unwrap());
         std::fs::write(theirs.path("ca.crt"), both.concat()).unwrap();
         let stranger = theirs.identity(Some("admin"));
-        self.add("that of another cluster", Standing::Stranger, stranger, None);
+        self.add("a foreign certificate", Standing::Stranger, stranger, None);
     }
 }
 
@@ -325,12 +324,12 @@ async fn every_call_answers_everybody_as_the_table_says() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// What the port for peers answers otherwise than it should.
+/// Returns the unexpected outcomes on the peer port.
 async fn wrong_at_peers(senders: &[Sender]) -> Vec<String> {
     let mut wrong = Vec::new();
     let of_grpc = || calls().filter(|(name, _)| protocols(name).contains(&Protocol::Grpc));
     for sender in senders {
-        // Whoever gets no connection for one call gets none for another.
+        // Connection failures do not depend on the call.
         let tried = if sender.is_node { usize::MAX } else { 1 };
         for (name, call) in of_grpc().take(tried) {
             let token = sender.token.as_deref();
@@ -343,7 +342,7 @@ async fn wrong_at_peers(senders: &[Sender]) -> Vec<String> {
             if found != wanted {
                 let who = &sender.name;
                 wrong.push(format!(
-                    "{name} among peers with {who}: {found:?} instead of {wanted:?}"
+                    "{name} on the peer port with {who}: {found:?} instead of {wanted:?}"
                 ));
             }
         }

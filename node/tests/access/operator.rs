@@ -1,4 +1,4 @@
-//! An operator's way on the command line: tokens, roles, authentication, a node that joins, and the audit trail.
+//! Operator CLI workflows: tokens, roles, authentication, joining a node, and the audit log.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ role: shop
 subjects: [user:alice]
 ";
 
-/// A user with a file of contexts.
+/// A CLI user with a contexts file.
 pub(crate) struct User {
     pub(crate) folder: tempfile::TempDir,
     pub(crate) endpoint: String,
@@ -61,7 +61,7 @@ impl User {
         command.output().unwrap()
     }
 
-    /// Runs a command that must succeed. Returns what it has printed.
+    /// Runs a command that must succeed. Returns its stdout.
     pub(crate) fn does(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         let said = String::from_utf8_lossy(&output.stderr);
@@ -73,7 +73,7 @@ impl User {
         serde_json::from_str(&self.does(arguments)).unwrap()
     }
 
-    /// Runs a command that must fail. Returns what it says.
+    /// Runs a command that must fail. Returns its stderr.
     pub(crate) fn fails(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         assert_eq!(output.status.code(), Some(1), "covey {}", arguments.join(" "));
@@ -122,7 +122,7 @@ async fn an_operator_guards_a_cluster_and_sees_who_has_done_what() {
         "{denied}"
     );
 
-    until("the denial is in the trail", || async {
+    until("the denial is in the audit log", || async {
         let found = user.json(&["audit", "list", "--by", "till"]);
         let is_it = |record: &&Json| record["object"] == "deployment/shop-1" && record["outcome"] == "denied";
         found.as_array().unwrap().iter().find(is_it).cloned()
@@ -171,7 +171,7 @@ async fn one_flipped_bit_in_an_audit_record_is_named() {
     }
     user.does(&["audit", "verify"]);
 
-    // Through the store, so that its own checksums are right.
+    // Write through the store so that its own checksums stay valid.
     assert!(nodes.node_mut(0).stop().await);
     {
         let state = StateDb::open(&nodes.node(0).dir().join("state"), StateDbConfig::default());
@@ -219,7 +219,7 @@ async fn a_revoked_token_is_refused_by_every_node_and_a_node_joins_once_with_a_t
         let position = nodes.join_as(nodes.plan().with(&["--token", once]));
         match joins {
             true => {
-                until("the node takes part", || async {
+                until("the node has joined", || async {
                     let status = admin.cluster().get_status(v1::GetStatusRequest {}).await.ok()?;
                     let nodes = status.into_inner().nodes;
                     (nodes.len() == number && nodes.iter().all(|node| node.reachable)).then_some(())

@@ -62,7 +62,7 @@ grants:
   - {actions: [read], kinds: [view, artifact, audit]}
 ";
 
-/// A token, with the CLI, a gRPC client and HTTP.
+/// A token, used through the CLI, gRPC and HTTP.
 pub(crate) struct Account {
     pub(crate) token: String,
     pub(crate) client: Client,

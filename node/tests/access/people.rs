@@ -1,4 +1,4 @@
-//! People with an income, which is personal data; a model that was trained on it, and what it has predicted.
+//! Fixture: people with an income (PII), a model trained on them, and its predictions.
 
 use covey_client::{Client, TableBuilder, v1};
 
@@ -8,12 +8,12 @@ use crate::world::guarded;
 const DAY: i64 = 86_400_000_000;
 const BEGIN: i64 = 20_000 * DAY;
 const PEOPLE: i64 = 400;
-/// The feature with personal data.
+/// A numeric PII feature.
 pub(crate) const INCOME: &str = "people__income";
-/// The feature with their trade, which is personal, too, and a category.
+/// A categorical PII feature.
 pub(crate) const TRADE: &str = "people__trade";
 
-/// When somebody's row was true.
+/// Returns the event time of each person's row.
 fn moments() -> impl Iterator<Item = i64> {
     (0..PEOPLE).map(|number| BEGIN + number * (2 * DAY / PEOPLE))
 }
@@ -81,7 +81,7 @@ pub(crate) async fn declare(admin: &Client) {
     admin.features().apply_catalog(request).await.unwrap();
 }
 
-/// Pushes everybody, and one row that is refused because of its income.
+/// Pushes all people, plus one row that is rejected for its income.
 async fn push(admin: &Client) {
     let names = names();
     let spent = |number: i64| (number * 37 % 100) as f64;
@@ -109,7 +109,7 @@ async fn push(admin: &Client) {
         ..v1::PushRequest::default()
     };
     let good = rows(&names, &|number| 1_000.0 + number as f64);
-    let pushed = until("the view takes rows", || async {
+    let pushed = until("the view accepts rows", || async {
         admin.features().push(request(good.clone())).await.ok()
     });
     assert_eq!(pushed.await.into_inner().refused, Vec::new());
@@ -139,10 +139,10 @@ pub(crate) async fn build(who: &Client, name: &str) -> v1::DatasetManifest {
     while let Some(message) = messages.message().await.unwrap() {
         manifest = message.manifest.or(manifest);
     }
-    manifest.expect("the last message has it")
+    manifest.expect("the last message contains the manifest")
 }
 
-/// Trains and deploys a model, has it predict, and scores what it was given.
+/// Trains and deploys a model, requests predictions, and scores their inputs for drift.
 async fn serve(admin: &Client) {
     build(admin, "history").await;
     let spec = v1::JobSpec {
@@ -207,7 +207,7 @@ pub(crate) fn prediction() -> v1::PredictRequest {
     }
 }
 
-/// Rows of the training set with their predictions, as a job.
+/// Returns a batch prediction job over the training set.
 pub(crate) fn scores() -> v1::SubmitJobRequest {
     let batch = v1::BatchPrediction {
         deployment: "live".to_owned(),
@@ -238,7 +238,7 @@ pub(crate) async fn run(admin: &Client, request: v1::SubmitJobRequest) {
     .await;
 }
 
-/// A guarded cluster with all of this, and a client with the role `admin`.
+/// Starts a secured cluster with the full fixture, and returns it with an `admin` client.
 pub(crate) async fn prepared() -> (Nodes, Client) {
     let (nodes, admin) = guarded(1).await;
     declare(&admin).await;

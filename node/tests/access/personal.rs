@@ -1,4 +1,4 @@
-//! Columns with personal data, on every way out of the node: who may read them sees them, and to others they come back empty.
+//! PII masking on every read path: authorized callers see the values, and other callers get empty columns.
 
 use bytes::Bytes;
 use covey_client::{Client, TableBuilder, v1};
@@ -12,7 +12,7 @@ use crate::nodes::until;
 use crate::people::{INCOME, TRADE, build, prediction, prepared, scores, view};
 use crate::world::{client, good_token};
 
-/// Whether a table has a value in the column with personal data; it always has the column itself.
+/// Whether the PII column has any value. The column itself is always present.
 fn tells(table: Option<v1::Table>, name: &str) -> bool {
     let columns = table.unwrap().columns;
     let column = columns.iter().find(|column| column.name == name).unwrap();
@@ -46,13 +46,13 @@ async fn download(who: &Client, artifact: v1::Artifact) -> Vec<u8> {
     file
 }
 
-/// Whether a job over a training set names its file, or that with the result.
+/// Whether a job over a training set exposes its input or output file.
 fn gives_files(job: &v1::Job) -> bool {
     let batch = job.spec.as_ref().unwrap().batch.as_ref().unwrap();
     !job.output.is_empty() || !batch.file.is_empty()
 }
 
-/// Whether somebody learns an income by this call.
+/// Whether `call` exposes an income to the caller.
 async fn learns(who: &Client, call: &str) -> bool {
     let service = call.split('/').next().unwrap();
     match service {
@@ -65,7 +65,7 @@ async fn learns(who: &Client, call: &str) -> bool {
     }
 }
 
-/// The same, from what the feature store answers.
+/// Checks feature store responses.
 async fn learns_from_features(who: &Client, call: &str) -> bool {
     match call {
         "covey.v1.Features/GetOnlineFeatures" => {
@@ -98,7 +98,7 @@ async fn learns_from_features(who: &Client, call: &str) -> bool {
                 vector: vec![1.0],
                 ..v1::FindNearestRequest::default()
             };
-            // It is no vector, which only those are told who may see it.
+            // The column is not a vector, but only authorized callers get that error.
             let refused = who.features().find_nearest(request).await.unwrap_err();
             refused.code() != Code::PermissionDenied
         }
@@ -126,11 +126,11 @@ async fn learns_from_features(who: &Client, call: &str) -> bool {
             assert_eq!(manifest.content_sha256.is_empty(), manifest.artifact.is_none());
             manifest.artifact.is_some()
         }
-        other => panic!("say here how an income could be learnt by `{other}`"),
+        other => panic!("add a PII check for `{other}`"),
     }
 }
 
-/// The same, from the rows of the view.
+/// Checks the view's rows.
 async fn learns_from_rows(who: &Client) -> bool {
     let request = v1::ReadRowsRequest {
         view: "people".to_owned(),
@@ -140,7 +140,7 @@ async fn learns_from_rows(who: &Client) -> bool {
     tells(pages.message().await.unwrap().unwrap().rows, "income")
 }
 
-/// The same, from the bytes of their record batches, in which somebody's trade would stand.
+/// Searches the raw Arrow Flight record batches for a `trade` value.
 async fn learns_from_flights(who: &Client) -> bool {
     let ticket = Some(flight::ticket::Rows {
         view: "people".to_owned(),
@@ -161,7 +161,7 @@ async fn learns_from_flights(who: &Client) -> bool {
     text.contains("baker")
 }
 
-/// The same, from features that come as lists.
+/// Checks packed feature lists.
 async fn learns_from_lists(who: &Client) -> bool {
     let request = v1::GetOnlineFeaturesRequest {
         service: "risk".to_owned(),
@@ -175,7 +175,7 @@ async fn learns_from_lists(who: &Client) -> bool {
     income.list.is_some() || !income.values.is_empty()
 }
 
-/// The same, from what the registry answers.
+/// Checks registry responses.
 async fn learns_from_versions(who: &Client, call: &str) -> bool {
     let model = "risk".to_owned();
     match call {
@@ -203,11 +203,11 @@ async fn learns_from_versions(who: &Client, call: &str) -> bool {
             let spec = versions.into_inner().versions.remove(0).spec.unwrap();
             !spec.artifacts.is_empty()
         }
-        other => panic!("say here how an income could be learnt by `{other}`"),
+        other => panic!("add a PII check for `{other}`"),
     }
 }
 
-/// The same, from what is answered about jobs.
+/// Checks job responses.
 async fn learns_from_jobs(who: &Client, call: &str) -> bool {
     let of_scores = v1::GetJobRequest {
         id: "scores".to_owned(),
@@ -233,11 +233,11 @@ async fn learns_from_jobs(who: &Client, call: &str) -> bool {
             let jobs = jobs.unwrap().into_inner().jobs;
             gives_files(jobs.iter().find(|job| job.id == "scores").unwrap())
         }
-        other => panic!("say here how an income could be learnt by `{other}`"),
+        other => panic!("add a PII check for `{other}`"),
     }
 }
 
-/// The same, from predictions and what is kept of them.
+/// Checks predictions and the data stored about them.
 async fn learns_from_predictions(who: &Client, call: &str) -> bool {
     let of_live = v1::ListDriftRequest {
         deployment: "live".to_owned(),
@@ -266,7 +266,7 @@ async fn learns_from_predictions(who: &Client, call: &str) -> bool {
             }
             file_tells(file)
         }
-        other => panic!("say here how an income could be learnt by `{other}`"),
+        other => panic!("add a PII check for `{other}`"),
     }
 }
 
@@ -274,14 +274,14 @@ async fn learns_from_predictions(who: &Client, call: &str) -> bool {
 async fn personal_data_come_back_empty_on_every_way_out_to_those_who_may_not_see_them() {
     let (nodes, admin) = prepared().await;
     let scientist = client(&nodes, 0, &good_token(&admin, "ada", "scientist").await);
-    // A job that has ended cannot be cancelled; the answer is that of `GetJob`.
+    // A finished job cannot be cancelled. The response is the same as for `GetJob`.
     let is_asked = |call: &str| call != "covey.v1.Training/CancelJob";
     let masked = ANSWERS
         .iter()
         .filter(|(call, personal)| *personal == Personal::Masked && is_asked(call));
     for (call, _) in masked {
-        assert!(learns(&admin, call).await, "{call} shows nothing to an admin");
-        assert!(!learns(&scientist, call).await, "{call} shows personal data");
+        assert!(learns(&admin, call).await, "{call} hides PII from an admin");
+        assert!(!learns(&scientist, call).await, "{call} exposes PII");
     }
 
     let engineer = client(&nodes, 0, &good_token(&admin, "eve", "engineer").await);
@@ -292,7 +292,7 @@ async fn personal_data_come_back_empty_on_every_way_out_to_those_who_may_not_see
     let refused = engineer.features().apply_catalog(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
 
-    until("the trail says who has seen them", || async {
+    until("the audit log records the PII reads", || async {
         let request = v1::ListAuditRequest {
             object: format!("column/{INCOME}"),
             ..v1::ListAuditRequest::default()
@@ -304,6 +304,6 @@ async fn personal_data_come_back_empty_on_every_way_out_to_those_who_may_not_see
     })
     .await;
 
-    // Whoever may not see the columns of an erased training set is still told of the jobs that have read it.
+    // A caller who may not read the columns of an erased training set can still list the jobs that used it.
     forgotten::check(&nodes, &admin, &scientist).await;
 }

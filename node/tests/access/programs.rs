@@ -1,4 +1,4 @@
-//! Jobs that run a command, on real nodes: who may, what the program gets, and what becomes of it when its node dies or it is cancelled.
+//! Custom jobs on real nodes: permissions, the process environment, node failure and cancellation.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ use crate::world::{client, good_token, guarded_with};
 const ALLOW: &str = "--allow-job-commands";
 const COVEY: &str = env!("CARGO_BIN_EXE_covey");
 
-/// Says what it has got, uses its token, and tries what the token is not for.
+/// Prints its limits and environment, then uses its token for one allowed and one forbidden call.
 const SCRIPT: &str = r#"
 echo "memory $(ulimit -d), processors $(env -u OMP_NUM_THREADS nproc), depth $DEPTH, faults ${FAILPOINTS-unset}"
 echo "token $MLFLOW_TRACKING_TOKEN" >&2
@@ -53,7 +53,7 @@ async fn failure(client: &Client, id: &str) -> String {
     .await
 }
 
-/// Whether the cluster takes a token.
+/// Whether the cluster accepts a token.
 async fn is_good(nodes: &Nodes, position: usize, token: &str) -> bool {
     let holder = client(nodes, position, token.trim());
     match holder
@@ -168,7 +168,7 @@ async fn others_get_no_more_than_their_rights(nodes: &Nodes, admin: Client) {
     let refused = submit(&runner, "b", offline).await.unwrap_err();
     assert!(refused.message().contains("run.network"), "{refused}");
 
-    // Its role gives no right to models, and the token of its job has none either.
+    // The role has no model permissions, so neither does the job's token.
     submit(&runner, "b", shell(&format!("'{COVEY}' model list || exit 3")))
         .await
         .unwrap();
@@ -194,9 +194,9 @@ async fn others_get_no_more_than_their_rights(nodes: &Nodes, admin: Client) {
     assert_eq!(log.text.len(), covey_state::program::LOG_BYTES_MAX);
 }
 
-/// The process and the token of an attempt, which each one adds to this file.
+/// Returns the PID and token that attempt `number` appended to `file`.
 async fn attempt(file: &Path, number: usize) -> (String, String) {
-    until("the program has begun", || async {
+    until("the process has started", || async {
         let text = std::fs::read_to_string(file).ok()?;
         let (process, token) = text.lines().nth(number)?.split_once(' ')?;
         Some((process.to_owned(), token.to_owned()))
@@ -206,7 +206,7 @@ async fn attempt(file: &Path, number: usize) -> (String, String) {
 
 async fn until_gone(process: &str) {
     let folder = Path::new("/proc").join(process);
-    until("the program has ended", || async {
+    until("the process has exited", || async {
         (!folder.exists()).then_some(())
     })
     .await;

@@ -1,4 +1,4 @@
-//! Who registers a model for a feature service learns its features, and can have them read for predictions.
+//! Registering a model for a feature service reveals its features and allows reading them for predictions.
 
 use covey_client::v1;
 use tonic::Code;

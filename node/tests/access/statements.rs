@@ -1,4 +1,4 @@
-//! Users of an identity provider: known by its tokens, with the roles that bindings give them. Its keys are in a file, or at an address.
+//! JWT authentication with an identity provider, and role bindings for its users. The JWKS comes from a file or a URL.
 
 use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -36,19 +36,19 @@ impl Provider {
         this
     }
 
-    /// Its public keys, as it publishes them.
+    /// Returns the provider's JWKS.
     fn keys(&self) -> String {
         let public = URL_SAFE_NO_PAD.encode(self.key.public_key());
         json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": public}]}).to_string()
     }
 
-    /// The options of a node that believes it.
+    /// Returns the options that make a node trust this provider.
     pub(crate) fn options(&self) -> Vec<String> {
         let keys = self.folder.path().join("keys.json");
         options(keys.to_str().unwrap())
     }
 
-    /// A token that names ada, for this audience, which ends so many seconds from now.
+    /// Returns a token for user `ada` and `audience` that expires in `ends_after` seconds.
     pub(crate) fn token(&self, audience: &str, ends_after: i64) -> String {
         let part = |json: &Json| URL_SAFE_NO_PAD.encode(json.to_string());
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
@@ -110,7 +110,7 @@ async fn a_user_of_an_identity_provider_has_the_roles_of_its_group() {
     assert!(refused.message().ends_with("it is not for `covey`"), "{refused}");
 }
 
-/// A website with the keys of a provider. Returns its port.
+/// Serves a JWKS over HTTPS. Returns the port and the server task.
 async fn publish(certificates: &Certificates, keys: Arc<Mutex<String>>) -> (u16, JoinHandle<()>) {
     certificates.node("provider");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -146,13 +146,13 @@ async fn keys_come_from_where_the_provider_publishes_them_and_stay_while_it_is_a
         let who = ada.access().who_am_i(v1::WhoAmIRequest {}).await.ok()?;
         (who.get_ref().method == "jwt").then_some(())
     };
-    until("the first keys have come", || is_known(&before)).await;
+    until("the first keys are fetched", || is_known(&before)).await;
     assert!(is_known(&after).await.is_none());
     *keys.lock().unwrap() = after.keys();
-    until("the new keys have come", || is_known(&after)).await;
+    until("the new keys are fetched", || is_known(&after)).await;
 
     serving.abort();
-    until("the provider is missed", || async {
+    until("the JWKS refresh fails", || async {
         assert!(is_known(&before).await.is_none());
         let log = nodes.node(0).log();
         log.contains("the former ones stay").then_some(())

@@ -1,4 +1,4 @@
-//! A cluster with authentication, and the tokens to it.
+//! Fixture: a cluster with authentication, and its tokens.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,16 +7,16 @@ use covey_state::access::Secret;
 
 use crate::nodes::{Nodes, until};
 
-/// How long the tokens of the tests live.
+/// Lifetime of test tokens.
 const LIFE: Duration = Duration::from_secs(3_600);
 
-/// A client of a node, with a token.
+/// Creates a client that connects to a node with `token`.
 pub(crate) fn client(nodes: &Nodes, position: usize, token: &str) -> Client {
     let endpoint = format!("http://{}", nodes.node(position).api());
     Client::builder(&endpoint).token(token).connect_lazy().unwrap()
 }
 
-/// Makes a token with this role and returns its secret text. The secret follows from the name.
+/// Creates a token with this role and returns its secret, which is derived from `name`.
 pub(crate) async fn token(admin: &Client, name: &str, role: &str, life: Duration) -> String {
     let mut bytes = [0; 32];
     bytes[..name.len()].copy_from_slice(name.as_bytes());
@@ -33,12 +33,12 @@ pub(crate) async fn token(admin: &Client, name: &str, role: &str, life: Duration
     secret.reveal()
 }
 
-/// A cluster that asks everybody for a token, and a client with the role `admin`.
+/// Starts a cluster that requires authentication, and returns it with an `admin` client.
 pub(crate) async fn guarded(count: usize) -> (Nodes, Client) {
     guarded_with(count, &[]).await
 }
 
-/// The same with options for every node.
+/// Like `guarded`, with extra options for every node.
 pub(crate) async fn guarded_with(count: usize, options: &[&str]) -> (Nodes, Client) {
     let nodes = Nodes::start_with(count, 2, options).await;
     let open = client(&nodes, 0, "");
@@ -52,7 +52,7 @@ pub(crate) async fn guarded_with(count: usize, options: &[&str]) -> (Nodes, Clie
     (nodes, admin)
 }
 
-/// The same as [`token`], for an hour.
+/// Like [`token`], with a lifetime of one hour.
 pub(crate) async fn good_token(admin: &Client, name: &str, role: &str) -> String {
     token(admin, name, role, LIFE).await
 }

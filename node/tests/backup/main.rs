@@ -1,8 +1,8 @@
-//! A cluster of which nothing is left comes back from its backup, or lives on in its mirror.
+//! Disaster recovery: restoring a lost cluster from a backup, or failing over to its mirror.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[allow(dead_code, reason = "the feature store's own tests use the rest")]
@@ -26,7 +26,7 @@ use tonic::transport::Channel;
 use definitions::{HOUR, NOON, catalog, flag, integer, moment, push, table, text, winds};
 use nodes::{Node, Nodes, until};
 
-/// Airports that together lie in every group.
+/// Enough airports to cover every group.
 const AIRPORTS: usize = 24;
 
 fn airport(number: usize) -> String {
@@ -54,7 +54,7 @@ fn json(arguments: &[&str]) -> serde_json::Value {
     serde_json::from_slice(&succeeds(&[&["--output", "json"], arguments].concat())).unwrap()
 }
 
-/// The wind at every airport, with its windows; `None` while a node that has just started does not know the catalog.
+/// Reads every airport's wind and its window aggregates. Returns `None` until a starting node has the catalog.
 async fn read(node: &Node) -> Option<v1::Table> {
     let entities = table([
         (
@@ -78,7 +78,7 @@ async fn read(node: &Node) -> Option<v1::Table> {
     reply.into_inner().features
 }
 
-/// Stores winds and flights, and builds a training set of them.
+/// Stores winds and flights, and builds a training set from them.
 async fn fill(features: &mut FeaturesClient<Channel>) {
     features.apply_catalog(catalog()).await.unwrap();
     let names: Vec<String> = (0..AIRPORTS).map(airport).collect();
@@ -127,7 +127,7 @@ fn restore(node: &Node, backups: &Path, options: &[&str]) -> Output {
     command.arg(backups).args(options).output().unwrap()
 }
 
-/// Whether this text stands in any file below a directory.
+/// Whether any file under `directory` contains `text`.
 fn tells(directory: &Path, text: &str) -> bool {
     let entries = fs::read_dir(directory).unwrap();
     entries
@@ -156,11 +156,11 @@ async fn a_cluster_of_which_nothing_is_left_comes_back_whole_from_its_backup() {
     let create = ["--endpoint", &endpoint, "backup", "create", folder];
     let made = covey(&[create.as_slice(), &with_key].concat());
     assert!(made.status.success(), "{}", printed(&made));
-    assert!(!tells(backups.path(), lost.node(0).peer()), "it is encrypted");
+    assert!(!tells(backups.path(), lost.node(0).peer()), "the backup is encrypted");
     let verify = ["backup", "verify", folder];
     let verified = covey(&[verify.as_slice(), &with_key].concat());
     assert!(verified.status.success(), "{}", printed(&verified));
-    // Two that begin in the same second would have one name.
+    // Two backups that start in the same second would have the same name.
     until("there is a second backup", || {
         let made = covey(&[create.as_slice(), &with_key].concat());
         std::future::ready(made.status.success().then_some(()))
@@ -190,7 +190,7 @@ async fn a_cluster_of_which_nothing_is_left_comes_back_whole_from_its_backup() {
     cluster.settled(1).await;
     let after = until("the winds can be read again", || read(cluster.node(0))).await;
     assert_eq!(after, before);
-    // The training set can be built again to the same bytes: the logs go on where they were.
+    // The training set rebuilds to identical bytes because the logs resume at their previous positions.
     let mut features = FeaturesClient::new(cluster.node(0).channel());
     let verify = v1::VerifyDatasetRequest {
         name: "late_flights".to_owned(),
@@ -199,7 +199,7 @@ async fn a_cluster_of_which_nothing_is_left_comes_back_whole_from_its_backup() {
     let verified = features.verify_dataset(verify).await.unwrap().into_inner();
     assert!(verified.identical, "{verified:?}");
 
-    // It takes writes and nodes like any other cluster.
+    // The cluster accepts writes and nodes like any other cluster.
     features
         .push(push("weather", winds(&[("A0", 1, 7.0)])))
         .await
@@ -211,7 +211,7 @@ async fn a_cluster_of_which_nothing_is_left_comes_back_whole_from_its_backup() {
     assert_eq!(elsewhere, before);
 }
 
-/// All nodes are dead, and only the second one comes back.
+/// Recovers the cluster from the second node alone, after all nodes were killed.
 async fn the_last_node_is_enough(lost: &mut Nodes, before: &v1::Table) {
     let recover = |lost: &Nodes, arguments: &[&str]| {
         let mut command = lost.node(1).command("recover");
@@ -225,7 +225,7 @@ async fn the_last_node_is_enough(lost: &mut Nodes, before: &v1::Table) {
     let recovered = recover(lost, &["--accept-loss"]);
     assert!(recovered.status.success(), "{}", printed(&recovered));
     lost.node_mut(1).start(None);
-    let after = until("the winds are there", || read(lost.node(1))).await;
+    let after = until("the winds can be read", || read(lost.node(1))).await;
     assert_eq!(&after, before);
     lost.node_mut(1).kill();
 }
@@ -241,10 +241,10 @@ async fn a_damaged_backup_is_refused_and_a_half_restored_node_does_not_start() {
 
     assert!(
         tells(backups.path(), nodes.node(0).peer()),
-        "without a key it is not"
+        "a backup without a key is not encrypted"
     );
 
-    // Every content that backups share is in a folder of its first two letters.
+    // Files shared between backups are stored in subdirectories named by a two-character prefix.
     let first_of = |folder: &Path| fs::read_dir(folder).unwrap().next().unwrap().unwrap().path();
     let file = first_of(&first_of(&backups.path().join("files")));
     let intact = fs::read(&file).unwrap();

@@ -1,4 +1,4 @@
-//! A mirror follows a cluster through its own restarts and through logs that were cut, and takes over with or without that cluster.
+//! A mirror follows its source across restarts and log truncation, and can be promoted whether or not the source is reachable.
 
 use covey_files::moment_of_text;
 use covey_proto::v1::features_client::FeaturesClient;
@@ -16,7 +16,7 @@ fn endpoint(node: &Node) -> String {
     format!("http://{}", node.api())
 }
 
-/// The arguments of a verb of `covey mirror` for the directory of `node`.
+/// Returns the arguments of a `covey mirror` subcommand for the data directory of `node`.
 fn verb<'a>(verb: &'a str, node: &'a Node, endpoint: &'a str) -> [&'a str; 6] {
     [
         "mirror",
@@ -37,7 +37,7 @@ fn follow(node: &Node, endpoint: &str) -> Child {
         .unwrap()
 }
 
-/// Waits until a mirror has everything from before now, and returns that moment.
+/// Waits until the mirror has caught up to the current time, and returns that timestamp.
 async fn caught_up(node: &Node) -> i64 {
     let now = jiff::Timestamp::now().as_microsecond();
     until("the mirror has caught up", || async {
@@ -87,7 +87,7 @@ async fn a_mirror_that_takes_over_under_load_has_every_acknowledged_row_and_the_
     assert_eq!(
         writer.found_at(old.node(2)).await,
         written,
-        "the old one still answers"
+        "the old cluster still serves reads"
     );
     succeeds(&[
         "--endpoint",
@@ -107,7 +107,7 @@ async fn a_mirror_that_takes_over_under_load_has_every_acknowledged_row_and_the_
     assert_eq!(
         writer.found_at(new.node(0)).await,
         written + 1,
-        "the same push is new there"
+        "the new cluster does not treat the push as a duplicate"
     );
     succeeds(&["--endpoint", &source, "mirror", "fence", "--lift"]);
     features.push(row(written)).await.unwrap();
@@ -134,7 +134,7 @@ async fn a_mirror_gets_over_a_cut_log_forgets_what_is_erased_and_takes_over_from
     following.kill().await.unwrap();
     assert!(tells(first.dir(), SECRET));
 
-    // An erasure cuts the log of its group.
+    // An erasure truncates the log of its group.
     let writer = Writer::start(old.node(0));
     writer.go_on().await;
     succeeds(&[

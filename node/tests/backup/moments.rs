@@ -1,4 +1,4 @@
-//! Backups under load have all groups at one cut, and every moment between two of them can be restored.
+//! Backups taken under load are a consistent cut across all groups. Any point in time between two backups can be restored.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use crate::nodes::{Nodes, until};
 use crate::writer::Writer;
 use crate::{fill, json, printed, restore, succeeds};
 
-/// Restores a cluster of one node.
+/// Restores a single-node cluster.
 async fn restored(backups: &Path, options: &[&str]) -> Nodes {
     let mut cluster = Nodes::empty();
     let first = cluster.plan();
@@ -30,7 +30,7 @@ async fn no_row_from_before_the_cut_or_a_chosen_moment_is_missing_and_none_from_
     let folder = backups.path().to_str().unwrap();
     let create = ["--endpoint", &endpoint, "backup", "create", folder];
     succeeds(&create);
-    // Everything that follows is in the second backup by its logs, too: a namespace with new groups, the catalog, a file, and rows.
+    // The second backup's logs also cover all that follows: a namespace with new groups, the catalog, a file, and rows.
     succeeds(&["--endpoint", &endpoint, "namespace", "create", "later"]);
     fill(&mut FeaturesClient::new(lost.node(0).channel())).await;
     let writer = Writer::start(lost.node(0));
@@ -50,7 +50,7 @@ async fn no_row_from_before_the_cut_or_a_chosen_moment_is_missing_and_none_from_
         .unwrap()
         .micros();
 
-    // One row may have been on its way.
+    // One row may have been in flight.
     let cluster = restored(backups.path(), &[]).await;
     let found = writer.found_at(cluster.node(0)).await;
     assert!(

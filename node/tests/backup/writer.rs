@@ -1,4 +1,4 @@
-//! A client that writes one row after the other, each of another entity, so that they go to all groups in turn.
+//! A client that writes rows sequentially, each for a different entity, so that they spread over all groups.
 
 use std::sync::{Arc, Mutex};
 
@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use crate::definitions::{NOON, integer, push, table, text, winds};
 use crate::nodes::{Node, until};
 
-/// The writer, which goes on until a row is refused or it is dropped.
+/// Writes until a row is rejected or the writer is dropped.
 pub(crate) struct Writer {
     /// When each row was acknowledged, in microseconds.
     acknowledged: Arc<Mutex<Vec<i64>>>,
@@ -20,7 +20,7 @@ fn name(number: usize) -> String {
     format!("W{number}")
 }
 
-/// The push of the row with this number. It has the same identity every time.
+/// Returns the push request for row `number`, with a fixed producer and sequence number.
 pub(crate) fn row(number: usize) -> v1::PushRequest {
     v1::PushRequest {
         producer: "writer".to_owned(),
@@ -47,7 +47,7 @@ impl Writer {
         Self { acknowledged, task }
     }
 
-    /// How many rows were acknowledged before a moment.
+    /// Returns the number of rows acknowledged before `micros`.
     pub(crate) fn before(&self, micros: i64) -> usize {
         self.acknowledged
             .lock()
@@ -64,15 +64,15 @@ impl Writer {
         .await;
     }
 
-    /// Waits until a row is refused, and returns how many were not.
+    /// Waits until a row is rejected, and returns the number of acknowledged rows.
     pub(crate) async fn refused(&self) -> usize {
-        until("a row is refused", || async {
+        until("a row is rejected", || async {
             self.task.is_finished().then(|| self.before(i64::MAX))
         })
         .await
     }
 
-    /// How many of its rows a cluster has. They have to be the first ones, without a gap.
+    /// Counts this writer's rows in a cluster, and asserts that they form a prefix without gaps.
     pub(crate) async fn found_at(&self, node: &Node) -> usize {
         let numbers: Vec<usize> = (0..self.before(i64::MAX) + 2).collect();
         let mut there = Vec::new();
@@ -110,7 +110,7 @@ impl Writer {
         let found = there.iter().take_while(|is_there| **is_there).count();
         assert!(
             !there[found..].contains(&true),
-            "row {found} is missing, and a later one is there"
+            "row {found} is missing, but a later row is present"
         );
         found
     }

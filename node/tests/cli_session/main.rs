@@ -1,8 +1,8 @@
-//! A user's session on the command line with a real node, from definitions to predictions. All output is JSON.
+//! A CLI session against a real node, from definitions to predictions. All output is JSON.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "../support/nodes.rs"]
@@ -43,7 +43,7 @@ views: [{view: sales, features: [amount_mean_1d]}]
 request: [{name: amount, type: float64}]
 ";
 
-/// Limit of attempts for a command that has to wait for something; each attempt takes a while.
+/// Maximum number of attempts when polling with a command. Each attempt takes a while.
 const TRIES: usize = 200;
 
 /// Runs commands against one node.
@@ -84,7 +84,7 @@ impl Session {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
-    /// Runs a command that must succeed. Returns its standard error.
+    /// Runs a command that must succeed. Returns its stdout and stderr.
     fn said(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         let said = [output.stdout, output.stderr]
@@ -105,7 +105,7 @@ impl Session {
         self.json(arguments)
     }
 
-    /// Runs a command that must be refused. Returns the error message.
+    /// Runs a command that must fail. Returns the error message.
     fn refused(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         assert_eq!(output.status.code(), Some(1), "covey {}", arguments.join(" "));
@@ -171,7 +171,7 @@ fn declare_and_push(session: &Session) {
     assert_eq!(
         (&again["accepted"], &again["refused"], &again["reasons"]),
         (&pushed["accepted"], &pushed["refused"], &pushed["reasons"]),
-        "the same rows of the same producer get the same answer"
+        "a repeated push from the same producer returns the same response"
     );
     let letters = session.json(&["feature", "dead-letters", "sales"]);
     assert_eq!(letters.as_array().unwrap().len(), 2, "{letters}");
@@ -237,7 +237,7 @@ fn build_and_train(session: &Session) {
     assert_eq!(
         at("2001-01-01"),
         Value::Array(Vec::new()),
-        "it did not exist then"
+        "the alias did not exist yet"
     );
     assert_eq!(at("2100-01-01")[0]["version"], 1);
     let said = session.refused(&[
@@ -308,7 +308,7 @@ fn serve_and_watch(session: &Session) {
     assert!(said.contains("`nobody`"), "{said}");
 }
 
-/// The commands with which an operator inspects the groups of a single-node cluster, and those that such a cluster refuses.
+/// Inspects the groups of a single-node cluster, and checks the commands that such a cluster rejects.
 fn look_after_the_groups(session: &Session) {
     let spaces = session.json(&["namespace", "list"]);
     assert_eq!(

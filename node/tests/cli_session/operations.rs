@@ -1,4 +1,4 @@
-//! The commands of an operator: jobs, pipelines, drift, deployments from files, and nodes that join and leave.
+//! Operator commands: jobs, pipelines, drift, deployments from files, and nodes that join and leave.
 
 use std::fmt::Write as _;
 
@@ -228,7 +228,7 @@ async fn an_operator_drains_decommissions_and_removes_a_node_from_the_command_li
     let said = session.refused(&["node", "remove", "n3"]);
     assert!(said.contains("n3"), "{said}");
     session.said(&["node", "decommission", "n3", "--wait", "90s"]);
-    until("the emptied node may go", || async {
+    until("the decommissioned node can be removed", || async {
         session
             .run(&["node", "remove", "n3"])
             .status

@@ -31,7 +31,7 @@ pub(super) fn another_file_of_a_producer_is_no_repetition(session: &Session) {
     ]);
     assert_eq!(
         row[0]["value"], 50.0,
-        "another file of the same producer is no repetition: {row}"
+        "another file from the same producer is not a duplicate: {row}"
     );
 }
 
@@ -54,7 +54,7 @@ pub(super) fn a_file_that_is_pushed_again_sends_only_what_is_missing(session: &S
     assert_eq!(
         pushed(&corrected, &[]),
         (1.into(), 2.into()),
-        "the sale of 6 is new, and both of 5 are there"
+        "the sale of 6 is new, and both sales of 5 are already stored"
     );
     assert_eq!(pushed(of_april, &["--count-again"]), (2.into(), 0.into()));
 }
@@ -85,7 +85,7 @@ pub(super) fn ids_that_look_like_numbers_are_texts(session: &Session) {
     assert_eq!(
         (&joined["joined"], &joined["without_prediction"]),
         (&1.into(), &1.into()),
-        "an id is a text, however much it looks like a number"
+        "an ID is a string even if it looks like a number"
     );
 }
 
@@ -96,6 +96,6 @@ pub(super) fn a_deployment_is_ready_when_it_serves_what_was_asked_for(session: &
     let output = session.run(&stale);
     assert!(
         !output.status.success(),
-        "replicas that serve what they served before are not what was asked for"
+        "replicas that still serve the previous version are not ready"
     );
 }

@@ -1,4 +1,4 @@
-//! External models from container images. The image is made of files of this machine.
+//! External models from container images. The image is built from local files.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -10,18 +10,18 @@ use crate::external::{ENDS, PROGRAM, ask, import, program, replica, succeeded};
 use crate::python::Python;
 use crate::world::{self, trips};
 
-/// Writes the image.
+/// The script that writes the image.
 const IMAGE: &str = "container_image.py";
 
-/// An image with Python and what the program of the tests needs. It goes with this, and so do its containers.
+/// An image with Python and the test server's dependencies. Dropping it removes the image and its containers.
 struct Image {
-    /// The program that runs containers.
+    /// The container engine.
     engine: &'static str,
     name: String,
 }
 
 impl Image {
-    /// Makes the image, if nodes can run containers here.
+    /// Builds the image. Returns `None` if this machine cannot run containers.
     fn make(python: &Python) -> Option<Self> {
         let runs = |engine: &str, verb: &str| {
             let mut command = Command::new(engine);
@@ -32,7 +32,7 @@ impl Image {
                 .status();
             status.is_ok_and(|status| status.success())
         };
-        // The node takes the first one that is there, too.
+        // Use the first installed engine, as the node does.
         let mut engines = ["docker", "podman"].into_iter();
         let engine = engines.find(|engine| runs(engine, "--version"));
         let engine = engine.filter(|engine| runs(engine, "info"))?;
@@ -59,7 +59,7 @@ impl Image {
         Some(image)
     }
 
-    /// Runs a command of the engine, and returns what it prints.
+    /// Runs an engine command and returns its stdout.
     fn run(&self, arguments: &[&str], input: Stdio) -> String {
         let output = Command::new(self.engine).args(arguments).stdin(input).output();
         let output = output.unwrap();
@@ -68,7 +68,7 @@ impl Image {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// What this template says of each of its containers.
+    /// Inspects each of the image's containers with a format template.
     fn containers(&self, template: &str) -> Vec<String> {
         let of_image = format!("ancestor={}", self.name);
         let listed = self.run(&["ps", "--all", "--quiet", "--filter", &of_image], Stdio::null());
@@ -78,7 +78,7 @@ impl Image {
                 .args(["inspect", "--format", template, id])
                 .output()
                 .unwrap();
-            // One that has gone meanwhile is none.
+            // Skip containers that were removed in the meantime.
             let said = String::from_utf8(output.stdout).unwrap();
             output.status.success().then(|| said.trim().to_owned())
         };
@@ -89,7 +89,7 @@ impl Image {
 impl Drop for Image {
     fn drop(&mut self) {
         let mut remove = Command::new(self.engine);
-        // An error means that a test has failed before, and says nothing more.
+        // An error only means that the test has already failed.
         let _ = remove.args(["rmi", "--force", &self.name]).output();
     }
 }
@@ -128,7 +128,7 @@ async fn an_image_answers_in_a_container_with_few_rights_which_goes_with_its_nod
     let expected = some.iter().map(|trip| 3.0 * trip.wind + trip.origin.len() as f64);
     assert_eq!(reply.predictions, expected.collect::<Vec<_>>());
     let rights = "{{.HostConfig.Privileged}} {{.HostConfig.ReadonlyRootfs}} {{.HostConfig.NetworkMode}}";
-    // The one of the import may still be about to end.
+    // The container started by the import may still be shutting down.
     until("one container", async || {
         (image.containers(rights) == ["false true none"]).then_some(())
     })
@@ -143,12 +143,12 @@ async fn an_image_answers_in_a_container_with_few_rights_which_goes_with_its_nod
     })
     .await;
 
-    // The next version has a port.
+    // The next version listens on a TCP port.
     succeeded(&import_at("0.0.0.0:{port}"));
     world::ready(&cluster, "outside", (1, 2)).await;
     ask(&cluster, 1.0).await.unwrap();
     cluster.kill(0).await;
-    until("the containers to go", async || {
+    until("the containers to be removed", async || {
         image.containers("{{.Id}}").is_empty().then_some(())
     })
     .await;

@@ -1,4 +1,4 @@
-//! External models: a node runs a program that speaks the Open Inference Protocol, hands it the features, and ends it.
+//! External models: a node starts an Open Inference Protocol server, sends it features, and stops it.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -9,9 +9,9 @@ use crate::cluster::{Cluster, until};
 use crate::python::Python;
 use crate::world::{self, Trip, trips};
 
-/// The program, which says what it answers.
+/// The model server script, which documents its responses.
 pub(crate) const PROGRAM: &str = "external_model.py";
-/// Winds to which the program answers in its own way.
+/// Wind values that trigger special behavior in the server.
 const REFUSED: f64 = -1.0;
 pub(crate) const ENDS: f64 = 666.0;
 const TELLS_ID: f64 = 777.0;
@@ -44,7 +44,7 @@ pub(crate) fn succeeded(output: &Output) {
     assert!(output.status.success(), "{said}");
 }
 
-/// What the deployment answers for a wind that comes with the request.
+/// Requests a prediction with `wind` as a raw input.
 pub(crate) async fn ask(cluster: &Cluster, wind: f64) -> Result<f64, tonic::Status> {
     let trip = Trip {
         wind,
@@ -60,9 +60,9 @@ pub(crate) async fn ask(cluster: &Cluster, wind: f64) -> Result<f64, tonic::Stat
     Ok(reply.into_inner().predictions[0])
 }
 
-/// The process id of the program.
+/// Returns the model server's PID.
 async fn process(cluster: &Cluster) -> String {
-    let id = until("the program to answer", async || {
+    let id = until("the model server to respond", async || {
         ask(cluster, TELLS_ID).await.ok()
     })
     .await;
@@ -72,11 +72,11 @@ async fn process(cluster: &Cluster) -> String {
 }
 
 fn runs(id: &str) -> bool {
-    // A process that has ended and was not waited for has no command line.
+    // A zombie process has an empty command line.
     std::fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| !line.is_empty())
 }
 
-/// The process that has started this one.
+/// Returns the parent's PID.
 fn parent(id: &str) -> String {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).unwrap();
     let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"));
@@ -84,7 +84,7 @@ fn parent(id: &str) -> String {
 }
 
 async fn ends(id: &str) {
-    until("the program to end", async || (!runs(id)).then_some(())).await;
+    until("the model server to exit", async || (!runs(id)).then_some(())).await;
 }
 
 #[cfg(target_os = "linux")]
@@ -120,7 +120,7 @@ async fn a_program_gets_the_features_and_lives_as_long_as_its_version_is_served(
     ends(&first).await;
     let second = process(&cluster).await;
     assert_ne!(first, second);
-    // It also ends if the process between it and the node is killed, and then there is a new one.
+    // The server also exits, and is restarted, if its supervisor process is killed.
     let killed = Command::new("kill").args(["-KILL", &parent(&second)]).status();
     assert!(killed.unwrap().success());
     ends(&second).await;

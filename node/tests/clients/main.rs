@@ -1,18 +1,18 @@
-//! Other programs that speak the Open Inference Protocol: the unmodified Python clients of Triton and KServe against a real node, each
-//! in a process of its own, and servers that a node runs as models, as programs and in containers.
+//! Open Inference Protocol interoperability: the unmodified Triton and KServe Python clients against a real node, each in its own
+//! process, and external model servers that a node runs as processes or containers.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
-#[allow(dead_code, reason = "the tests of serving use the rest")]
+#[allow(dead_code, reason = "the serving tests use the rest")]
 #[path = "../serving/cluster.rs"]
 mod cluster;
 mod containers;
 mod external;
 mod python;
-#[allow(dead_code, reason = "the tests of serving use the rest")]
+#[allow(dead_code, reason = "the serving tests use the rest")]
 #[path = "../serving/world.rs"]
 mod world;
 
@@ -64,7 +64,7 @@ async fn unmodified_clients_of_other_servers_work_with_a_node() {
     metrics_have_the_names_of_triton(&cluster);
 }
 
-/// Registers a model of three classes that was trained with LightGBM; the clients deploy it.
+/// Registers a three-class LightGBM model for the clients to deploy.
 fn register_shapes(cluster: &Cluster) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/shapes.lightgbm.txt");
     let endpoint = format!("http://{}", cluster.address(0));
@@ -81,10 +81,10 @@ fn register_shapes(cluster: &Cluster) {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
     let card: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(card["version"], 1, "what was refused is not there");
+    assert_eq!(card["version"], 1, "the rejected import created no version");
 }
 
-/// What Covey's own interface predicts for these trips.
+/// Returns the native API's predictions for these trips.
 async fn predictions(cluster: &Cluster, trips: &[Trip]) -> Vec<f64> {
     let request = v1::PredictRequest {
         deployment: "live".to_owned(),
@@ -95,7 +95,7 @@ async fn predictions(cluster: &Cluster, trips: &[Trip]) -> Vec<f64> {
     reply.into_inner().predictions
 }
 
-/// The counters of the deployment, with the labels by which dashboards select them.
+/// Checks the deployment's counters, with the labels that dashboards select on.
 fn metrics_have_the_names_of_triton(cluster: &Cluster) {
     let mut stream = TcpStream::connect(cluster.address(0)).unwrap();
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
@@ -114,6 +114,6 @@ fn metrics_have_the_names_of_triton(cluster: &Cluster) {
         "{requests} {executions}"
     );
     let hits = value("nv_cache_num_hits_per_model");
-    assert!(hits > 0.0, "the clients ask for the same trips");
+    assert!(hits > 0.0, "the clients request the same trips");
     assert!(value("nv_inference_compute_infer_duration_us") > 0.0);
 }

@@ -1,4 +1,4 @@
-//! A virtual environment with the clients, below the target folder. It is made once and kept for later runs.
+//! A Python virtual environment with the clients, cached in the target directory.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -6,20 +6,20 @@ use std::process::Command;
 
 const REQUIREMENTS: &str = include_str!("requirements.txt");
 
-/// The Python of the environment.
+/// The environment's interpreter.
 #[derive(Debug, Clone)]
 pub(crate) struct Python {
     program: PathBuf,
-    /// Where Python keeps the modules that it has compiled.
+    /// The bytecode cache directory.
     bytecode: PathBuf,
 }
 
 impl Python {
-    /// Makes the environment unless it is there with the same requirements.
+    /// Creates the environment unless it already exists with the same requirements.
     pub(crate) fn prepare() -> Self {
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients-of-other-servers");
         fs::create_dir_all(&folder).unwrap();
-        // Two runs of the tests may share the target folder.
+        // Concurrent test runs may share the target directory.
         let lock = File::create(folder.join("lock")).unwrap();
         lock.lock().unwrap();
         let (installed, environment) = (folder.join("installed.txt"), folder.join("environment"));
@@ -50,14 +50,14 @@ impl Python {
         python
     }
 
-    /// A command with this Python, which leaves no files beside the scripts.
+    /// Returns an interpreter command that writes no files next to the scripts.
     pub(crate) fn command(&self) -> Command {
         let mut command = Command::new(&self.program);
         command.env("PYTHONPYCACHEPREFIX", &self.bytecode);
         command
     }
 
-    /// Runs a script of this folder, which must succeed.
+    /// Runs a script from this directory, which must succeed.
     pub(crate) fn run(&self, script: &str, facts: &Path) {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients");
         succeed(self.command().arg(folder.join(script)).arg(facts));

@@ -1,34 +1,34 @@
-//! Compares the answers of the command line in a later release with those of an earlier one.
+//! Compares the CLI output of a later release with that of an earlier one.
 //!
-//! Answers are compared as values: a later release may format a number differently and add fields, but must not remove or change
+//! Outputs are compared as values: a later release may format a number differently and add fields, but must not remove or change
 //! any.
 
 use std::fmt;
 
 use serde_json::Value;
 
-/// The text before each question in a release's `answers.txt`.
+/// The text before each query in a release's `answers.txt`.
 const PROMPT: &str = "\n$ covey ";
-/// The beginning of a question about drift windows; the deployment follows.
+/// Prefix of a drift window query. The deployment name follows.
 const WINDOWS: &str = "drift list ";
 /// The fields that identify a row in a list of drift windows; the other fields are measurements.
 const NAMES_A_WINDOW: [&str; 4] = ["window", "model", "version", "feature"];
 
-/// An answer that was wrong in an earlier release and has been corrected.
+/// A response that was wrong in an earlier release and has been corrected.
 pub(crate) struct Correction {
     /// The commit of the earlier release.
     pub(crate) release: &'static str,
     pub(crate) question: &'static str,
-    /// The position in the answer, for instance `[0].columns`.
+    /// The path within the response, for instance `[0].columns`.
     pub(crate) place: &'static str,
-    /// Why the earlier answer was wrong.
+    /// Why the earlier response was wrong.
     pub(crate) reason: &'static str,
 }
 
-/// All corrected answers.
+/// All corrected responses.
 const CORRECTIONS: &[Correction] = &[];
 
-/// A question and its answer.
+/// A CLI query and its response.
 #[derive(Debug, Clone)]
 pub(crate) struct Answer {
     /// The command, without `covey`.
@@ -39,7 +39,7 @@ pub(crate) struct Answer {
     pub(crate) exit: String,
 }
 
-/// A part of an earlier answer that is missing or changed.
+/// A part of an earlier response that is missing or changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Difference {
     question: String,
@@ -80,18 +80,18 @@ pub(crate) fn read(text: &str) -> Vec<Answer> {
     text.split(PROMPT).skip(1).map(read).collect()
 }
 
-/// Fails the test unless the current answers contain everything from the earlier ones.
+/// Fails the test unless the current responses contain everything from the earlier ones.
 pub(crate) fn assert_kept(release: &str, earlier: &[Answer], ask: impl Fn() -> Vec<Answer>) {
     let mut lost = lost(release, earlier, &ask());
     if !lost.is_empty() && lost.iter().all(Difference::is_about_windows) {
-        // Predictions may have been scored between two of the questions. The next answers then agree with each other.
+        // Predictions may have been scored between two queries. A second run returns consistent responses.
         lost = self::lost(release, earlier, &ask());
     }
     let lost: Vec<String> = lost.iter().map(ToString::to_string).collect();
     assert!(lost.is_empty(), "since {release}:\n{}", lost.join("\n"));
 }
 
-/// The parts of the earlier answers that the later ones lack, without those that were corrected since that release.
+/// Returns the parts of the earlier responses that the later ones lack, except those corrected since that release.
 fn lost(release: &str, earlier: &[Answer], later: &[Answer]) -> Vec<Difference> {
     let is_corrected = |difference: &Difference| {
         CORRECTIONS
@@ -124,12 +124,12 @@ fn differences(earlier: &[Answer], later: &[Answer]) -> Vec<Difference> {
             is,
         };
         let Some(now) = later.iter().find(|now| now.question == answer.question) else {
-            found.push(of_question(String::new(), "asked".into(), "not asked".into()));
+            found.push(of_question(String::new(), "queried".into(), "not queried".into()));
             continue;
         };
         if answer.exit != now.exit {
             found.push(of_question(
-                "the end".into(),
+                "status".into(),
                 answer.exit.clone(),
                 now.exit.clone(),
             ));
@@ -146,8 +146,8 @@ fn differences(earlier: &[Answer], later: &[Answer]) -> Vec<Difference> {
     found
 }
 
-/// Whether more predictions were scored between two answers about drift. Predictions that were counted but not scored when the
-/// release stopped are scored some seconds after the next start, and so are the predictions that the questions themselves cause.
+/// Whether more predictions were scored between two drift responses. Predictions that were counted but not scored when the
+/// release stopped are scored a few seconds after the next start, as are the predictions that the queries themselves cause.
 fn was_scored_since(question: &str, earlier: &[Answer], later: &[Answer]) -> bool {
     let Some(asked) = question.strip_prefix(WINDOWS) else {
         return false;
@@ -166,7 +166,7 @@ fn was_scored_since(question: &str, earlier: &[Answer], later: &[Answer]) -> boo
     rows(later) > rows(earlier)
 }
 
-/// The rows of an answer about drift with only the fields that identify them.
+/// Reduces the rows of a drift response to their key fields.
 fn names_of_windows(said: &Value) -> Value {
     let mut named = said.clone();
     for window in named.as_array_mut().into_iter().flatten() {
@@ -177,7 +177,7 @@ fn names_of_windows(said: &Value) -> Value {
     named
 }
 
-/// Calls `tell` for each position at which the later value lacks something of the earlier one.
+/// Calls `tell` for each path at which the later value lacks part of the earlier one.
 fn compare(place: &str, earlier: &Value, later: &Value, tell: &mut impl FnMut(&str, String, String)) {
     match (earlier, later) {
         (Value::Object(fields), Value::Object(now)) => {
@@ -243,7 +243,7 @@ exit 1
         );
         assert_eq!(
             lost_with("exit 1", "exit 2"),
-            ["covey model show nobody: the end was exit 1, is exit 2"]
+            ["covey model show nobody: status was exit 1, is exit 2"]
         );
         assert_eq!(lost_with("}]", "}, {}]").len(), 1);
         assert_eq!(lost_with("covey model list", "covey model lost").len(), 1);

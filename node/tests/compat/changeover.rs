@@ -1,5 +1,5 @@
-//! Upgrades three nodes from a release to the built binary, one after the other as the upgrade guide describes, while clients
-//! write and request predictions. Then it finalizes the upgrade, after which the old release must be refused.
+//! Rolling upgrade of three nodes from a release to the built binary, as in the upgrade guide, while clients write and request
+//! predictions. After finalization, the old release must be rejected.
 
 use std::path::Path;
 use std::time::Instant;
@@ -13,7 +13,7 @@ use crate::world;
 
 /// The number of nodes.
 const NODES: usize = 3;
-/// The message of a leader of release 0.1 that does not compare its replicas with those of other releases.
+/// The message with which a 0.1 leader skips comparing replicas across releases.
 const LEFT_OUT: &str = "when all nodes are upgraded";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,7 +73,7 @@ async fn three_nodes(release: &Release, released: &Path) -> Nodes {
         if position == 0 {
             release.data(node.dir());
             cluster.resume(node);
-            until("the first node to answer", || cluster.status()).await;
+            until("the first node to respond", || cluster.status()).await;
         } else {
             cluster.join_as(node);
         }
@@ -123,7 +123,7 @@ async fn id_of(cluster: &Nodes, position: usize) -> String {
 }
 
 /// Runs `covey verify` for each group. The replicas must be equal, whichever release runs them, or the leader's release must
-/// report that it does not compare them. Once only the last node remains to be replaced, every group must be compared.
+/// report that it does not compare them. Once the last node is replaced, every group must be compared.
 async fn compare_replicas(cluster: &Nodes, replaced: usize) {
     let terminal = Terminal::at(cluster.node(replaced));
     let groups = cluster.settled(NODES).await.groups;
@@ -135,7 +135,7 @@ async fn compare_replicas(cluster: &Nodes, replaced: usize) {
             let said = String::from_utf8_lossy(&output.stderr);
             match output.status.code() {
                 Some(0) => Some(1),
-                // The comparison is not available at the moment, for instance after a change of leader.
+                // The comparison is temporarily unavailable, e.g. after a leader change.
                 Some(3) => None,
                 _ if replaced + 1 < NODES && said.contains(LEFT_OUT) => Some(0),
                 _ => panic!("{name}: {said}"),
@@ -164,7 +164,7 @@ fn finalize(terminal: &Terminal) -> Option<u64> {
 async fn the_release_is_refused(cluster: &mut Nodes, released: &Path, version: u64) {
     const LAST: usize = NODES - 1;
     let identity = cluster.node(LAST).dir().join("identity.json");
-    until("the node to write down the cluster's version", || async {
+    until("the node to persist the cluster version", || async {
         let written = std::fs::read_to_string(&identity).unwrap();
         let written: serde_json::Value = serde_json::from_str(&written).unwrap();
         (written["cluster_version"] == version).then_some(())
@@ -172,7 +172,7 @@ async fn the_release_is_refused(cluster: &mut Nodes, released: &Path, version: u
     .await;
     run_by(cluster, LAST, released).await;
     let node = cluster.node_mut(LAST);
-    assert!(!node.ended().await, "the release must not run on it");
+    assert!(!node.ended().await, "the old release must not start after finalization");
     // Release 0.1 rejects the field as unknown; later releases report its value.
     let reasons = [
         "unknown field `cluster_version`".to_owned(),
@@ -186,11 +186,11 @@ async fn the_release_is_refused(cluster: &mut Nodes, released: &Path, version: u
     let mut stranger = cluster.plan();
     stranger.run_by(released);
     stranger.start(Some(cluster.node(0).api()));
-    until("the cluster to refuse the release", || async {
+    until("the cluster to reject the release", || async {
         stranger.log().contains("too old").then_some(())
     })
     .await;
     stranger.kill();
     let status = cluster.settled(NODES).await;
-    assert_eq!(status.nodes.len(), NODES, "nobody else was let in");
+    assert_eq!(status.nodes.len(), NODES, "no other node joined");
 }

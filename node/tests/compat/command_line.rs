@@ -1,12 +1,12 @@
-//! The command line of a release: every verb and option that it had must still parse, and no new argument may be required.
+//! CLI compatibility: every released command and option must still parse, and no new argument may be required.
 //!
-//! The words that describe a verb come from its `--help`:
+//! The words that describe a command come from its `--help`:
 //!
 //! | word | means |
 //! |---|---|
 //! | `--all`, `-f=`, `--row=...` | an option; it takes a value; it takes several |
-//! | `1=`, `2=...` | the first argument without a name; the second and all after it |
-//! | `--output=json`, `1=bash` | a value that is taken |
+//! | `1=`, `2=...` | the first positional argument; the second and all after it |
+//! | `--output=json`, `1=bash` | an accepted value |
 //! | `$COVEY_USER` | a variable that sets an option |
 //! | `--file=!`, `1=!` | a required argument |
 
@@ -21,14 +21,14 @@ const NEEDED: char = '!';
 /// The largest indentation of a line that begins the description of an option; the text of a description is indented further.
 const INDENT_MAX: usize = 6;
 
-/// All verbs of a binary, each with the words that describe it.
+/// All commands of a binary, each with the words that describe it.
 pub(crate) fn of(covey: &Path) -> Record {
     let mut record = Record::new();
     add(&mut record, covey, "covey");
     record
 }
 
-/// Adds a verb and all its subcommands.
+/// Adds a command and all its subcommands.
 fn add(record: &mut Record, covey: &Path, verb: &str) {
     let help = help(covey, verb).unwrap_or_else(|| panic!("`{verb} --help` fails"));
     record.insert(verb.to_owned(), words(&help));
@@ -45,7 +45,7 @@ fn help(covey: &Path, verb: &str) -> Option<String> {
     (output.status.success()).then(|| String::from_utf8(output.stdout).unwrap())
 }
 
-/// Runs a verb with some arguments and `--help`, so that the arguments are parsed but nothing is executed.
+/// Runs a command with some arguments and `--help`, so that the arguments are parsed but nothing is executed.
 fn run(covey: &Path, verb: &str, words: &[&str]) -> Output {
     let mut command = Command::new(covey);
     // The help text would include the values of environment variables.
@@ -59,7 +59,7 @@ fn section<'a>(help: &'a str, headline: &'a str) -> impl Iterator<Item = &'a str
     below.take_while(|line| line.is_empty() || line.starts_with(' '))
 }
 
-/// The words that describe a verb.
+/// The words that describe a command.
 fn words(help: &str) -> BTreeSet<String> {
     let usage = help.lines().find(|line| line.starts_with("Usage:")).unwrap();
     let mut words = BTreeSet::new();
@@ -145,24 +145,24 @@ fn bracketed<'a>(said: &'a str, label: &'a str) -> impl Iterator<Item = &'a str>
         .filter(|word| !word.is_empty())
 }
 
-/// What the release's command line had and this one lacks, and what this one requires in addition.
+/// Returns the commands and options removed since the release, and any newly required arguments.
 fn lost(released: &Record, covey: &Path) -> Vec<String> {
     let mut lost = Vec::new();
     for (verb, had) in released {
-        // Queries each verb directly, because a hidden verb may still work.
+        // Query each command directly, because a hidden command may still work.
         let Some(help) = help(covey, verb) else {
-            lost.push(format!("`{verb}` is gone"));
+            lost.push(format!("`{verb}` was removed"));
             continue;
         };
         let now = words(&help);
         for word in had.difference(&now).filter(|word| !word.ends_with(NEEDED)) {
             let is_shown = now.iter().any(|other| option_of(other) == option_of(word));
             if is_shown || !parses(covey, verb, word) {
-                lost.push(format!("`{verb}` does not take `{word}` any more"));
+                lost.push(format!("`{verb}` no longer accepts `{word}`"));
             }
         }
         for word in now.difference(had).filter(|word| word.ends_with(NEEDED)) {
-            lost.push(format!("`{verb}` needs `{}` now", word.trim_end_matches(NEEDED)));
+            lost.push(format!("`{verb}` now requires `{}`", word.trim_end_matches(NEEDED)));
         }
     }
     lost
@@ -183,7 +183,7 @@ fn parses(covey: &Path, verb: &str, word: &str) -> bool {
     let said = run(covey, verb, &[&typed]).stderr;
     let said = String::from_utf8_lossy(&said);
     // An unknown option, or a value for an option that takes none, is reported as `unexpected`. The test's own sample value may
-    // be refused, but a value that the release listed may not.
+    // be rejected, but a value that the release listed may not.
     option.starts_with('-')
         && !said.contains("unexpected")
         && (typed != word || !said.contains("invalid value"))
@@ -192,7 +192,7 @@ fn parses(covey: &Path, verb: &str, word: &str) -> bool {
 #[test]
 fn every_verb_and_option_of_a_release_still_parses() {
     for (commit, released) in record::all(COMMAND_LINE) {
-        assert!(released.len() > 45, "only {} verbs were read", released.len());
+        assert!(released.len() > 45, "only {} commands were read", released.len());
         let lost = lost(&released, Path::new(env!("CARGO_BIN_EXE_covey")));
         assert!(lost.is_empty(), "since {commit}:\n{}", lost.join("\n"));
     }
@@ -272,18 +272,18 @@ Examples:
         let lost =
             |verb: &str, words: BTreeSet<String>| lost(&Record::from([(verb.to_owned(), words)]), covey);
         assert!(lost("covey apply", built.clone()).is_empty());
-        assert_eq!(lost("covey conquer", built.clone()), ["`covey conquer` is gone"]);
+        assert_eq!(lost("covey conquer", built.clone()), ["`covey conquer` was removed"]);
         for word in ["--fast", "--dry-run=", "$COVEY_FILE", "--output=xml", "1="] {
             let mut released = built.clone();
             released.insert(word.to_owned());
-            let expected = format!("`covey apply` does not take `{word}` any more");
+            let expected = format!("`covey apply` no longer accepts `{word}`");
             assert_eq!(lost("covey apply", released), [expected]);
         }
         let mut released = built;
         released.remove("--file=!");
         assert_eq!(
             lost("covey apply", released),
-            ["`covey apply` needs `--file=` now"]
+            ["`covey apply` now requires `--file=`"]
         );
     }
 

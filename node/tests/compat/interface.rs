@@ -127,7 +127,7 @@ fn everything_that_a_release_offers_on_the_wire_is_still_there() {
 mod tests {
     use super::*;
 
-    /// What a change to the current interface would remove.
+    /// Returns the breaking changes that `change` would cause in the current interface.
     fn lost_by(change: impl FnOnce(&mut FileDescriptorSet)) -> Vec<String> {
         let mut changed = descriptors();
         change(&mut changed);

@@ -1,10 +1,10 @@
 //! Clients that are active while nodes are replaced: some write numbered rows, others repeat the same prediction request.
 //!
-//! The clients follow the rule for clients: **if a request to a node that is being replaced fails with UNAVAILABLE or with a
-//! broken connection, the client sends it unchanged to the next node.** Such a node has closed its port or is about to, so
-//! another node is needed in any case; the producer and the number of a row make the repeat harmless. Every other failure fails
-//! the test: any other error, any error of a node that is not being replaced, and a request that takes longer than
-//! [`ANSWERED_WITHIN`] including its repeats.
+//! The clients follow the retry rule: **if a request to a node that is being replaced fails with UNAVAILABLE or with a broken
+//! connection, the client sends it unchanged to the next node.** Such a node has closed its port or is about to, so another node
+//! is needed in any case. A row's producer and sequence number make the retry idempotent. Every other failure fails the test: any
+//! other error, any error from a node that is not being replaced, and a request that takes longer than [`ANSWERED_WITHIN`]
+//! including retries.
 
 use std::error::Error as _;
 use std::future::Future;
@@ -27,15 +27,15 @@ use crate::world::{MACHINES, READINGS};
 /// The number of clients that write, each for its own machine, and of clients that request predictions.
 const WRITERS: u64 = 6;
 const ASKERS: usize = 2;
-/// The interval between two requests of a client, if the first is answered by then.
+/// The interval between a client's requests, provided that the previous one has completed.
 const EVERY: Duration = Duration::from_millis(5);
-/// The limit for a request including all repeats.
+/// The timeout for a request, including retries.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 /// The event time of the first row: 2026-02-10, after all other data of the machines. Each further row is a millisecond later.
 const BEGIN: i64 = 1_770_681_600_000_000;
 const HOUR: i64 = 3_600_000_000;
 
-/// The nodes, as the clients know them.
+/// The clients' view of the nodes.
 #[derive(Clone)]
 pub(crate) struct Fleet {
     targets: Arc<Vec<Target>>,
@@ -54,7 +54,7 @@ pub(crate) struct Load {
     askers: Vec<JoinHandle<u64>>,
 }
 
-/// What was acknowledged: the last row of each writer, and the number of predictions.
+/// Acknowledged work: the last row of each writer, and the number of predictions.
 #[derive(Debug)]
 pub(crate) struct Done {
     rows: Vec<u64>,
@@ -80,7 +80,7 @@ impl Fleet {
         target.is_being_replaced.store(true, Ordering::SeqCst);
     }
 
-    /// Marks a node as replaced, so that it must answer like any other.
+    /// Marks a node as replaced, so that it must respond like any other.
     pub(crate) fn has_again(&self, position: usize) {
         let target = &self.targets[position];
         target.is_being_replaced.store(false, Ordering::SeqCst);
@@ -91,7 +91,7 @@ impl Fleet {
         self.repeats.load(Ordering::Relaxed)
     }
 
-    /// Sends a request to the nodes in turn, beginning with `first`, until one answers.
+    /// Sends a request to the nodes in turn, beginning with `first`, until one responds.
     async fn ask<T, F>(&self, first: usize, mut ask: impl FnMut(Channel) -> F) -> T
     where
         F: Future<Output = Result<Response<T>, Status>>,
@@ -110,7 +110,7 @@ impl Fleet {
                 is_excused(&status, replaced),
                 "being replaced: {replaced}; {status:?}"
             );
-            assert!(begun.elapsed() < ANSWERED_WITHIN, "no answer in time: {status:?}");
+            assert!(begun.elapsed() < ANSWERED_WITHIN, "request timed out: {status:?}");
             self.repeats.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -146,7 +146,7 @@ impl Load {
             .any(JoinHandle::is_finished);
         assert!(
             !ended,
-            "a client was not answered as it should be; it says why above"
+            "a client failed; see its panic above"
         );
     }
 
@@ -182,10 +182,10 @@ async fn write(fleet: Fleet, machine: u64, stop: Arc<AtomicBool>) -> u64 {
         });
         assert_eq!(reply.await.accepted, 1, "row {number} of {machine}");
     }
-    unreachable!("numbers do not end")
+    unreachable!("the range is unbounded")
 }
 
-/// Repeats a prediction request, which must always get the same answer. Returns the number of requests.
+/// Repeats a prediction request, which must always get the same response. Returns the number of requests.
 async fn predict(fleet: Fleet, stop: Arc<AtomicBool>) -> u64 {
     let request = v1::PredictRequest {
         deployment: MACHINES.to_owned(),
@@ -208,7 +208,7 @@ async fn predict(fleet: Fleet, stop: Arc<AtomicBool>) -> u64 {
         assert_eq!(predictions.len(), 1);
         assert_eq!(first.get_or_insert_with(|| predictions.clone()), &predictions);
     }
-    unreachable!("numbers do not end")
+    unreachable!("the range is unbounded")
 }
 
 impl Done {
@@ -217,8 +217,7 @@ impl Done {
         self.rows.iter().sum()
     }
 
-    /// Fails the test unless a node's replicas have exactly the acknowledged rows, according to their number and the sum of their
-    /// numbers.
+    /// Asserts that a node's replicas hold exactly the acknowledged rows, by row count and sum of sequence numbers.
     pub(crate) async fn is_held_by(&self, node: &Node) {
         for (machine, last) in (0..).zip(&self.rows) {
             let expected = [
@@ -230,7 +229,7 @@ impl Done {
     }
 }
 
-/// The number and the sum of a machine's rows in this node's replicas, after all acknowledged writes.
+/// The count and sum of a machine's rows in this node's replicas, after all acknowledged writes.
 async fn held(node: &Node, machine: u64) -> Vec<Kind> {
     let linearizable = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
     let request = v1::GetOnlineFeaturesRequest {

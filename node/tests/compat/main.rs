@@ -1,9 +1,9 @@
-//! The compatibility promise to users of a release: every later release opens its data, a running cluster can be upgraded without
-//! losing anything, and programs and scripts that were written for it continue to work.
+//! The compatibility guarantee: every later release opens a release's data, a running cluster can be upgraded without data loss,
+//! and existing clients and scripts continue to work.
 //!
-//! A release consists of two folders. `../shared/compat/<commit>/`, next to the checkout, has its binary, a data directory, and
-//! the answers that it gave. `released/<commit>/` in this folder lists its interface and its command line. Every test runs for
-//! all folders, so the next release adds two folders and no test. The lists are written on the release's commit with
+//! A release consists of two directories. `../shared/compat/<commit>/`, next to the checkout, has its binary, a data directory,
+//! and its recorded responses. `released/<commit>/` in this directory lists its gRPC interface and CLI. Every test runs for all
+//! releases, so a new release adds two directories and no test. The lists are written on the release's commit with
 //!
 //! ```text
 //! COVEY_RECORD_RELEASE=<commit> cargo test --workspace --test compat release_is_recorded -- --include-ignored
@@ -13,7 +13,7 @@
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 mod answers;

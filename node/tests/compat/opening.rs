@@ -35,11 +35,11 @@ async fn what_a_release_stored_opens_and_answers_as_it_did_and_the_way_back_is_f
 }
 
 impl Copy<'_> {
-    /// The built binary must give the recorded answers, to its own command line and to the released one; afterwards the release
-    /// must do so again.
+    /// The built binary must return the recorded responses to both the current and the released CLI. After a rollback, the
+    /// release must return them too.
     async fn answers_as_recorded_and_lets_go_back(&mut self) {
         let recorded = self.release.answers(Questions::Data);
-        assert!(recorded.len() > 20, "only {} answers were read", recorded.len());
+        assert!(recorded.len() > 20, "only {} responses were read", recorded.len());
         self.start(&self.built.clone()).await;
         for typed in [&self.built, &self.released] {
             assert_kept(&self.release.commit, &recorded, || self.ask(typed));
@@ -50,8 +50,7 @@ impl Copy<'_> {
         self.stop().await;
     }
 
-    /// The release must be able to read objects of every kind that the built binary has written, and give the same answers about
-    /// them.
+    /// The release must read every kind of object that the built binary has written, and return the same responses.
     async fn lets_go_back_with_what_was_written_meanwhile(&mut self) {
         let everything = |copy: &Self| -> Vec<Answer> {
             let terminal = Terminal::with(&copy.released, &copy.node);
@@ -70,7 +69,7 @@ impl Copy<'_> {
         self.stop().await;
     }
 
-    /// The answers to the release's questions, asked with the command line of this binary.
+    /// Runs the release's queries with the CLI of this binary.
     fn ask(&self, covey: &Path) -> Vec<Answer> {
         self.release
             .ask(&Terminal::with(covey, &self.node), Questions::Data)

@@ -1,4 +1,4 @@
-//! Programs that worked on release 0.1 and broke on 0.2, on a new cluster and across an upgrade.
+//! Workflows that worked on release 0.1 and broke on 0.2, on a new cluster and across an upgrade.
 
 use std::fmt::Write as _;
 use std::path::Path;

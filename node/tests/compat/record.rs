@@ -1,11 +1,11 @@
-//! The recorded lists of each release: in the folder `released/<commit>/`, one name with its words on each line.
+//! The recorded lists of each release: in the directory `released/<commit>/`, one name with its words on each line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::{command_line, interface, release};
 
-/// The folder of the lists, relative to the package.
+/// The directory of the lists, relative to the package.
 const FOLDER: &str = "tests/compat/released";
 /// The environment variable with the commit of a release that should be recorded.
 const RECORD: &str = "COVEY_RECORD_RELEASE";
@@ -13,7 +13,7 @@ const RECORD: &str = "COVEY_RECORD_RELEASE";
 pub(crate) const INTERFACE: &str = "interface.txt";
 pub(crate) const COMMAND_LINE: &str = "command-line.txt";
 
-/// For each name, such as that of a message or a verb, the words that belong to it.
+/// For each name, such as that of a message or a command, the words that belong to it.
 pub(crate) type Record = BTreeMap<String, BTreeSet<String>>;
 
 /// All recorded releases: the commit, and the list from the file with this name.
@@ -24,7 +24,7 @@ pub(crate) fn all(list: &str) -> Vec<(String, Record)> {
         (commit, read(&folder.join(list)))
     };
     let all: Vec<_> = folders.map(|folder| read(folder.unwrap().path())).collect();
-    assert!(!all.is_empty(), "no release is on record in {FOLDER}");
+    assert!(!all.is_empty(), "no release is recorded in {FOLDER}");
     all
 }
 

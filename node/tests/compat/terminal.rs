@@ -53,7 +53,7 @@ impl Terminal {
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
-    /// Runs commands, given as text with spaces only between the arguments, and returns the answers.
+    /// Runs commands, each given as space-separated arguments, and returns their responses.
     pub(crate) fn ask(&self, questions: &[&str]) -> Vec<Answer> {
         let ask = |question: &&str| {
             let words: Vec<&str> = question.split(' ').collect();

@@ -11,7 +11,7 @@ use crate::answers::Answer;
 use crate::nodes::{Node, until};
 use crate::terminal::Terminal;
 
-/// The name of the deployment, and that of the view with its features.
+/// Names of the deployment and of its feature view.
 pub(crate) const MACHINES: &str = "machines";
 pub(crate) const READINGS: &str = "readings";
 
@@ -79,7 +79,7 @@ rows_min: 1000
 watch: [readings__heat]
 ";
 
-/// Questions about the objects, whose answers do not change over time.
+/// Queries whose responses do not change over time.
 const QUESTIONS: [&str; 12] = [
     "namespace list",
     "feature show readings",
@@ -95,7 +95,7 @@ const QUESTIONS: [&str; 12] = [
     "drift monitors",
 ];
 
-/// Creates the objects, with this number of replicas of the model, and waits until the replicas serve.
+/// Creates the objects with `replicas` model replicas, and waits until they serve.
 pub(crate) async fn make(terminal: &Terminal, node: &Node, replicas: usize) {
     let folder = tempfile::tempdir().unwrap();
     let learning = LEARNING.replace("REPLICAS", &replicas.to_string());
@@ -139,12 +139,12 @@ fn outcomes_are_known(terminal: &Terminal, folder: &Path) {
     assert_eq!(joined["joined"], 1);
 }
 
-/// The answers to the questions about the objects.
+/// Runs the queries and returns their responses.
 pub(crate) fn ask(terminal: &Terminal) -> Vec<Answer> {
     terminal.ask(&QUESTIONS)
 }
 
-/// Waits until this node reports for every deployment that all wanted replicas are ready.
+/// Waits until this node reports all desired replicas of every deployment as ready.
 pub(crate) async fn serves(node: &Node) {
     let is_whole = |deployment: &v1::Deployment| {
         let wanted = deployment.spec.as_ref().map_or(0, |spec| spec.replicas.max(1));

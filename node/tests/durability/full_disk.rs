@@ -1,4 +1,4 @@
-//! Full disks: data is refused before a disk is written to its last byte, reads go on, and nothing is lost.
+//! Full disks: writes are rejected before a disk fills completely, reads continue, and nothing is lost.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -16,7 +16,7 @@ use super::leader_of;
 use super::nodes::{Node, Nodes, until};
 use super::receiver::{self, Receiver};
 
-/// A small file system in memory, which goes when it is dropped.
+/// A small tmpfs that is unmounted on drop.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -27,7 +27,7 @@ impl SmallDisk {
         Self(folder.to_owned())
     }
 
-    /// Writes a file until a hundredth of the disk is left. Returns its path.
+    /// Writes a file until 1% of the disk is free. Returns its path.
     fn fill(&self) -> PathBuf {
         let path = self.0.join("ballast");
         let mut ballast = File::create(&path).unwrap();
@@ -45,7 +45,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // It is only in the way if the node still runs.
+        // The mount is only busy if the node is still running.
         let _ = unmount(&self.0, UnmountFlags::DETACH);
     }
 }
@@ -66,7 +66,7 @@ async fn models(node: &Node) -> Vec<String> {
     models.into_iter().map(|model| model.name).collect()
 }
 
-/// Checks that the refusal names the full disks of these nodes, and says what to do.
+/// Asserts that the error names these nodes and suggests a fix.
 fn assert_names(refused: &Status, nodes: &str) {
     let code = refused.metadata().get("covey-code").unwrap();
     assert_eq!(
@@ -89,9 +89,9 @@ async fn a_node_with_a_full_disk_takes_no_data_answers_reads_and_goes_on_when_th
     let node = cluster.node(0);
     create(node, "before").await.unwrap();
     let ballast = disk.fill();
-    // The node notices within half a second. A model that is there is not created again.
+    // The node notices within half a second. Each attempt needs a new model name.
     let mut number = 0;
-    let refused = until("data is refused", || {
+    let refused = until("writes are rejected", || {
         number += 1;
         let (node, name) = (cluster.node(0), format!("late-{number}"));
         async move { create(node, &name).await.err() }
@@ -100,7 +100,7 @@ async fn a_node_with_a_full_disk_takes_no_data_answers_reads_and_goes_on_when_th
     assert_names(&refused, "node n1");
     assert!(models(node).await.contains(&"before".to_owned()));
     fs::remove_file(ballast).unwrap();
-    until("there is room again", || async {
+    until("writes are accepted again", || async {
         create(node, "after").await.ok()
     })
     .await;
@@ -114,7 +114,7 @@ async fn a_node_with_a_full_disk_takes_no_data_answers_reads_and_goes_on_when_th
     cluster.node_mut(0).kill();
 }
 
-/// The node at a position, once the others know that its disk is full and it leads nothing.
+/// Returns the node at `position` once the cluster reports that its disk is full and it leads no group.
 async fn given_up(cluster: &Nodes, position: usize) -> Option<v1::Node> {
     let status = cluster.status().await?;
     let address = cluster.node(position).api();
@@ -129,7 +129,7 @@ fn restart(cluster: &mut Nodes, position: usize, fault: &str) {
     node.start(None);
 }
 
-/// Has the receiver told of full disks.
+/// Creates an alert rule that notifies the receiver of full disks.
 async fn watch_disks(node: &Node) {
     let rule = v1::AlertRule {
         name: "full-disks".to_owned(),
@@ -164,7 +164,7 @@ async fn a_cluster_goes_on_while_one_disk_is_full_refuses_at_two_loses_nothing_a
         create(cluster.node(position), &name).await.unwrap();
     }
 
-    // Whoever leads next tells everybody again, under the same id.
+    // The next leader resends the notifications with the same ID.
     let leader = leader_of(&cluster, 0).await;
     let other = 1 - leader;
     restart(&mut cluster, leader, FULL);
@@ -178,17 +178,17 @@ async fn a_cluster_goes_on_while_one_disk_is_full_refuses_at_two_loses_nothing_a
         given_up(&cluster, leader)
     })
     .await;
-    let refused = until("data is refused", || async {
+    let refused = until("writes are rejected", || async {
         let refused = create(cluster.node(other), "late").await.err();
         refused.filter(|refused| refused.code() != Code::Unavailable)
     });
     let mut full = [second.id.clone(), third.id];
     full.sort_unstable();
     assert_names(&refused.await, &full.join(", "));
-    assert!(models(cluster.node(leader)).await.len() >= 3, "reads go on");
+    assert!(models(cluster.node(leader)).await.len() >= 3, "reads continue");
 
     restart(&mut cluster, leader, ROOM);
-    until("there is room again", || async {
+    until("writes are accepted again", || async {
         create(cluster.node(leader), "after").await.ok()
     })
     .await;
@@ -196,7 +196,7 @@ async fn a_cluster_goes_on_while_one_disk_is_full_refuses_at_two_loses_nothing_a
     for name in ["one-0", "one-1", "one-2", "after"] {
         assert!(
             models.contains(&name.to_owned()),
-            "{name} is missing in {models:?}"
+            "{name} is missing from {models:?}"
         );
     }
     receiver.letters(&format!("node/{}", second.id), "ended", 1).await;

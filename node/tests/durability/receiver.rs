@@ -1,4 +1,4 @@
-//! A receiver of alerts on this machine, which keeps what comes.
+//! A local webhook receiver that records alert notifications.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -10,19 +10,19 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::nodes::until;
 
-/// The name by which rules know it.
+/// The receiver's name in alert rules.
 pub(crate) const NAME: &str = "oncall";
 
-/// The receiver, with the file that names it.
+/// The receiver and its configuration file.
 pub(crate) struct Receiver {
     came: Arc<Mutex<Vec<Letter>>>,
     folder: TempDir,
 }
 
-/// What came.
+/// A received notification.
 #[derive(Debug, Clone)]
 pub(crate) struct Letter {
-    /// The header by which repetitions are known.
+    /// The deduplication header.
     pub(crate) id: String,
     pub(crate) is_signed: bool,
     pub(crate) body: Json,
@@ -39,7 +39,7 @@ impl Receiver {
         let kept = Arc::clone(&came);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                // A node that is killed breaks off.
+                // A killed node may disconnect mid-request.
                 if let Some(letter) = take(stream).await {
                     kept.lock().unwrap().push(letter);
                 }
@@ -53,10 +53,10 @@ impl Receiver {
         self.folder.path().join("receivers.yaml")
     }
 
-    /// The letters about a subject in a state, once there are so many.
+    /// Waits for `count` notifications with this subject and state, and returns them.
     pub(crate) async fn letters(&self, subject: &str, state: &str, count: usize) -> Vec<Letter> {
         let is_meant = |letter: &&Letter| letter.body["subject"] == subject && letter.body["state"] == state;
-        until(&format!("{count} letters say that {subject} is {state}"), || {
+        until(&format!("{count} notifications report that {subject} is {state}"), || {
             let came = self.came.lock().unwrap();
             let meant: Vec<Letter> = came.iter().filter(is_meant).cloned().collect();
             std::future::ready((meant.len() >= count).then_some(meant))
@@ -65,7 +65,7 @@ impl Receiver {
     }
 }
 
-/// Reads a request and answers it.
+/// Reads a request and responds to it.
 async fn take(mut stream: TcpStream) -> Option<Letter> {
     let mut request = Vec::new();
     let (head, body_at) = loop {

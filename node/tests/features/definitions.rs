@@ -5,7 +5,7 @@ use covey_proto::v1::value::Kind;
 
 /// One hour in microseconds.
 pub(crate) const HOUR: i64 = 3_600_000_000;
-/// The time around which all facts of the tests lie: 2013-06-01T12:00:00Z.
+/// The reference time of all test events: 2013-06-01T12:00:00Z.
 pub(crate) const NOON: i64 = 1_370_088_000_000_000;
 
 /// A catalog with airports and their weather, flights and their outcome, and the service `delays` over both views.

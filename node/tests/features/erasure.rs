@@ -1,4 +1,4 @@
-//! An erased entity is in no answer, no training set and no file of the node.
+//! An erased entity appears in no response, training set or file on the node.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +9,7 @@ use crate::definitions::{HOUR, NOON, flag, float, integer, moment, null, push, t
 use crate::training_sets::{build, flights, training_set};
 use crate::{column, dead_letters, read, ready, refusal};
 
-/// The files below a directory that have these bytes in them.
+/// Returns the files under `directory` that contain `bytes`.
 fn files_with(bytes: &[u8], directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).unwrap() {
@@ -48,7 +48,7 @@ async fn an_erased_entity_is_gone_from_features_refused_rows_and_training_sets()
     of_lga.name = "lga".to_owned();
     let Some(v1::spine::Kind::View(spine)) = of_lga.spine.as_mut().and_then(|spine| spine.kind.as_mut())
     else {
-        panic!("the examples are rows of a view");
+        panic!("expected a view spine");
     };
     // Only the second flight, from LGA.
     (spine.from_micros, spine.until_micros) = (NOON + HOUR / 4, NOON + HOUR);
@@ -104,7 +104,7 @@ async fn an_erased_entity_is_gone_from_features_refused_rows_and_training_sets()
 
 #[tokio::test]
 async fn no_file_of_the_node_holds_an_erased_value() {
-    // Compression keeps a text whole that it has not met before.
+    // Compression leaves the first occurrence of a string intact.
     let (secret, other) = ("Zk3vQx9TqLw8RbY1", "mP7dHs2JcUf5GnE4");
     let (server, mut features) = ready().await;
     let flight = |number: &str, origin: &str| {
@@ -135,7 +135,7 @@ async fn no_file_of_the_node_holds_an_erased_value() {
     .await;
     assert!(
         !files_with(other.as_bytes(), server.data()).is_empty(),
-        "the search finds what is there"
+        "the search finds a value that was not erased"
     );
 }
 

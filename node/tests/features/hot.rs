@@ -1,4 +1,4 @@
-//! Windows of an entity that is read again and again.
+//! Window aggregates of a hot entity.
 
 use crate::definitions::{float, integer, push, winds};
 use crate::{column, read, ready};

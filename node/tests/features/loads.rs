@@ -1,4 +1,4 @@
-//! A load replaces all rows of a view at once, or none.
+//! A bulk load replaces all rows of a view atomically.
 
 use covey_proto::v1;
 use covey_proto::v1::features_client::FeaturesClient;

@@ -1,6 +1,6 @@
 //! The feature store of a real node, used through the public API only.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on ends there")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod definitions;
 mod erasure;

@@ -1,4 +1,4 @@
-//! A view with limited retention: reads that would need deleted rows are refused.
+//! A view with limited retention: reads that would need deleted rows are rejected.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -38,7 +38,7 @@ async fn what_a_view_keeps_no_longer_is_refused_and_not_told_as_missing() {
     assert_eq!((reply.accepted, reply.refused.len()), (1, 1), "{reply:?}");
     assert!(reply.refused[0].reason.contains("keeps its rows"), "{reply:?}");
 
-    // A read needs rows up to six hours old, which is the time to live.
+    // A read needs rows up to six hours old, which is the TTL.
     let mut read = async |hours: i64| {
         let request = v1::GetOnlineFeaturesRequest {
             service: "delays".to_owned(),

@@ -23,7 +23,7 @@ const FEATURES: [&str; 2] = [
     "seller__payments__amount_sum_1h",
 ];
 
-/// Payments of users, trades between two of them, and a service that knows both.
+/// A catalog with user payments, trades between two users, and a service that reads both parties.
 fn trades() -> v1::ApplyCatalogRequest {
     let view = |name: &str, entity: &str, columns| v1::FeatureView {
         name: name.to_owned(),
@@ -156,7 +156,8 @@ fn floats(batch: &RecordBatch, name: &str) -> Vec<f64> {
     column.as_primitive::<Float64Type>().values().to_vec()
 }
 
-/// Stores payments of ten users, the number of each his amount, and trades between them, and deploys a model of the trades.
+/// Stores one payment for each of ten users, with the user's number as the amount, and trades between them. Then deploys a model
+/// trained on the trades.
 async fn deploy(server: &Server, features: &mut Features) {
     features.apply_catalog(trades()).await.unwrap();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_micros();

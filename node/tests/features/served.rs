@@ -58,7 +58,7 @@ fn declared() -> v1::ApplyCatalogRequest {
     declared
 }
 
-/// A cluster whose clients try one node after the other until one answers.
+/// A cluster whose clients try each node in turn until one responds.
 struct Fleet {
     nodes: Nodes,
     count: usize,
@@ -80,12 +80,12 @@ impl Fleet {
         self.nodes.node(turn % self.count).channel()
     }
 
-    /// Repeats a request until it is answered, also if an earlier attempt took effect without an answer.
+    /// Retries a request until it succeeds, even if an earlier attempt took effect without a response.
     async fn ask<T, A: Future<Output = Result<Response<T>, Status>>>(
         &self,
         ask: impl Fn(Features) -> A,
     ) -> T {
-        until("an answer", || async {
+        until("a response", || async {
             let answer = ask(Features::new(self.channel())).await;
             answer.ok().map(Response::into_inner)
         })
@@ -121,7 +121,7 @@ impl Fleet {
         FEATURES.iter().map(number).collect()
     }
 
-    /// Stores an answered request as a training example.
+    /// Stores a served request as a training example.
     async fn note(&self, number: usize, origin: &str, at: i64) {
         let outcome = table([
             ("flight_id", vec![text(&format!("{number:04}"))]),
@@ -136,7 +136,7 @@ impl Fleet {
     }
 }
 
-/// The features in a training set of all stored examples, by the number of the request.
+/// The features in a training set of all stored examples, ordered by request number.
 async fn trained(fleet: &Fleet) -> Vec<Vec<Option<f64>>> {
     let spine = ViewSpine {
         view: "flights".to_owned(),
@@ -281,7 +281,7 @@ async fn what_was_served_is_trained_on_through_late_corrected_repeated_and_delet
             served.push(fleet.serve(origin, now).await);
             fleet.note(served.len() - 1, origin, now).await;
         } else if dice.throw(4) == 0 && !sent.is_empty() {
-            // Repeats an earlier push, like a client that got no answer or that sends all its data again.
+            // Repeats an earlier push, like a client that got no response or that sends all its data again.
             let again = usize::try_from(dice.throw(sent.len() as u64)).unwrap();
             let reply = fleet.push("weather", sent[again].clone()).await;
             assert_eq!((reply.accepted, reply.present), (0, 1), "step {step}: {reply:?}");

@@ -1,4 +1,4 @@
-//! A cluster of a single node, which runs as a separate process during a test.
+//! A single-node cluster, which runs as a separate process during a test.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -11,7 +11,7 @@ use tonic::transport::Channel;
 
 use crate::nodes::free_address;
 
-/// The running node. Dropping the value ends the process and deletes its data.
+/// The running node. Dropping the value kills the process and deletes its data.
 pub(crate) struct Server {
     process: Child,
     endpoint: String,
@@ -36,7 +36,7 @@ impl Server {
             .by_ref()
             .map_while(Result::ok)
             .find(|line| line.contains("ready"));
-        assert!(ready.is_some(), "the node ended before it was ready");
+        assert!(ready.is_some(), "the node exited before it was ready");
         // Reads and discards the remaining output, because a full pipe would block the node.
         std::thread::spawn(move || lines.for_each(drop));
         Self {
@@ -46,17 +46,17 @@ impl Server {
         }
     }
 
-    /// A client of the feature store.
+    /// A feature store client.
     pub(crate) async fn features(&self) -> FeaturesClient<Channel> {
         FeaturesClient::new(self.channel().await)
     }
 
-    /// A client of the registry.
+    /// A registry client.
     pub(crate) async fn registry(&self) -> RegistryClient<Channel> {
         RegistryClient::new(self.channel().await)
     }
 
-    /// Where the node keeps its files.
+    /// The node's data directory.
     pub(crate) fn data(&self) -> &Path {
         self.data.path()
     }
@@ -73,7 +73,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // An error means that the process has already ended.
+        // An error means that the process has already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

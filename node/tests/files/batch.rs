@@ -1,4 +1,4 @@
-//! Predictions for whole files from the command line and from YAML, and models of other libraries in YAML.
+//! Batch predictions over files, from the CLI and from YAML, and model imports in YAML.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -13,7 +13,7 @@ fn definitions(name: &str) -> String {
     std::fs::read_to_string(input(&format!("branches/{name}.yaml"))).unwrap()
 }
 
-/// A node that predicts who comes back.
+/// Starts a node with a model that predicts returning customers.
 async fn with_model() -> Terminal {
     let terminal = Terminal::with(&definitions("definitions")).await;
     let mut visits = "visit_id,event_time,branch,minutes,came_back\n".to_owned();
@@ -34,7 +34,7 @@ async fn with_model() -> Terminal {
     terminal
 }
 
-/// The values of a column of a Parquet file.
+/// Reads a column from a Parquet file.
 fn column(file: &str, name: &str) -> Vec<Cell> {
     let mut table = TableFile::open(Path::new(file), Wanted::with_others(Types::new()), 10_000).unwrap();
     let mut values = Vec::new();
@@ -85,16 +85,16 @@ async fn a_file_is_predicted_for_as_row_by_row_and_a_repeated_command_finds_its_
     let listed = jobs.as_array().unwrap().iter().find(|job| job["job"] == "night");
     assert_eq!(listed.unwrap()["algorithm"], "predict comes-back");
 
-    // A note beside the result names a job that was interrupted.
+    // A marker file next to the output names an interrupted job.
     let other = terminal.file("other.parquet", b"");
     let note = terminal.file("other.parquet.job", b"night");
     let (_, said) = terminal.both(&["predict", "comes-back", "--file", &rows, "--to", &other]);
     assert!(said.contains("job night was submitted before"), "{said}");
-    assert!(!Path::new(&note).exists(), "it goes when the result is complete");
+    assert!(!Path::new(&note).exists(), "the marker is removed when the output is complete");
     let (_, said) = terminal.both(&["predict", "comes-back", "--file", &rows, "--to", &other]);
     assert!(
         !said.contains("submitted before"),
-        "a finished command begins anew: {said}"
+        "rerunning a finished command starts a new job: {said}"
     );
     let refused = terminal.refused(&[
         "predict",
@@ -165,7 +165,7 @@ fn score(row: &Value) -> Cell {
     row["prediction"].as_f64().map_or(Cell::Null, Cell::Float64)
 }
 
-/// A model of LightGBM: 1 for up to 20 minutes, else 2.
+/// A LightGBM model that predicts 1 for up to 20 minutes, and 2 otherwise.
 const TREE: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nlabel_index=0\nmax_feature_idx=0\n\
     objective=regression\nfeature_names=minutes\nfeature_infos=[0:100]\ntree_sizes=300\n\n\
     Tree=0\nnum_leaves=2\nnum_cat=0\nsplit_feature=0\nthreshold=20\ndecision_type=2\nleft_child=-1\nright_child=-2\n\
@@ -217,7 +217,7 @@ async fn a_model_in_yaml_is_registered_once_and_its_alias_follows_the_file() {
         "only the alias points elsewhere"
     );
     changes(&[]);
-    assert_eq!(versions(&terminal), 2, "the first one was found again");
+    assert_eq!(versions(&terminal), 2, "the first version was reused");
     let moves = terminal.json(&["model", "alias", "history", "stay", "champion"]);
     let pointed: Vec<u64> = moves
         .as_array()

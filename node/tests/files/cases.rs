@@ -1,4 +1,4 @@
-//! Small files, one for each format that was once misread or refused.
+//! Small files, one for each format that was once misread or rejected.
 
 use serde_json::{Value, json};
 

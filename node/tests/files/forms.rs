@@ -38,7 +38,7 @@ request:
   - {name: seen, type: timestamp}
 ";
 
-/// The column, the notation, and the value that it means; `None` if it must be refused.
+/// The column, the notation, and the value that it means; `None` if it must be rejected.
 fn forms() -> Vec<(&'static str, &'static str, Option<Value>)> {
     let noon = Some(json!("2024-06-03T12:00:00Z"));
     vec![

@@ -1,4 +1,4 @@
-//! Items with embeddings and lists: stored from a folder of files, found by nearness, and learnt from.
+//! Items with embeddings and lists: directory ingestion, nearest-neighbor search, and training.
 
 use std::fmt::Write as _;
 
@@ -41,7 +41,7 @@ name: items
 views: [{view: items}]
 ";
 
-/// Items from 10 on, of which every other one is heavy, and a sale of each: heavy ones come back.
+/// Returns items numbered from 10, with one sale each. Every other item is heavy, and heavy items are returned.
 fn stock() -> (String, String) {
     let mut items = "item_id,event_time,embedding,labels,stock,weight,listed\n".to_owned();
     let mut sales = "sale_id,event_time,item_id,returned\n".to_owned();
@@ -127,7 +127,7 @@ async fn items_of_a_folder_are_stored_once_found_by_nearness_and_learnt_from() {
     learn(&terminal);
 }
 
-/// Trains a model on what models can read, serves it, and asks who uses what.
+/// Trains a model on the supported feature types, serves it, and queries feature usage.
 fn learn(terminal: &Terminal) {
     let dataset = "kind: Dataset\nname: returns\nservice: items\nlabel: returned\n\
         spine: {view: sales, from: \"2024-06-01\", until: \"2024-07-01\"}\n";

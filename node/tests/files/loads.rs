@@ -1,4 +1,4 @@
-//! `covey feature push --replace`: a file takes the place of a view's rows as a whole, and the former ones leave the disk.
+//! `covey feature push --replace`: a file atomically replaces a view's rows, and the old rows are deleted from disk.
 
 use serde_json::json;
 
@@ -65,6 +65,6 @@ async fn a_file_replaces_all_rows_or_none_and_the_former_ones_are_cleared_away()
     ]);
     assert!(said.contains("as version 2"), "{said}");
     assert_eq!((visits(1), visits(2)), (json!(7), json!(null)));
-    until("the former rows are gone", async || (keys() < 400).then_some(())).await;
+    until("the old rows are deleted", async || (keys() < 400).then_some(())).await;
     assert_eq!(visits(1), json!(7));
 }

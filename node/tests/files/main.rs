@@ -1,10 +1,10 @@
-//! Tests files from users with the built binary: it must store what the file says, and name each value that it cannot read.
+//! File ingestion with the built binary: it must store values faithfully, and report each value that it cannot parse.
 //!
 //! `inputs/` has small files as written by pandas, R, SQL databases, Spark and spreadsheets.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 mod batch;

@@ -10,7 +10,7 @@ fn definitions(folder: &str, name: &str) -> String {
     std::fs::read_to_string(input(&format!("{folder}/{name}.yaml"))).unwrap()
 }
 
-/// Of the customers of branch 001 nine in ten come back, of those of 002 one in ten, and of those of 010 every other one.
+/// Customers return at a rate of 90% at branch 001, 10% at 002, and 50% at 010.
 fn visits() -> String {
     let mut csv = "visit_id,event_time,branch,minutes,came_back\n".to_owned();
     for number in 0..300 {

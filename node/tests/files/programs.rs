@@ -1,4 +1,4 @@
-//! The same rows in the formats of several programs.
+//! The same rows as exported by several tools.
 
 use serde_json::{Value, json};
 

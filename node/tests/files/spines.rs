@@ -1,4 +1,4 @@
-//! Files of examples for training sets. A node must read them like the command line reads rows.
+//! Spine files for training sets. A node must parse them the same way that the CLI parses rows.
 
 use serde_json::Value;
 

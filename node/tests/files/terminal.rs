@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::nodes::Nodes;
 
-/// Limit of attempts for a command that has to wait for something; each attempt takes a while.
+/// Maximum number of attempts when polling with a command. Each attempt takes a while.
 const TRIES: usize = 200;
 
-/// A node, a folder for files, and the built binary.
+/// A node, a scratch directory, and the built binary.
 pub(crate) struct Terminal {
     nodes: Nodes,
     folder: tempfile::TempDir,
@@ -78,7 +78,7 @@ impl Terminal {
         self.json(arguments)
     }
 
-    /// Runs a command that must be refused. Returns all of its output.
+    /// Runs a command that must fail. Returns all of its output.
     pub(crate) fn refused(&self, arguments: &[&str]) -> String {
         let Output {
             status,
@@ -90,7 +90,7 @@ impl Terminal {
         said.concat()
     }
 
-    /// Pushes a file. Returns the numbers of accepted and refused rows, and all of the output.
+    /// Pushes a file. Returns the numbers of accepted and rejected rows, and all of the output.
     pub(crate) fn push(&self, view: &str, file: &str) -> (u64, u64, String) {
         let Output { stdout, stderr, .. } =
             self.run(&["feature", "push", view, "--file", file, "--count-again"]);

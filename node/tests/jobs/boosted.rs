@@ -1,4 +1,4 @@
-//! Boosted trees on the command line: trained, served, and written for LightGBM.
+//! Boosted trees on the command line: trained, served, and exported to LightGBM.
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use crate::terminal::Terminal;
 /// An order at a merchant whose orders are returned if they are expensive.
 const ROW: &str = "merchant=m900 device=d1 postcode=p1";
 
-/// The answer of a deployment for an order of this amount.
+/// Returns a deployment's prediction for an order of this amount.
 fn ask(terminal: &Terminal, deployment: &str, amount: u32) -> f64 {
     let answer: Value = terminal.json(&format!("predict {deployment} --row {ROW} amount={amount}"));
     answer[0]["prediction"].as_f64().unwrap()

@@ -112,7 +112,7 @@ async fn a_week_without_failures_is_named_changes_nothing_and_keeps_no_run_waiti
     assert_eq!(
         terminal.json("deploy show failure")["replicas"][0]["version"],
         1,
-        "the old model goes on"
+        "the old model keeps serving"
     );
 
     let run = terminal.json(&start("2024-04-20"));
@@ -120,7 +120,7 @@ async fn a_week_without_failures_is_named_changes_nothing_and_keeps_no_run_waiti
     let said = terminal.refused(&start("2024-04-22"));
     assert!(said.contains("cooling down after run 5"), "{said}");
 
-    // Each run of the pipeline is among the runs of an experiment, too.
+    // Each pipeline run is also listed as an experiment run.
     let of_pipeline = |runs: &Value| {
         let runs = runs.as_array().unwrap().iter();
         let runs = runs.filter(|run| run["name"].as_str().unwrap().starts_with("retrain/"));

@@ -1,4 +1,4 @@
-//! Stopping jobs that take minutes: their trees grow on the node.
+//! Cancelling long-running tree training jobs.
 
 use std::time::Duration;
 
@@ -14,22 +14,22 @@ const BOOSTED: &str =
     "train --dataset returns --algorithm gradient_boosting --model returns --set n_estimators=5000";
 const FOREST: &str =
     "train --dataset returns --algorithm random_forest --model returns --set trees=1000 --set depth_max=32";
-/// Lets each round of trees take a tenth of a second more.
+/// Adds 100 ms to each training round.
 const SLOW: &str = "training::round=sleep(100)";
 /// Time limit for cancelling on a slow and busy machine; the training takes much longer.
 const SOON: Duration = Duration::from_secs(45);
 
-/// A node with the training set `returns` on which such jobs take long.
+/// Starts a node with the training set `returns` and slowed-down training.
 async fn slow() -> Terminal {
     let mut terminal = with_orders().await;
-    assert!(terminal.node().stop().await, "it ends well");
+    assert!(terminal.node().stop().await, "the node exits cleanly");
     terminal.node().break_at(SLOW);
     terminal.node().start(None);
     terminal.nodes.settled(1).await;
     terminal
 }
 
-/// Starts such a job and waits until the training is running.
+/// Submits a job and waits until it is training.
 async fn begin(terminal: &Terminal, job: &str, id: &str) {
     terminal.json(&format!("{job} --id {id}"));
     terminal.eventually(&format!("job show {id}"), is_trained).await;
@@ -40,7 +40,7 @@ fn is_trained(job: &Value) -> bool {
     progress.starts_with("trees: ") && progress.ends_with("4000 rows")
 }
 
-/// The threads in which a node grows trees.
+/// Counts a node's tree training threads.
 fn growing_in(process: u32) -> usize {
     let threads = std::fs::read_dir(format!("/proc/{process}/task")).unwrap();
     let name = |thread: std::io::Result<std::fs::DirEntry>| {
@@ -57,10 +57,10 @@ async fn a_forest_that_is_cancelled_stops_growing() {
     let mut terminal = slow().await;
     let process = terminal.node().process().unwrap();
     begin(&terminal, FOREST, "endless").await;
-    until("trees grow", || async { (growing_in(process) > 0).then_some(()) }).await;
+    until("training threads start", || async { (growing_in(process) > 0).then_some(()) }).await;
     let begun = Instant::now();
     assert_eq!(terminal.json("job cancel endless")["state"], "cancelled");
-    until("nothing grows any more", || async {
+    until("training threads exit", || async {
         (growing_in(process) == 0).then_some(())
     })
     .await;
@@ -74,7 +74,7 @@ async fn a_node_that_is_told_to_stop_does_not_wait_for_a_job_and_takes_it_up_aga
     begin(&terminal, BOOSTED, "boosted").await;
     begin(&terminal, FOREST, "forest").await;
     let begun = Instant::now();
-    assert!(terminal.node().stop().await, "it ends well");
+    assert!(terminal.node().stop().await, "the node exits cleanly");
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     terminal.node().start(None);
     terminal.nodes.settled(1).await;

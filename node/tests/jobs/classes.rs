@@ -1,4 +1,4 @@
-//! Payments that are fine, fraud or charged back: the classes keep their names from the label column to the predictions.
+//! Payments that are legitimate, fraudulent or charged back: the classes keep their names from the label column to the predictions.
 
 use std::fmt::Write;
 
@@ -78,7 +78,7 @@ async fn classes_keep_their_names_from_the_label_column_to_the_predictions() {
     assert_eq!(report["trained_on"]["dataset"], "payments");
     assert_eq!(report["importance"][0]["feature"], "amount");
 
-    // ONNX Runtime would answer the names, and so does Covey with the file.
+    // ONNX Runtime would return the class names, and so does Covey after importing the file.
     let file = terminal.file("model.onnx", "");
     terminal.json(&format!("model export outcome --format onnx --to {file}"));
     terminal.json(&format!(

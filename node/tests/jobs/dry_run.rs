@@ -1,8 +1,8 @@
-//! The cluster judges a dry run, and `--prune` removes what the files do not define.
+//! The cluster validates a dry run, and `--prune` removes what the files do not define.
 
 use crate::merchant_ids::with_orders;
 
-/// Each of these refers to the one before it, and none is there yet.
+/// Each of these refers to the one before it, and none exists yet.
 const NEW: &str = "\
 kind: Namespace
 name: shops

@@ -1,9 +1,9 @@
-//! Training jobs on the command line: cancelled jobs, columns of ids, weeks without failures, and objects that are deleted while
+//! Training jobs on the command line: cancelled jobs, ID columns, weeks without failures, and objects that are deleted while
 //! they are in use.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 mod alias;

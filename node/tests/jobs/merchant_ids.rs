@@ -59,7 +59,7 @@ fn orders() -> String {
     csv
 }
 
-/// The number of values in a column that occur in at least so many rows; the training treats rarer ones as one value.
+/// Counts the values of a column that occur in at least `least` rows. Training treats rarer ones as one value.
 fn frequent(column: usize, least: u64) -> u64 {
     let mut rows: BTreeMap<String, u64> = BTreeMap::new();
     for line in orders().lines().skip(1) {
@@ -90,7 +90,7 @@ fn prediction(answer: &Value) -> f64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ids_of_thousands_of_values_are_cut_to_the_frequent_ones_and_the_job_says_how_many() {
     let terminal = with_orders().await;
-    // Trees tell the 255 most frequent values apart, however rare they are, and beyond these all that have four rows.
+    // Trees distinguish the 255 most frequent values, however rare, plus every value with at least four rows.
     let of_trees = [2, 3, 4].map(|column| frequent(column, 4).max(255));
     for (algorithm, settings, expected) in [
         (
@@ -115,12 +115,12 @@ async fn ids_of_thousands_of_values_are_cut_to_the_frequent_ones_and_the_job_say
     };
     assert!(
         ask("m3") > ask("m700") + 0.2,
-        "a merchant whose orders come back is told from others"
+        "a merchant with many returns scores higher"
     );
     assert_eq!(
         ask("m1499"),
         ask("new"),
-        "rare ones count as one, and so does one that is new"
+        "rare and unseen values share one category"
     );
 }
 

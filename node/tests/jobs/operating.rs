@@ -1,4 +1,4 @@
-//! What operators do beside the work: backups of a cluster that serves, schedules, silences, and looking for faults.
+//! Routine operations: backups of a serving cluster, schedules, alert silences, and diagnostics.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! A node that only serves comes, answers with features that others hold, and goes by itself when it is dead.
+//! A serve-only node joins, serves features stored on other nodes, and is removed automatically once it is dead.
 
 use serde_json::Value;
 

@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use crate::nodes::{Node, Nodes, until};
 
-/// A cluster of a single node, and a folder for files.
+/// A single-node cluster and a scratch directory.
 pub(crate) struct Terminal {
     pub(crate) nodes: Nodes,
-    /// The position of the node that is asked.
+    /// Index of the node that receives commands.
     pub(crate) at: usize,
     folder: tempfile::TempDir,
 }
@@ -54,7 +54,7 @@ impl Terminal {
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
-    /// Runs a command that must be refused or fail. Returns the error message.
+    /// Runs a command that must fail. Returns the error message.
     pub(crate) fn refused(&self, line: &str) -> String {
         let output = self.run(line);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -62,13 +62,13 @@ impl Terminal {
         said
     }
 
-    /// Repeats a command until its answer satisfies the condition.
+    /// Repeats a command until its output satisfies the condition.
     pub(crate) async fn eventually(&self, line: &str, is_there: impl Fn(&Value) -> bool) -> Value {
         let look = || async {
             let output = self.run(line);
             let answer: Value = serde_json::from_slice(&output.stdout).ok()?;
             Some(answer).filter(|answer| output.status.success() && is_there(answer))
         };
-        until(&format!("`covey {line}` answers as expected"), look).await
+        until(&format!("`covey {line}` returns the expected output"), look).await
     }
 }

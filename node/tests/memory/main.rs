@@ -1,9 +1,9 @@
 //! Tests every limit that a client can reach, on a node with little memory. The node must stay up and within its memory limit,
 //! the error must name the limit, and harmless requests must still succeed.
 //!
-//! The assertions use the kernel's memory peak of the process, which works for every user and in every container.
+//! The assertions use the process's peak RSS, which works for every user and in every container.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on ends there")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 #![cfg(target_os = "linux")]
 
 #[path = "../support/nodes.rs"]
@@ -28,7 +28,7 @@ use requests::{
 /// The memory limit of the node.
 const MEMORY: &str = "512MiB";
 const MEMORY_BYTES: u64 = 512 << 20;
-/// The client's message limit; larger than any answer in these tests.
+/// The client's message limit; larger than any response in these tests.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// The timeout of one request on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(300);
@@ -56,21 +56,21 @@ impl World {
             .max_encoding_message_size(ANSWER_BYTES_MAX)
     }
 
-    /// Pushes rows, and repeats the push while the node refuses it as busy.
+    /// Pushes rows, retrying while the node is busy.
     async fn push(&self, request: v1::PushRequest) -> Result<v1::PushReply, Status> {
-        until("there is room for the rows", || {
+        until("the push is admitted", || {
             let (mut features, request) = (self.features(), request.clone());
             async move { unless_busy(features.push(request).await.map(tonic::Response::into_inner)) }
         })
         .await
     }
 
-    /// Reads features, and repeats the read while the node refuses it as busy.
+    /// Reads features, retrying while the node is busy.
     async fn read(
         &self,
         request: v1::GetOnlineFeaturesRequest,
     ) -> Result<v1::GetOnlineFeaturesReply, Status> {
-        until("there is room for the read", || {
+        until("the read is admitted", || {
             let (mut features, request) = (self.features(), request.clone());
             async move {
                 let answer = features.get_online_features(request).await;
@@ -96,7 +96,7 @@ impl World {
         registry.upload_artifact(parts).await.unwrap().into_inner()
     }
 
-    /// The memory peak of the process.
+    /// The node's peak RSS in bytes.
     fn peak(&self) -> u64 {
         let process = self.nodes.node(0).process().unwrap();
         let status = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap();
@@ -108,20 +108,20 @@ impl World {
         kibibytes << 10
     }
 
-    /// Checks that the node is alive, has stayed within its memory limit, and has released all memory of the requests.
+    /// Checks that the node is alive, has stayed within its memory limit, and has released all request memory.
     async fn check_well(mut self, tried: &str) {
-        until("all memory of requests is free again", || async {
+        until("all request memory is released", || async {
             let used = self.metric("covey_memory_used_bytes{part=\"requests\"}").await;
             (used == Some(0)).then_some(())
         })
         .await;
-        assert!(self.nodes.node_mut(0).runs(), "the node has ended");
+        assert!(self.nodes.node_mut(0).runs(), "the node has exited");
         let peak = self.peak();
         println!("{tried}: peak {} MiB of {MEMORY}", peak >> 20);
         assert!(peak < MEMORY_BYTES, "{peak} bytes of {MEMORY_BYTES}");
     }
 
-    /// The value of a metric of the node.
+    /// Reads a metric from the node.
     async fn metric(&self, name: &str) -> Option<u64> {
         let page = requests::page(self.nodes.node(0).api(), "/metrics").await;
         let value = page.lines().find_map(|line| line.strip_prefix(name))?;
@@ -129,7 +129,7 @@ impl World {
     }
 }
 
-/// `None` if the node refused the request as busy.
+/// `None` if the node rejected the request as busy.
 fn unless_busy<T>(answer: Result<T, Status>) -> Option<Result<T, Status>> {
     match answer {
         Err(status) if is_refused_as(&status, "busy") => {
@@ -152,7 +152,7 @@ fn is_refused_as(status: &Status, name: &str) -> bool {
             .is_some_and(|code| code == name)
 }
 
-/// Checks for an error that a retry would not change: it must name the limit and what to do.
+/// Asserts a non-retryable error that names the limit and suggests a fix.
 fn assert_limit(status: &Status, hint: &str) {
     assert!(is_refused_as(status, "limit"), "{status:?}");
     for part in [hint, "MiB", "--memory"] {
@@ -182,7 +182,7 @@ async fn ten_reads_of_a_million_values_each_are_refused_and_those_of_twenty_colu
     }
     let many = world.read(read(NARROW, rows_max + 1)).await.unwrap_err();
     assert!(many.message().contains("the limit is 10000"), "{many:?}");
-    world.check_well("ten reads at a time").await;
+    world.check_well("ten concurrent reads").await;
 }
 
 #[tokio::test]
@@ -199,10 +199,10 @@ async fn long_texts_in_rows_stop_a_read_before_they_fill_the_memory() {
         reply.statuses[0].statuses().next(),
         Some(v1::FeatureStatus::Present)
     );
-    // The history of these rows also makes the examples of a training set.
+    // The same applies when these rows are the spine of a training set.
     let refused = world.build(view_dataset()).await.unwrap_err();
     assert_limit(&refused, "build it from fewer examples at a time");
-    world.check_well("long texts").await;
+    world.check_well("long strings").await;
 }
 
 #[tokio::test]
@@ -225,7 +225,7 @@ async fn a_short_file_of_examples_with_long_keys_is_read_as_it_unfolds() {
     let artifact = world.upload("keys.parquet", file).await;
     let manifest = world.build(dataset("keys", artifact)).await.unwrap();
     assert_eq!(manifest.rows, 600_000);
-    // Keys that are too long are refused at once; a file that needs too much memory is refused while it is read.
+    // Overlong keys are rejected immediately. A file that needs too much memory is rejected while it is read.
     let longer = world
         .upload("long.parquet", file_of_repeated_texts(70_000, 1_000))
         .await;
@@ -248,7 +248,7 @@ async fn the_memory_of_one_caller_is_not_that_of_all() {
         request.metadata_mut().insert("covey-user", user.parse().unwrap());
         world.features().get_online_features(request).await
     };
-    // One caller sends far more requests than it may have at a time: some are refused as busy, while another caller is still
+    // One caller far exceeds its concurrency budget. Some of its requests are rejected as busy, while another caller is still
     // served.
     let (greedy, modest) = tokio::join!(join_all((0..40).map(|_| ask("greedy"))), async {
         until("another caller is served", || async { ask("modest").await.ok() }).await
@@ -258,5 +258,5 @@ async fn the_memory_of_one_caller_is_not_that_of_all() {
         assert!(is_refused_as(&refused, "busy"), "{refused:?}");
         assert!(refused.message().contains("64MiB"), "{refused:?}");
     }
-    world.check_well("forty reads of one caller").await;
+    world.check_well("forty reads from one caller").await;
 }

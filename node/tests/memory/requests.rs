@@ -15,7 +15,7 @@ use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-/// The names of the views and of their services: with 20 numbers, with 1,000 numbers, and with a long text.
+/// The names of the views and of their services: with 20 numbers, with 1,000 numbers, and with a long string.
 pub(crate) const NARROW: &str = "narrow";
 pub(crate) const WIDE: &str = "wide";
 pub(crate) const LONG: &str = "long";
@@ -26,7 +26,7 @@ const HOUR: i64 = 3_600_000_000;
 
 /// The join key of every view.
 const KEY: &str = "item";
-/// Bytes of a long text.
+/// Length of a long string in bytes.
 const TEXT_BYTES: usize = 32 << 10;
 
 pub(crate) fn catalog() -> v1::ApplyCatalogRequest {
@@ -131,7 +131,7 @@ pub(crate) fn rows(view: &str, items: Range<usize>) -> v1::PushRequest {
     push(view, items, [numbers])
 }
 
-/// Rows of some items with a long text each.
+/// Rows of some items with a long string each.
 pub(crate) fn long_rows(items: Range<usize>) -> v1::PushRequest {
     let text = value(ValueKind::StringValue("x".repeat(TEXT_BYTES)));
     let texts = column("text", vec![text; items.len()]);
@@ -163,7 +163,7 @@ pub(crate) fn read(service: &str, count: usize) -> v1::GetOnlineFeaturesRequest 
     }
 }
 
-/// A Parquet file of examples with the same text as the key in every row. The file has the text only once, in its dictionary.
+/// A Parquet spine file with the same string key in every row. Dictionary encoding stores the string only once.
 pub(crate) fn file_of_repeated_texts(bytes: usize, rows: usize) -> Vec<u8> {
     let texts = StringArray::from(vec!["k".repeat(bytes)]);
     let keys = DictionaryArray::<Int32Type>::new(Int32Array::from(vec![0; rows]), Arc::new(texts));
@@ -194,7 +194,7 @@ pub(crate) fn dataset(name: &str, artifact: v1::Artifact) -> v1::DatasetSpec {
     spec(name, NARROW, Kind::File(spine))
 }
 
-/// A training set for the rows with long texts.
+/// A training set for the rows with long strings.
 pub(crate) fn view_dataset() -> v1::DatasetSpec {
     let spine = ViewSpine {
         view: LONG.to_owned(),
@@ -217,7 +217,7 @@ fn spec(name: &str, service: &str, kind: Kind) -> v1::DatasetSpec {
     }
 }
 
-/// A web page of the node.
+/// Sends a GET request to the node and returns the raw response.
 pub(crate) async fn page(address: &str, path: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");

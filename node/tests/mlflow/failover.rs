@@ -1,4 +1,4 @@
-//! The fluent API while a node dies.
+//! MLflow's fluent API while a node dies.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ async fn a_client_that_logs_while_the_leader_dies_loses_and_doubles_nothing() {
         .id;
     let leader = leader_of(&cluster, &client, group_of_name(&run, GROUPS).get()).await;
 
-    // The client knows one address only, so that node has to live.
+    // The client knows only one address, so that node must stay up.
     let node = cluster.node((leader + 1) % NODES).api().to_owned();
     let folder = tempfile::tempdir().unwrap();
     let (run_file, begun, killed) = (
@@ -46,5 +46,5 @@ async fn a_client_that_logs_while_the_leader_dies_loses_and_doubles_nothing() {
     cluster.node_mut(leader).kill();
     std::fs::write(killed, "").unwrap();
     let done = tokio::time::timeout(Duration::from_secs(180), logging).await;
-    done.expect("the client goes on with another leader").unwrap();
+    done.expect("the client continues with another leader").unwrap();
 }

@@ -1,8 +1,8 @@
-//! MLflow's clients of the releases 2 and 3, unmodified, against a real node: they log runs, register models, and the models are served.
+//! Unmodified MLflow 2 and 3 clients against a real node: they log runs and register models, which are then served.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 mod failover;
@@ -20,7 +20,7 @@ use nodes::Nodes;
 use python::{Python, Release};
 use serde::Deserialize;
 
-/// What `models.py` has logged, and what the libraries themselves predict.
+/// The models that `models.py` logged, and the libraries' own predictions.
 #[derive(Debug, Deserialize)]
 struct Logged {
     amount: Vec<f64>,

@@ -1,37 +1,37 @@
-//! A virtual environment with MLflow's client and the libraries whose models it logs, below the target folder. It is made once and kept
-//! for later runs. The client of release 2 lies beside it, and shares these libraries.
+//! A Python virtual environment with the MLflow client and the libraries whose models it logs, cached in the target directory.
+//! The MLflow 2 client is installed separately and shares these libraries.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 const REQUIREMENTS: &str = include_str!("requirements.txt");
-/// The last client of release 2.
+/// The last MLflow 2 client release.
 const FORMER: &str = "mlflow-skinny==2.22.5";
 
-/// A release of the client.
+/// A major version of the MLflow client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Release {
     Two,
     Three,
 }
 
-/// The Python of the environment.
+/// The environment's interpreter.
 #[derive(Debug, Clone)]
 pub(crate) struct Python {
     program: PathBuf,
-    /// Where the client of release 2 is.
+    /// The MLflow 2 installation directory.
     former: PathBuf,
-    /// Where Python keeps the modules that it has compiled, instead of beside the scripts.
+    /// The bytecode cache directory, which keeps compiled modules out of the source tree.
     bytecode: PathBuf,
 }
 
 impl Python {
-    /// Makes the environment unless it is there with the same requirements.
+    /// Creates the environment unless it already exists with the same requirements.
     pub(crate) fn prepare() -> Self {
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clients-of-mlflow");
         fs::create_dir_all(&folder).unwrap();
-        // Two runs of the tests may share the target folder.
+        // Concurrent test runs may share the target directory.
         let lock = File::create(folder.join("lock")).unwrap();
         lock.lock().unwrap();
         let python = Self {
@@ -76,11 +76,11 @@ impl Python {
         install
     }
 
-    /// Copies everything from one node to another, as from a server of MLflow.
+    /// Copies everything from one node to another, treating the source as an MLflow server.
     pub(crate) fn copy(&self, source: &str, target: &str) {
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../python/src/covey/from_mlflow.py");
         let mut command = Command::new(&self.program);
-        // The modules beside the program are none of its own.
+        // `-P` keeps the script's sibling modules off `sys.path`.
         command
             .arg("-P")
             .arg(program)
@@ -91,16 +91,16 @@ impl Python {
         succeed(&mut command);
     }
 
-    /// Runs a script of this folder with this release of the client against a node. It must succeed.
+    /// Runs a script from this directory against a node with the given client version. It must succeed.
     pub(crate) fn run(&self, release: Release, script: &str, (node, file): (&str, &Path)) {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/mlflow");
         let mut command = Command::new(&self.program);
         command
             .env("PYTHONPYCACHEPREFIX", &self.bytecode)
             .env("MLFLOW_TRACKING_URI", format!("http://{node}"))
-            // The clients tell nobody of these tests.
+            // Keep the tests from sending telemetry.
             .env("MLFLOW_DISABLE_TELEMETRY", "true")
-            // A refusal that should not be is one at once.
+            // Fail fast on unexpected errors.
             .env("MLFLOW_HTTP_REQUEST_MAX_RETRIES", "1")
             .env("GIT_PYTHON_REFRESH", "quiet");
         if release == Release::Two {

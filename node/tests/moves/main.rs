@@ -1,8 +1,8 @@
-//! Replicas of real nodes are moved: by hand, after the death of a node, and with a power failure at every step.
+//! Replica moves on real nodes: manual, after a node failure, and with a power failure at every step.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 mod artifacts;
@@ -79,9 +79,9 @@ async fn move_replica(channel: Channel, group: u64, from: &str, to: &str) -> Res
     ClusterClient::new(channel).move_replica(request).await.map(drop)
 }
 
-/// Repeats a request while there is no leader, because leaders change until the groups have settled.
+/// Retries a request while there is no leader, because leaders change until the groups have settled.
 async fn taken<T, F: Future<Output = Result<T, Status>>>(mut ask: impl FnMut() -> F) -> T {
-    until("a leader takes the request", || {
+    until("a leader accepts the request", || {
         let asked = ask();
         async move {
             match asked.await {
@@ -103,9 +103,9 @@ async fn rebalance(node: &Node, dry_run: bool) -> Vec<v1::rebalance_reply::Move>
     reply.await.into_inner().moves
 }
 
-/// The voters and the leader of a group, once its placement is as desired.
+/// The voters and the leader of a group, once its placement has settled.
 async fn settled(node: &Node, group: u64) -> (BTreeSet<String>, String) {
-    until("the group is as desired", || async {
+    until("the group has settled", || async {
         let detail = show(node, group).await.filter(|detail| detail.settled)?;
         let leader = detail
             .replicas
@@ -125,7 +125,7 @@ async fn a_group_with_replication_factor_one_moves_and_is_led_where_others_find_
     let mut cluster = Nodes::empty();
     let node = cluster.plan();
     cluster.found(node, 1, 1);
-    until("the node answers", || cluster.node(0).status()).await;
+    until("the node responds", || cluster.node(0).status()).await;
     write(cluster.node(0), "m0").await;
     cluster.join();
     cluster.settled(2).await;
@@ -209,12 +209,12 @@ async fn a_dead_nodes_replicas_are_rebuilt_and_it_comes_back_harmlessly() {
         } else {
             cluster.join_as(node)
         };
-        until("the node answers", || cluster.node(position).status()).await;
+        until("the node responds", || cluster.node(position).status()).await;
     }
     cluster.settled(4).await;
     write(cluster.node(0), "before").await;
     cluster.node_mut(1).kill();
-    let rebuilt = until("its replicas are on the others and it counts as dead", || async {
+    let rebuilt = until("the node is marked dead and its replicas have moved", || async {
         let status = cluster.node(0).status().await?;
         let dead = status.nodes.iter().find(|node| node.id == "n2")?;
         (dead.dead && dead.replicas == 0 && status.groups_without_leader == 0).then_some(status)
@@ -225,19 +225,19 @@ async fn a_dead_nodes_replicas_are_rebuilt_and_it_comes_back_harmlessly() {
     write(cluster.node(0), "meanwhile").await;
 
     cluster.node_mut(1).start(None);
-    until("no node counts as dead", || async {
+    until("no node is marked dead", || async {
         let status = cluster.node(0).status().await?;
         status.nodes.iter().all(|node| !node.dead).then_some(())
     })
     .await;
     cluster.settled(4).await;
-    until("it has its share again", || async {
+    until("the node hosts replicas again", || async {
         let status = cluster.node(0).status().await?;
         let back = status.nodes.iter().find(|node| node.id == "n2")?;
         (back.replicas >= 2 && status.groups_moving == 0).then_some(())
     })
     .await;
-    let found = until("it answers", || models(cluster.node(1))).await;
+    let found = until("the node responds", || models(cluster.node(1))).await;
     assert_eq!(found, names(["before", "meanwhile"]));
 }
 

@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 use crate::nodes::{Node, Nodes, until};
 use crate::{models, move_replica, show, write};
 
-/// The failure points before and after each step of a move.
+/// The fail points before and after each step of a move.
 const STEPS: [&str; 14] = [
     "move::placing",
     "move::placed",
@@ -41,7 +41,7 @@ impl Cause {
     async fn of(step: &str, ask: &Node) -> Self {
         let hands_over = step.contains("hand");
         until(
-            "the group is as desired, and nothing is left of its last move",
+            "the group has settled and its last move is cleaned up",
             || async {
                 let detail = show(ask, 1).await.filter(|detail| detail.settled)?;
                 let from = detail
@@ -111,14 +111,14 @@ const CALM_LOOKS: u32 = 30;
 async fn is_cut_off(cluster: &mut Nodes, step: &str, cause: &Cause, cut: &mut usize) -> bool {
     // After a restart, leadership returns to the preferred nodes. So a node may stop at the step before the move is requested,
     // and must be restarted to accept the request.
-    until(&format!("what leads to {step} is asked for"), || {
+    until(&format!("the trigger for {step} is accepted"), || {
         *cut += cluster.restart_ended();
         let channels = [0, 1, 2, 3].map(|position| cluster.node(position).channel());
         async move {
             for channel in channels {
                 match cause.ask(channel).await {
                     Ok(()) => return Some(()),
-                    // An earlier attempt succeeded, but the node stopped before it could answer.
+                    // An earlier attempt succeeded, but the node stopped before it could respond.
                     Err(status) if status.code() == Code::InvalidArgument => return Some(()),
                     Err(_) => {}
                 }
@@ -163,13 +163,13 @@ async fn a_power_cut_at_any_step_of_a_move_loses_nothing_and_the_move_goes_on() 
         while !is_cut_off(&mut cluster, step, &cause, &mut cut).await {
             cause = Cause::of(step, cluster.node(0)).await;
         }
-        // Another node can still reach its failure point after the move.
-        let found = until("every model is there", || {
+        // Another node can still reach its fail point after the move.
+        let found = until("the models are listed", || {
             cut += cluster.restart_ended();
             models(cluster.node(0))
         })
         .await;
         assert_eq!(found, written, "after {step}");
-        println!("{step}: {cut} nodes were cut off");
+        println!("{step}: {cut} nodes crashed");
     }
 }

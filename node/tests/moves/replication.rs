@@ -1,4 +1,4 @@
-//! The replication factor of a running cluster goes up and down, and nothing that was acknowledged is lost.
+//! Raising and lowering the replication factor of a running cluster loses no acknowledged writes.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use tokio::process::Command;
 use crate::nodes::{Node, Nodes, until};
 use crate::{models, settled, write};
 
-/// The exit code of a command and all that it prints. It is repeated while leaders change.
+/// Runs a command, retrying during leader changes. Returns its exit code and combined output.
 async fn covey(node: &Node, words: &str) -> (i32, String) {
     until(words, || async {
         let mut command = Command::new(env!("CARGO_BIN_EXE_covey"));

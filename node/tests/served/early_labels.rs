@@ -14,7 +14,7 @@ async fn a_label_that_comes_before_its_prediction_waits_and_one_that_comes_twice
     shop.visit(("early", 3), Some("2024-07-01"), user);
     shop.json(&["drift", "flush", "buys"]);
     let labels = || shop.json(&["drift", "performance", "buys"])[0]["labels"].clone();
-    assert_eq!(labels(), 2, "both labels have found their predictions");
+    assert_eq!(labels(), 2, "both labels are joined to their predictions");
 
     let told = shop.label(&[("early-0", true), ("early-2", true), ("nobody", true)]);
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Test data of a shop that predicts whether a visitor buys something. The spending of 200 users is known, the feature for
+//! Fixture: a shop that predicts whether a visitor buys something. The spending of 200 users is known, the feature for
 //! credits has no values yet, and the model was trained on 1,500 visits.
 
 use std::fmt::Write;
@@ -69,7 +69,7 @@ fn spread(number: usize, factor: f64) -> f64 {
     (number as f64 * factor).fract()
 }
 
-/// What a user spends in a month.
+/// A user's monthly spending.
 pub(crate) fn monthly(user: usize) -> f64 {
     (spread(user + 1, 0.618_033_988) * 10_000.0).round() / 100.0
 }

@@ -1,10 +1,10 @@
-//! Drift is judged for complete windows only: an incomplete window has no consequences.
+//! Drift is evaluated for complete windows only. An incomplete window triggers nothing.
 
 use serde_json::Value;
 
 use crate::shop::{Shop, user_of};
 
-/// The pipeline needs no rows that are missing here, so a run would be visible at once.
+/// The pipeline has all the rows it needs, so a run would show up immediately.
 const WATCHING: &str = "\
 kind: Pipeline
 name: again
@@ -69,7 +69,7 @@ async fn an_alert_on_a_part_of_a_window_goes_when_the_whole_one_is_fine() {
             (Some(expected.0), expected.1),
             "{windows} {alerts:?}"
         );
-        assert_eq!(windows[0]["preliminary"], false, "it is long over");
+        assert_eq!(windows[0]["preliminary"], false, "the window closed long ago");
     };
     shop.visit(("first", 20), Some("2024-07-01"), nobody);
     flushed((20, 1));

@@ -1,4 +1,5 @@
-//! Alerts on drift, quality, freshness, latency and errors reach a receiver and end with their causes, whichever node is lost meanwhile.
+//! Drift, quality, freshness, latency and error alerts reach a receiver and resolve when their cause clears, even if a node
+//! fails.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -40,21 +41,21 @@ async fn rule(cluster: &Cluster, node: usize, name: &str, (watch, of, limit): (&
     alerting.unwrap().apply_alert_rule(request).await.unwrap();
 }
 
-/// The letters of a rule that have come so far.
+/// Returns the notifications received so far for a rule.
 async fn came(receiver: &Receiver, (rule, subject, state): (&str, &str, &str)) -> Vec<Letter> {
     let mut letters = receiver.letters(subject, state, 0).await;
     letters.retain(|letter| letter.body["rule"] == rule);
     letters
 }
 
-/// Does something again and again until a rule has sent so many letters, and returns the last one.
+/// Repeats `meanwhile` until a rule has sent `count` notifications, and returns the last one.
 async fn told_while(
     receiver: &Receiver,
     wanted: (&str, &str, &str),
     count: usize,
     meanwhile: impl AsyncFn(),
 ) -> Letter {
-    until(&format!("{count} letters of {wanted:?}"), || async {
+    until(&format!("{count} notifications for {wanted:?}"), || async {
         meanwhile().await;
         let mut letters = came(receiver, wanted).await;
         (letters.len() >= count).then(|| letters.pop().unwrap())
@@ -87,7 +88,7 @@ async fn leader(cluster: &Cluster) -> usize {
     .await
 }
 
-/// Five pushes that fail, because there is no such view.
+/// Sends five pushes that fail because the view does not exist.
 async fn push_in_vain(cluster: &Cluster, node: usize) {
     let request = v1::PushRequest {
         view: "nowhere".to_owned(),
@@ -106,7 +107,7 @@ async fn predict(cluster: &Cluster, node: usize) {
     }
 }
 
-/// Serves the trips of a day, has their window judged, and sends what the labels say.
+/// Serves a day's trips, flushes their drift window, and records their labels.
 pub(crate) async fn serve(cluster: &Cluster, day: &[Trip], is_late: fn(&Trip) -> bool) {
     world::push(cluster, day).await;
     let fresh = v1::consistency::Kind::Linearizable(v1::consistency::Linearizable {});
@@ -235,7 +236,7 @@ async fn errors_of_the_last_minute_count_although_their_node_is_gone() {
     })
     .await;
     cluster.kill(other).await;
-    // When the second of these alerts comes, the rules were checked at least once before without the node.
+    // By the time the second alert arrives, the rules have been evaluated at least once without the node.
     let gone = format!("node/n{}", other + 1);
     for name in ["gone", "still-gone"] {
         rule(&cluster, (other + 1) % 3, name, ("node", "", 0.0)).await;

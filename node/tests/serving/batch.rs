@@ -1,4 +1,4 @@
-//! Batch predictions: the online answers for every row of a file, whatever happens to the nodes meanwhile.
+//! Batch predictions match online predictions for every row of a file, even if nodes fail.
 
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ use crate::cluster::{Cluster, EVERY_NODE, until};
 use crate::world::{self, BEGIN, DAY, Trip, inputs, keys, trips};
 use crate::{learn, learnt, request};
 
-/// Enough rows for twelve pieces.
+/// Enough rows for twelve chunks.
 const ROWS: usize = 12 * 1_024;
-/// As of this moment all trips are known.
+/// A timestamp after all trips.
 const LATER: i64 = BEGIN + 40 * DAY;
 
-/// A file that asks for the trips over and over, each row as of its own moment.
+/// Builds a file that cycles through the trips, with an as-of timestamp for each row.
 fn file(trips: &[Trip], rows: usize, at: impl Fn(usize) -> Option<i64>) -> Bytes {
     let ids = (0..rows).map(|row| Some(trips[row % trips.len()].id.as_str()));
     let times: TimestampMicrosecondArray = (0..rows).map(at).collect();
@@ -76,10 +76,10 @@ async fn submit(
         .map(tonic::Response::into_inner)
 }
 
-/// Waits until the job satisfies a condition, as one of the nodes tells it.
+/// Polls a node until the job satisfies a condition.
 async fn job(cluster: &Cluster, node: usize, id: &str, is_there: impl Fn(&v1::Job) -> bool) -> v1::Job {
     let get = v1::GetJobRequest { id: id.to_owned() };
-    until("the job to be as expected", async || {
+    until("the job to reach the expected state", async || {
         let job = cluster
             .training(node)
             .get_job(get.clone())
@@ -128,7 +128,7 @@ fn numbers(rows: &RecordBatch, name: &str) -> arrow::array::Float64Array {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_row_gets_the_online_answer_although_the_coordinator_is_killed() {
-    // Each step of a piece takes a second, so the job is not done before the node is killed.
+    // Each step of a chunk takes a second, so the job is not done before the node is killed.
     let mut cluster = Cluster::start_with_faults(3, (EVERY_NODE, "batch::step=sleep(1000)")).await;
     learn(&cluster, 3).await;
     let trips = trips(0..4, 0.0);
@@ -137,7 +137,7 @@ async fn every_row_gets_the_online_answer_although_the_coordinator_is_killed() {
     let uploaded = upload(&cluster, rows).await;
     submit(&cluster, "night", uploaded, |_| ()).await.unwrap();
     let begun = job(&cluster, 0, "night", |job| job.step > 0).await;
-    assert_eq!(begun.state(), v1::JobState::Running, "it is caught in the middle");
+    assert_eq!(begun.state(), v1::JobState::Running, "the job is still in progress");
     let batch = begun.spec.unwrap().batch.unwrap();
     assert_eq!(
         (batch.rows, batch.piece_rows, batch.version),
@@ -147,7 +147,7 @@ async fn every_row_gets_the_online_answer_although_the_coordinator_is_killed() {
     cluster.kill(coordinator - 1).await;
     let survivor = coordinator % 3;
     let done = job(&cluster, survivor, "night", has_succeeded).await;
-    assert!(done.epoch > 1, "another node went on");
+    assert!(done.epoch > 1, "another node resumed the job");
     assert_eq!((done.version, done.metrics["without_prediction"]), (1, 1.0));
 
     let online = v1::PredictRequest {

@@ -1,4 +1,4 @@
-//! A cluster of the built binary on loopback, and its clients. Each node has a separate data folder and two ports.
+//! A cluster of the built binary on loopback, and its clients. Each node has a separate data directory and two ports.
 
 #[path = "../support/ports.rs"]
 mod ports;
@@ -22,15 +22,15 @@ use tonic::transport::{Channel, Endpoint};
 /// Time limit for every condition that a test waits for.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// In place of a node's number: the faults are injected into every node.
+/// A node number that injects the faults into every node.
 #[allow(dead_code, reason = "not every test that uses this file needs it")]
 pub(crate) const EVERY_NODE: usize = usize::MAX;
 
-/// A running cluster. Dropping it ends the processes.
+/// A running cluster. Dropping it kills the processes.
 pub(crate) struct Cluster {
     nodes: Vec<Node>,
     dir: TempDir,
-    /// The number of a node and its injected faults, in the syntax of the crate `fail`.
+    /// The number of a node and its injected faults, in the syntax of the `fail` crate.
     faults: (usize, &'static str),
 }
 
@@ -41,18 +41,18 @@ struct Node {
 }
 
 impl Cluster {
-    /// Starts a cluster of `count` nodes and waits until all of them answer.
+    /// Starts a cluster of `count` nodes and waits until all of them respond.
     pub(crate) async fn start(count: usize) -> Self {
         Self::start_with_faults(count, (0, "")).await
     }
 
-    /// The same with faults injected into one node, for instance `serving::score=1*panic`.
+    /// Like `start`, with faults injected into one node, for instance `serving::score=1*panic`.
     pub(crate) async fn start_with_faults(count: usize, faults: (usize, &'static str)) -> Self {
         Self::start_as(count, faults, &[]).await
     }
 
-    /// The same with more options of `covey start`.
-    #[allow(dead_code, reason = "the test of external models uses it")]
+    /// Like `start`, with extra `covey start` options.
+    #[allow(dead_code, reason = "used by the external model tests")]
     pub(crate) async fn start_with_options(count: usize, options: &'static [&'static str]) -> Self {
         Self::start_as(count, (0, ""), options).await
     }
@@ -97,8 +97,8 @@ impl Cluster {
         self.nodes[number].child.take().unwrap().kill().await.unwrap();
     }
 
-    /// The address of a node for clients.
-    #[allow(dead_code, reason = "the tests of other servers' clients use it")]
+    /// A node's client address.
+    #[allow(dead_code, reason = "used by the Triton and KServe client tests")]
     pub(crate) fn address(&self, node: usize) -> String {
         format!("127.0.0.1:{}", self.nodes[node].api)
     }
@@ -150,7 +150,7 @@ impl Cluster {
 
     async fn answers(&self, node: usize) {
         let client = ClusterClient::new(self.channel(node));
-        until("a node to answer", async || {
+        until("a node to respond", async || {
             client
                 .clone()
                 .get_status(covey_proto::v1::GetStatusRequest {})
@@ -160,7 +160,7 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until the groups are in their planned places, so that joining nodes do not disturb the test.
+    /// Waits until replica placement has settled, so that joining nodes do not disturb the test.
     async fn is_settled(&self, count: usize) {
         let client = ClusterClient::new(self.channel(0));
         until("the groups to settle", async || {
@@ -208,5 +208,5 @@ pub(crate) async fn until<T, F: Future<Output = Option<T>>>(what: &str, mut look
     });
     found
         .await
-        .unwrap_or_else(|_| panic!("waited in vain for {what}"))
+        .unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }

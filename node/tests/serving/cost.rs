@@ -1,4 +1,4 @@
-//! `covey cost`: what was done on any node is counted once, for its model, its view and their teams.
+//! `covey cost`: usage on every node is counted once and attributed to its model, view and team.
 
 use std::process::Output;
 
@@ -52,7 +52,7 @@ fn idle(costs: &Json) -> Vec<&str> {
     idle.map(|each| each["idle"].as_str().unwrap()).collect()
 }
 
-/// Gives the view and the service their owners, and declares a view that nobody uses.
+/// Assigns owners to the view and the service, and declares an unused view.
 async fn own(cluster: &Cluster) {
     let catalog = cluster
         .features(0)
@@ -88,7 +88,7 @@ async fn costs_are_counted_once_by_model_view_and_team_and_priced_and_what_is_id
     ];
     assert_eq!(idle(&before), unasked);
 
-    // One of the nodes has no replica, and hands its requests on.
+    // One node has no replica and forwards its requests.
     for (number, some) in trips(0..1, 0.0).chunks(20).enumerate() {
         let mut serving = cluster.serving(number % 3);
         serving.predict(request(keys(some), false)).await.unwrap();
@@ -100,7 +100,7 @@ async fn costs_are_counted_once_by_model_view_and_team_and_priced_and_what_is_id
 
     let model = line(&after, "model", "delay");
     let moved = (whole(model, "requests"), whole(model, "bytes_moved"));
-    assert_eq!(moved, (10, 200 * 3 * 8), "two inputs and an answer for each row");
+    assert_eq!(moved, (10, 200 * 3 * 8), "two inputs and one output for each row");
     let (earlier, view) = (line(&before, "view", "trips"), line(&after, "view", "trips"));
     let more = |figure| whole(view, figure) - whole(earlier, figure);
     let pushed: u64 = new.iter().map(|trip| trip.id.len() as u64 + 3 + 4 * 8).sum();

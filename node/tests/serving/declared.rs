@@ -1,4 +1,4 @@
-//! When a declaration has been answered by one node, all other nodes know it as well.
+//! Once one node acknowledges a catalog change, it is visible on all nodes.
 
 use covey_proto::v1;
 

@@ -1,4 +1,4 @@
-//! Drift is counted once, scored, reported as an alert and answered by a pipeline run; labels may arrive late.
+//! Drift is counted once, scored, reported as an alert and followed by a pipeline run; labels may arrive late.
 
 use covey_proto::v1;
 
@@ -107,7 +107,7 @@ async fn labels_tell_how_good_the_predictions_were(cluster: &Cluster, served: &[
         assert_eq!(
             (reply.joined, reply.unmatched),
             (served.len() as u64, 1),
-            "a repeat gets the same answer"
+            "a retry gets the same response"
         );
     }
     let request = v1::ListDriftRequest {

@@ -1,4 +1,4 @@
-//! Several models that answer as one deployment: by the value of a feature, on average, one after the other.
+//! Ensembles: several models behind one deployment, switched by a feature value, averaged, or chained.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, until};
 use crate::world::{self, Trip, keys, trips};
 use crate::{learnt, request};
 
-/// A second model, which answers otherwise than `delay`.
+/// Trains a second model whose predictions differ from those of `delay`.
 pub(crate) async fn learn_other(cluster: &Cluster) {
     let version = world::train_model(cluster, "other", "other", (0.000_1, "champion")).await;
     assert_eq!(version, 1);
@@ -66,7 +66,7 @@ pub(crate) async fn deploy(cluster: &Cluster, spec: v1::DeploymentSpec) {
     .await;
 }
 
-/// The answer of a deployment to the join keys of these trips.
+/// Requests a deployment's predictions for these trips by join key.
 async fn ask(cluster: &Cluster, (node, deployment): (usize, &str), trips: &[Trip]) -> v1::PredictReply {
     let asked = v1::PredictRequest {
         deployment: deployment.to_owned(),
@@ -149,14 +149,14 @@ async fn models_are_switched_between_and_averaged_over_one_read() {
     an_alias_in_use_stays(&cluster).await;
 }
 
-/// A model of LightGBM that answers 1 up to a risk of 0.5, else 2.
+/// A LightGBM model that predicts 1 for a risk of up to 0.5, and 2 otherwise.
 const VERDICT: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nlabel_index=0\nmax_feature_idx=0\n\
     objective=regression\nfeature_names=risk\nfeature_infos=[0:1]\ntree_sizes=300\n\n\
     Tree=0\nnum_leaves=2\nnum_cat=0\nsplit_feature=0\nthreshold=0.5\ndecision_type=2\nleft_child=-1\nright_child=-2\n\
     leaf_value=1 2\nis_linear=0\nshrinkage=1\n\n\nend of trees\n\n\
     parameters:\n[boosting: gbdt]\nend of parameters\n\npandas_categorical:null\n";
 
-/// The answer of a model is an input of the next one, which reads no feature by itself.
+/// One model's output is the input of the next, which reads no features itself.
 async fn an_answer_is_an_input(cluster: &Cluster, some: &[Trip]) {
     let part = v1::UploadArtifactRequest {
         name: "verdict.txt".to_owned(),
@@ -198,7 +198,7 @@ async fn an_answer_is_an_input(cluster: &Cluster, some: &[Trip]) {
     assert!(read.values.into_iter().map(|value| value.kind).eq(values));
 }
 
-/// Drift monitoring counts each row for the model that has answered it, and so do labels.
+/// Drift monitoring and labels attribute each row to the model that served it.
 async fn what_was_served_is_counted_by_model(cluster: &Cluster) {
     let asked = trips(2..3, 0.0);
     let before = counted(cluster).await;
@@ -258,7 +258,7 @@ async fn counted(cluster: &Cluster) -> BTreeMap<String, u64> {
     rows
 }
 
-/// The version that answers a row may be another one, because it is of another model.
+/// The response may carry a different version than requested, because another model served the row.
 async fn a_client_asks_for_the_version_of_the_deployment(cluster: &Cluster, from_jfk: &Trip) {
     let job = ("other", "other-again");
     assert_eq!(
@@ -266,7 +266,7 @@ async fn a_client_asks_for_the_version_of_the_deployment(cluster: &Cluster, from
         2
     );
     let one = std::slice::from_ref(from_jfk);
-    until("the new version to answer", async || {
+    until("the new version to serve", async || {
         let reply = ask(cluster, (0, "by-origin"), one).await;
         (reply.version == 2).then_some(())
     })

@@ -1,5 +1,4 @@
-//! Explanations from a client's point of view: of Covey's own model and of one that LightGBM trained, over gRPC, KServe's `:explain` and
-//! the command line.
+//! Prediction explanations for native and imported LightGBM models, over gRPC, KServe's `:explain` and the CLI.
 
 use std::path::Path;
 
@@ -15,7 +14,7 @@ use crate::cluster::{Cluster, until};
 use crate::world::{self, inputs, keys, trips};
 use crate::{learnt, request};
 
-/// A model with a category, and the rows and values of its library.
+/// A model with a categorical feature, plus rows and reference values from its library.
 const SAMPLE: &str = "../formats/tests/data/explained/lightgbm-categories";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,9 +56,9 @@ async fn own_models_are_explained_by_key_and_by_value(cluster: &Cluster) {
     }
     assert!(
         by_wind > 70,
-        "the wind decides, and not only {by_wind} times of 100"
+        "wind is the top contributor in only {by_wind} of 100 rows"
     );
-    let by_key = until("the rows to be everywhere", async || {
+    let by_key = until("the rows to be replicated", async || {
         let reply = explained(cluster, 1, request(keys(some), false)).await;
         (reply.explanations == by_value.explanations).then_some(reply)
     });
@@ -111,7 +110,7 @@ async fn boosted_trees_are_explained_too(cluster: &Cluster) {
         }
         assert!(
             by_wind > 70,
-            "the wind decides, and not only {by_wind} times of 100"
+            "wind is the top contributor in only {by_wind} of 100 rows"
         );
     }
 }
@@ -130,7 +129,7 @@ async fn too_many_rows_are_refused(cluster: &Cluster) {
     );
 }
 
-/// Runs the command line and returns what it prints.
+/// Runs the CLI and returns its stdout.
 async fn covey(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = Command::new(env!("CARGO_BIN_EXE_covey"))
         .args(arguments)
@@ -178,7 +177,7 @@ fn close(actual: &[f64], expected: &[f64]) {
     let difference = pairs.map(|(actual, expected)| (actual - expected).abs());
     assert!(
         difference.fold(0.0, f64::max) < 1e-12,
-        "{actual:?} are not {expected:?}"
+        "{actual:?} differ from {expected:?}"
     );
 }
 
@@ -274,7 +273,7 @@ async fn the_command_line_prints_them(cluster: &Cluster, known: &Json) {
     );
 }
 
-/// Compares the margin of each row with the values of the library.
+/// Compares the margin of each row with the library's values.
 fn same_values<'a>(known: &Json, rows: &'a [Json], margin: impl Fn(&'a Json) -> &'a Json) {
     let columns = columns(known);
     let values = rows.iter().flat_map(|row| {

@@ -1,4 +1,4 @@
-//! What a deployment answers when its model fails or takes too long.
+//! A deployment's fallback when its model fails or times out.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ async fn the_fallback_answers_when_the_model_fails_or_is_too_late() {
     let second = cluster.serving(0).predict(asked()).await.unwrap().into_inner();
     assert_eq!((second.model.as_str(), second.fallback), ("", true));
     assert_eq!(second.predictions, [0.25; 3]);
-    let again = until("the model to answer again", async || {
+    let again = until("the model to respond again", async || {
         let reply = cluster.serving(0).predict(asked()).await.unwrap().into_inner();
         (!reply.fallback).then_some(reply)
     })
@@ -85,13 +85,13 @@ async fn the_fallback_answers_when_the_model_fails_or_is_too_late() {
     assert_eq!(
         refused.code(),
         Code::InvalidArgument,
-        "a wrong request has no fallback"
+        "an invalid request has no fallback"
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_the_fallback_answers_count_in_the_windows_of_the_monitor() {
-    // The first call is that of the deployment's own model.
+    // The first call goes to the deployment's primary model.
     let cluster = Cluster::start_with_faults(1, (0, "serving::call=1*panic->off")).await;
     learn(&cluster, 1).await;
     let before = v1::ensemble::Member {

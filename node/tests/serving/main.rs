@@ -2,7 +2,7 @@
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 mod alerts;
@@ -27,7 +27,7 @@ mod scaling;
 mod traces;
 mod world;
 
-// The receiver of alerts waits by the `until` of this name.
+// The shared alert receiver imports `until` from a module with this name.
 use cluster as nodes;
 use cluster::Cluster;
 use covey_proto::v1;

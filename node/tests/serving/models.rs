@@ -1,4 +1,4 @@
-//! What a model costs others: loading, calls for several requests, panics, rows without an answer, and the memory it takes.
+//! Model isolation: loading, request batching, panics, rows without a prediction, and memory use.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -17,7 +17,7 @@ use crate::{learn, learnt, request};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_model_that_panics_fails_one_request_and_its_replica_goes_on() {
-    // The first call panics, the third one for three rows, and the one for the second of these rows.
+    // Three calls panic: the first, the third (a batch of three rows), and the retry of that batch's second row.
     let faults = "serving::call=1*panic->1*off->1*panic->1*off->1*panic->off;serving::explain=1*panic->off";
     let cluster = Cluster::start_with_faults(1, (0, faults)).await;
     learn(&cluster, 1).await;
@@ -56,7 +56,7 @@ async fn a_model_that_panics_fails_one_request_and_its_replica_goes_on() {
     assert_eq!(
         failed,
         Some(2.0),
-        "a wrong request is no failure of the deployment"
+        "an invalid request is not a deployment failure"
     );
 }
 
@@ -166,7 +166,7 @@ async fn a_call_without_end_frees_its_replica_when_another_request_is_late_for_i
     })
     .await;
     let begun = Instant::now();
-    until("the first call to be given up", async || {
+    until("the first call to be abandoned", async || {
         let mut late = Request::new(asked(&some[1]));
         late.set_timeout(Duration::from_millis(100));
         cluster.serving(0).predict(late).await.unwrap_err();
@@ -187,7 +187,7 @@ async fn a_version_that_fails_its_trial_is_reported_and_the_one_before_it_serves
     let cluster = Cluster::start_with_faults(1, (0, "serving::trial=1*off->return")).await;
     learn(&cluster, 1).await;
     assert_eq!(world::train(&cluster, "second", 0.01, "champion").await, 2);
-    let replica = until("the replica to say why", async || {
+    let replica = until("the replica to report the error", async || {
         let replica = replicas(&cluster).await.pop()?;
         (!replica.error.is_empty()).then_some(replica)
     })
@@ -202,7 +202,7 @@ async fn a_version_that_fails_its_trial_is_reported_and_the_one_before_it_serves
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_version_that_was_taken_back_while_it_was_loaded_never_answers() {
-    // It takes five seconds to try out the second version.
+    // The second version's trial prediction takes five seconds.
     let faults = "serving::trial=1*off->1*sleep(5000)->off";
     let cluster = Cluster::start_with_faults(1, (0, faults)).await;
     learn(&cluster, 1).await;
@@ -282,7 +282,7 @@ async fn rows_without_an_answer_have_a_reason_and_a_removed_deployment_leaves_no
         let remove = v1::RemoveDeploymentRequest { name };
         cluster.serving(0).remove_deployment(remove).await.unwrap();
     }
-    until("the memory of both models to come back", async || {
+    until("both models to be unloaded", async || {
         (metric(&cluster, "covey_models_loaded")? == 0.0).then_some(())
     })
     .await;
@@ -291,7 +291,7 @@ async fn rows_without_an_answer_have_a_reason_and_a_removed_deployment_leaves_no
 /// The inputs of the model that [`import_linear`] registers.
 const LINEAR_INPUTS: usize = 8;
 
-/// Registers a linear regression of scikit-learn, which has no answer for a row with a missing input.
+/// Registers a scikit-learn linear regression, which cannot score a row with a missing input.
 async fn import_linear(cluster: &Cluster) {
     let file =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats/tests/data/onnx/linear_regression.onnx");

@@ -1,4 +1,4 @@
-//! Calls of the API with nothing but HTTP: the Connect protocol, with JSON and with protobuf.
+//! API calls over plain HTTP: the Connect protocol, with JSON and with protobuf.
 
 use std::io::{Read as _, Write as _};
 
@@ -217,7 +217,7 @@ async fn large_messages_are_compressed_both_ways(cluster: &Cluster) {
     assert_eq!(reply["predictions"].as_array().unwrap().len(), many.len());
 }
 
-/// Comes last, because it calls everything, with nothing in it.
+/// Runs last, because it calls every method with an empty request.
 async fn no_call_of_the_description_is_missing(cluster: &Cluster) {
     let address = cluster.address(0);
     let description = send(&address, "GET /openapi.json", "", b"").await.json();

@@ -1,4 +1,4 @@
-//! Predictions by key and from raw inputs, refused requests, and predictions during a change of version or the loss of a node.
+//! Predictions by key and from raw inputs, rejected requests, and predictions during a version switch or node failure.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ async fn a_node_whose_store_cannot_be_read_answers_with_what_the_others_have() {
         return_features: true,
         ..request(keys(some), false)
     };
-    let damaged = until("the rows to be everywhere", async || {
+    let damaged = until("the rows to be replicated", async || {
         let reply = cluster.serving(1).predict(by_key()).await.unwrap().into_inner();
         (reply.features == Some(inputs(some))).then_some(reply)
     })
@@ -85,7 +85,7 @@ async fn a_deployment_that_changes_its_model_neither_answers_nor_counts_for_the_
     assert_eq!(
         (before.version, version),
         (1, 1),
-        "both are the first of their model"
+        "both are version 1 of their model"
     );
     world::deploy_model(&cluster, "reference", "other", (1, 1)).await;
     let expected = v1::PredictRequest {
@@ -96,7 +96,7 @@ async fn a_deployment_that_changes_its_model_neither_answers_nor_counts_for_the_
     assert_ne!(expected.predictions, before.predictions);
 
     world::deploy_model(&cluster, "live", "other", (1, 1)).await;
-    let after = until("the other model to answer", async || {
+    let after = until("the other model to serve", async || {
         let reply = cluster.serving(0).predict(asked()).await.unwrap().into_inner();
         (reply.model == "other").then_some(reply)
     })
@@ -202,7 +202,7 @@ async fn predictions_by_key_and_by_value_agree(cluster: &Cluster) {
         return_features: true,
         ..request(keys(some), false)
     };
-    let by_key = until("the rows to be here", async || {
+    let by_key = until("the rows to be replicated", async || {
         let reply = cluster
             .serving(1)
             .predict(by_key.clone())
@@ -230,7 +230,7 @@ async fn predictions_by_key_and_by_value_agree(cluster: &Cluster) {
         .zip(&by_value.predictions)
         .filter(|(trip, late)| trip.late == (**late > 0.5))
         .count();
-    assert!(right > 28, "{right} of 40 are right");
+    assert!(right > 28, "{right} of 40 are correct");
 }
 
 async fn wrong_inputs_are_named(cluster: &Cluster) {

@@ -13,7 +13,7 @@ use crate::{learn, request};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deployment_of_several_models_is_loaded_when_all_of_them_are() {
-    // The models are there one after the other, two seconds apart.
+    // The models finish loading two seconds apart.
     let cluster = Cluster::start_with_faults(1, (0, "serving::trial=1*off->sleep(2000)")).await;
     learn(&cluster, 1).await;
     learn_other(&cluster).await;
@@ -30,7 +30,7 @@ async fn a_deployment_of_several_models_is_loaded_when_all_of_them_are() {
     };
     let loaded = repository.repository_model_load(load).await.unwrap().into_inner();
     assert!(loaded.is_loaded);
-    // If one of them were not there yet, this would be too late.
+    // This would time out if either model were still loading.
     let mut asked = tonic::Request::new(v1::PredictRequest {
         deployment: "mean".to_owned(),
         ..request(keys(&trips(1..2, 0.0)[..1]), false)

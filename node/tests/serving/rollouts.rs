@@ -1,4 +1,4 @@
-//! New versions take over in steps, or go back by themselves, also if the node that decides dies meanwhile.
+//! New versions roll out in steps or roll back automatically, even if the coordinating node dies.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, until};
 use crate::world::{self, Trip, keys, trips};
 use crate::{alerts, learnt, request};
 
-/// A shadow and a canary of a second each; the answers of both versions may differ by 0.05.
+/// A shadow step and a canary step of one second each. The versions' predictions may differ by 0.05.
 fn stepwise() -> v1::Rollout {
     let step = |share| Step {
         share,
@@ -37,10 +37,10 @@ async fn shown(cluster: &Cluster, node: usize) -> Option<v1::RolloutStatus> {
     listed.ok()?.into_inner().deployments.remove(0).rollout
 }
 
-/// The versions that have answered each trip, one after the other.
+/// The sequence of versions that served each trip.
 type Answered = RefCell<BTreeMap<String, Vec<u64>>>;
 
-/// Asks some nodes for these trips, each alone and all together, and notes who answers. No request may fail.
+/// Requests predictions for these trips, singly and as a batch, and records the serving versions. No request may fail.
 async fn ask(cluster: &Cluster, nodes: &[usize], trips: &[Trip], answered: &Answered) {
     for (place, trip) in trips.iter().enumerate() {
         let node = nodes[place % nodes.len()];
@@ -59,7 +59,7 @@ async fn ask(cluster: &Cluster, nodes: &[usize], trips: &[Trip], answered: &Answ
     assert!(all.answered.is_empty() || all.answered.len() == trips.len());
 }
 
-/// The node that leads the control group, by its position.
+/// Returns the position of the control group's leader.
 async fn deciding(cluster: &Cluster) -> usize {
     let address = format!("http://{}", cluster.address(0));
     let client = ClusterClient::connect(address).await.unwrap();
@@ -80,7 +80,7 @@ async fn deciding(cluster: &Cluster) -> usize {
     .await
 }
 
-/// Three nodes whose deployment takes new versions step by step.
+/// Starts three nodes with a deployment that uses `rollout`.
 async fn with_rollout(rollout: v1::Rollout) -> Cluster {
     let cluster = learnt(3, 3).await;
     let mut client = cluster.serving(0);
@@ -113,7 +113,7 @@ async fn a_worse_version_goes_back_although_the_node_that_began_its_rollout_dies
     cluster.kill(leader).await;
     let left: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let (some, answered) = (&trips(0..1, 0.0)[..30], Answered::default());
-    let status = until("the worse version to go back", async || {
+    let status = until("the worse version to roll back", async || {
         ask(&cluster, &left, some, &answered).await;
         shown(&cluster, left[0])
             .await
@@ -131,16 +131,16 @@ async fn a_worse_version_goes_back_although_the_node_that_began_its_rollout_dies
 async fn a_worse_version_goes_back_and_a_good_one_takes_over_although_the_deciding_node_dies() {
     let mut cluster = with_rollout(stepwise()).await;
     let (some, answered) = (&trips(0..1, 0.0)[..30], Answered::default());
-    // So much regularization leaves hardly anything of the model.
+    // Regularization this strong makes the model nearly constant.
     let worse = world::train(&cluster, "worse", 0.000_01, "champion").await;
-    let status = until("the worse version to go back", async || {
+    let status = until("the worse version to roll back", async || {
         ask(&cluster, &[0, 1, 2], some, &answered).await;
         shown(&cluster, 1).await.filter(|status| status.refused == worse)
     })
     .await;
     assert!(
         answered.borrow().values().all(|versions| *versions == [1]),
-        "a shadow answers nobody"
+        "a shadow version serves no responses"
     );
     let last = status.history.last().unwrap();
     assert_eq!((last.to.as_str(), status.stable), ("rolled_back", 1));
@@ -155,7 +155,7 @@ async fn a_worse_version_goes_back_and_a_good_one_takes_over_although_the_decidi
     let leader = deciding(&cluster).await;
     cluster.kill(leader).await;
     let left: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
-    let status = until("the good version to take over", async || {
+    let status = until("the good version to be promoted", async || {
         ask(&cluster, &left, some, &answered).await;
         shown(&cluster, left[0])
             .await
@@ -163,7 +163,7 @@ async fn a_worse_version_goes_back_and_a_good_one_takes_over_although_the_decidi
     })
     .await;
     assert_eq!(status.history.last().unwrap().to, "promoted");
-    until("the good version to answer everything", async || {
+    until("the good version to serve all traffic", async || {
         let answered = Answered::default();
         ask(&cluster, &left, some, &answered).await;
         let all = answered.borrow().values().all(|versions| *versions == [better]);
@@ -176,7 +176,7 @@ async fn a_worse_version_goes_back_and_a_good_one_takes_over_although_the_decidi
         .find(|(_, versions)| ![&[1][..], &[1, better], &[better]].contains(&&versions[..]));
     assert_eq!(
         wrong, None,
-        "an entity that the new version answers stays with it"
+        "an entity routed to the new version stays on it"
     );
 }
 
@@ -190,7 +190,7 @@ async fn a_version_that_takes_longer_than_it_may_goes_back() {
     let limits = Some(limits);
     let cluster = with_rollout(v1::Rollout { limits, ..stepwise() }).await;
     let slow = world::train(&cluster, "slow", 2.0, "champion").await;
-    let status = until("the slow version to go back", async || {
+    let status = until("the slow version to roll back", async || {
         ask(
             &cluster,
             &[0, 1, 2],
@@ -231,7 +231,7 @@ async fn a_version_that_labels_show_to_be_worse_goes_back() {
         ..v1::JobSpec::default()
     };
     let blind = world::train_as(&cluster, "blind", without_wind).await;
-    until("the canary to wait for nothing but labels", async || {
+    until("the canary to wait only for labels", async || {
         ask(
             &cluster,
             &[0, 1, 2],
@@ -245,7 +245,7 @@ async fn a_version_that_labels_show_to_be_worse_goes_back() {
     })
     .await;
     alerts::serve(&cluster, &trips(4..5, 0.0), |trip| trip.late).await;
-    let status = until("the blind version to go back", async || {
+    let status = until("the blind version to roll back", async || {
         shown(&cluster, 0).await.filter(|status| status.refused == blind)
     })
     .await;
@@ -256,7 +256,7 @@ async fn a_version_that_labels_show_to_be_worse_goes_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_version_that_fails_what_the_one_before_answers_goes_back() {
     let cluster = with_rollout(stepwise()).await;
-    // It needs a column that the callers of the deployment do not send.
+    // The new version needs a column that callers do not send.
     let view = v1::ViewSelection {
         view: "trips".to_owned(),
         features: vec!["wind".to_owned()],
@@ -295,7 +295,7 @@ async fn a_version_that_fails_what_the_one_before_answers_goes_back() {
     assert!(imported.status.success(), "{imported:?}");
 
     let answered = Answered::default();
-    let status = until("the failing version to go back", async || {
+    let status = until("the failing version to roll back", async || {
         ask(&cluster, &[0, 1, 2], &trips(0..1, 0.0)[..30], &answered).await;
         shown(&cluster, 0).await.filter(|status| status.refused == 2)
     })
@@ -307,7 +307,7 @@ async fn a_version_that_fails_what_the_one_before_answers_goes_back() {
     assert!(answered.borrow().values().all(|versions| *versions == [1]));
 }
 
-/// A model of LightGBM: a trip is likely to be late if there are gusts of more than 20.
+/// A LightGBM model: a trip is likely to be late if there are gusts of more than 20.
 const BY_GUSTS: &str = "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nlabel_index=0\nmax_feature_idx=1\n\
     objective=binary sigmoid:1\nfeature_names=trips__wind gusts\nfeature_infos=[0:10] [0:100]\ntree_sizes=300\n\n\
     Tree=0\nnum_leaves=2\nnum_cat=0\nsplit_feature=1\nthreshold=20\ndecision_type=2\nleft_child=-1\nright_child=-2\n\

@@ -1,4 +1,4 @@
-//! The number of replicas follows the load: to several, to none, and back for the first request.
+//! Autoscaling: replicas scale out under load, down to zero when idle, and up again on the next request.
 
 use std::cell::RefCell;
 
@@ -20,7 +20,7 @@ async fn wanted(cluster: &Cluster) -> Option<v1::Scaled> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_come_with_the_load_go_after_a_calm_and_are_back_for_the_next_request() {
-    // A model that takes a while, so that requests wait for it.
+    // A slow model, so that requests queue up.
     let cluster = Cluster::start_with_faults(1, (0, "serving::model=sleep(20)")).await;
     learn(&cluster, 1).await;
     let mut client = cluster.serving(0);
@@ -41,13 +41,13 @@ async fn replicas_come_with_the_load_go_after_a_calm_and_are_back_for_the_next_r
     let declared = v1::ApplyDeploymentRequest { spec };
     cluster.serving(0).apply_deployment(declared).await.unwrap();
 
-    // Each trip is another one, because the answers to the same inputs are cached.
+    // Use distinct trips, because predictions for identical inputs are cached.
     let trips = RefCell::new(trips(0..50, 0.0));
     let ask = async |_: usize| {
         let one = request(inputs(&[trips.borrow_mut().pop().unwrap()]), true);
         cluster.serving(0).predict(one).await.unwrap().into_inner()
     };
-    let scaled = until("more replicas for more requests", async || {
+    let scaled = until("the deployment to scale out", async || {
         join_all((0..32).map(&ask)).await;
         wanted(&cluster).await.filter(|scaled| scaled.replicas == 4)
     })
@@ -55,10 +55,10 @@ async fn replicas_come_with_the_load_go_after_a_calm_and_are_back_for_the_next_r
     let last = scaled.history.last().unwrap();
     assert!(last.reason.contains("in flight"), "{}", last.reason);
 
-    // A replica that is not wanted any more answers until its node has stopped it, which takes its queue out of the metrics.
+    // A surplus replica keeps serving until its node stops it, which removes its queue from the metrics.
     let has_queue = || metric(&cluster, "covey_replica_queue_depth{deployment=\"live\"}").is_some();
     assert!(has_queue());
-    until("no replica for no requests", async || {
+    until("the deployment to scale to zero", async || {
         wanted(&cluster)
             .await
             .filter(|scaled| scaled.replicas == 0 && !has_queue())

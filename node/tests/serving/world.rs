@@ -142,7 +142,7 @@ pub(crate) async fn push(cluster: &Cluster, trips: &[Trip]) {
         rows: Some(rows),
         ..v1::PushRequest::default()
     };
-    let reply = until("the view to take rows", async || {
+    let reply = until("the view to accept rows", async || {
         cluster.features(0).push(request.clone()).await.ok()
     })
     .await;
@@ -178,7 +178,7 @@ pub(crate) async fn build(cluster: &Cluster, days: i64) {
         manifest = message.manifest.or(manifest);
     }
     assert_eq!(
-        manifest.expect("the last message has it").rows,
+        manifest.expect("the last message contains the manifest").rows,
         (days * TRIPS_PER_DAY).cast_unsigned()
     );
 }
@@ -272,10 +272,10 @@ pub(crate) async fn ready(cluster: &Cluster, name: &str, (replicas, version): (u
     .await;
 }
 
-/// Declares a monitor of the wind that `live` is asked with, day by day, which starts this pipeline if one is named.
+/// Declares a daily drift monitor on the wind input of `live`. It triggers `pipeline` unless that is empty.
 #[allow(
     dead_code,
-    reason = "not every program of tests that has this world watches it"
+    reason = "not every test binary that includes this fixture uses it"
 )]
 pub(crate) async fn watch_wind(cluster: &Cluster, pipeline: &str) {
     let monitor = Some(v1::Monitor {

@@ -16,9 +16,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-/// Limit of delayed chunks in one direction of a connection.
+/// Maximum number of delayed chunks in one direction of a connection.
 const CHUNKS_MAX: usize = 1_024;
-/// Bytes that are read at once.
+/// Read buffer size.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// The region of each process, and the latencies between the regions.
@@ -30,7 +30,7 @@ pub(crate) struct Map {
 }
 
 impl Map {
-    /// A map of regions, with the round-trip time in milliseconds between each two of them.
+    /// A map of regions, with the round-trip time in milliseconds between each pair.
     pub(crate) fn new(round_trips: &[(&'static str, &'static str, u64)]) -> Self {
         let way = |(one, two, millis): &(&'static str, &'static str, u64)| {
             ((*one.min(two), *one.max(two)), Duration::from_millis(*millis) / 2)
@@ -126,7 +126,7 @@ fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, way: Duration) {
     tokio::spawn(async move {
         while let Some((arrives, chunk)) = chunks.recv().await {
             let on_the_way = timeout_at(arrives, pending::<()>()).await;
-            assert!(on_the_way.is_err(), "nothing ends the way before its time");
+            assert!(on_the_way.is_err(), "a pending future always times out");
             if to.write_all(&chunk).await.is_err() {
                 return;
             }

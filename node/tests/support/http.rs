@@ -1,14 +1,14 @@
-//! Requests over HTTP/1.1 as any program makes them, without a library that could know more than they do.
+//! A minimal HTTP/1.1 client, so that tests do not depend on any client library's behavior.
 //!
 //! Include it with `#[path = "../support/http.rs"] mod http;`.
 
-#![allow(dead_code, reason = "every test uses its own part")]
+#![allow(dead_code, reason = "each test binary uses a subset")]
 
 use serde_json::Value as Json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// What a node has answered.
+/// An HTTP response from a node.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -32,7 +32,7 @@ impl Answer {
     }
 }
 
-/// Sends a request such as `POST /path` with these headers, one in each line.
+/// Sends a request such as `POST /path` with these headers, one per line.
 pub(crate) async fn send(address: &str, request: &str, headers: &str, body: &[u8]) -> Answer {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let length = body.len();
@@ -50,7 +50,7 @@ pub(crate) async fn send(address: &str, request: &str, headers: &str, body: &[u8
         .position(|window| window == b"\r\n\r\n")
         .unwrap();
     let head = String::from_utf8(answer[..end].to_vec()).unwrap().to_lowercase();
-    assert!(!head.contains("transfer-encoding"), "its length is known: {head}");
+    assert!(!head.contains("transfer-encoding"), "expected a fixed-length response: {head}");
     Answer {
         status: head.split(' ').nth(1).unwrap().parse().unwrap(),
         head,
@@ -58,7 +58,7 @@ pub(crate) async fn send(address: &str, request: &str, headers: &str, body: &[u8
     }
 }
 
-/// Makes a call of the API with JSON.
+/// Calls an API method with a JSON body.
 pub(crate) async fn call(address: &str, method: &str, json: &Json) -> Answer {
     let headers = "Content-Type: application/json";
     send(

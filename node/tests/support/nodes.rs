@@ -3,7 +3,7 @@
 //!
 //! Include it with `#[path = "support/nodes.rs"] mod nodes;`.
 
-#![allow(dead_code, reason = "every test uses its own part")]
+#![allow(dead_code, reason = "each test binary uses a subset")]
 
 #[path = "ports.rs"]
 mod ports;
@@ -32,7 +32,7 @@ const LOG_FILTER: &str = "info,covey_cluster::service::exchange=debug,openraft=w
 
 /// A node with its data directory; its process may or may not be running.
 pub(crate) struct Node {
-    /// The program to run: the built binary by default.
+    /// The executable to run: the built binary by default.
     covey: PathBuf,
     dir: PathBuf,
     api: String,
@@ -41,7 +41,7 @@ pub(crate) struct Node {
     child: Option<Child>,
     /// Additional arguments for `covey start` and `covey init`.
     arguments: Vec<String>,
-    /// Injected faults, in the syntax of the crate `fail`.
+    /// Injected faults, in the syntax of the `fail` crate.
     faults: String,
 }
 
@@ -78,12 +78,12 @@ impl Node {
         covey.clone_into(&mut self.covey);
     }
 
-    /// Gives the node new addresses from the next start on. Returns the former ones.
+    /// Gives the node new addresses from the next start on. Returns the old ones.
     pub(crate) fn move_away(&mut self) -> (String, String) {
         self.move_to((free_address(), free_address()))
     }
 
-    /// Gives the node these addresses, for clients and for peers, from the next start on. Returns the former ones.
+    /// Gives the node these addresses, for clients and for peers, from the next start on. Returns the old ones.
     pub(crate) fn move_to(&mut self, (api, peer): (String, String)) -> (String, String) {
         let api = std::mem::replace(&mut self.api, api);
         (api, std::mem::replace(&mut self.peer, peer))
@@ -99,7 +99,7 @@ impl Node {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Whether the process was started and has not ended on its own.
+    /// Whether the process was started and has not exited.
     pub(crate) fn runs(&mut self) -> bool {
         let child = self.child.as_mut();
         child.is_some_and(|child| child.try_wait().unwrap().is_none())
@@ -110,7 +110,7 @@ impl Node {
         &self.api
     }
 
-    /// Its data directory.
+    /// The data directory.
     pub(crate) fn dir(&self) -> &Path {
         &self.dir
     }
@@ -133,7 +133,7 @@ impl Node {
         self.init_with(groups, 3);
     }
 
-    /// The same with another replication factor.
+    /// Like `init`, with a custom replication factor.
     pub(crate) fn init_with(&self, groups: u64, factor: u32) {
         let output = self
             .command("init")
@@ -185,9 +185,9 @@ impl Node {
         }
     }
 
-    /// Sends SIGTERM and waits for the process to end. Returns whether it exited successfully.
+    /// Sends SIGTERM and waits for the process to exit. Returns whether it exited successfully.
     pub(crate) async fn stop(&mut self) -> bool {
-        let mut child = self.child.take().expect("a node that runs");
+        let mut child = self.child.take().expect("a running node");
         let killed = Command::new("kill").arg(child.id().to_string()).status().unwrap();
         assert!(killed.success());
         until("the node stops", || std::future::ready(child.try_wait().unwrap()))
@@ -195,10 +195,10 @@ impl Node {
             .success()
     }
 
-    /// Waits until the process ends on its own. Returns whether it exited successfully.
+    /// Waits until the process exits on its own. Returns whether it exited successfully.
     pub(crate) async fn ended(&mut self) -> bool {
-        let mut child = self.child.take().expect("a node that runs");
-        until("the node ends", || std::future::ready(child.try_wait().unwrap()))
+        let mut child = self.child.take().expect("a running node");
+        until("the node exits", || std::future::ready(child.try_wait().unwrap()))
             .await
             .success()
     }
@@ -208,7 +208,7 @@ impl Node {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
-    /// A channel to the client port, which connects with its first request.
+    /// A lazily connected channel to the client port.
     pub(crate) fn channel(&self) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.api)).unwrap();
         endpoint
@@ -217,7 +217,7 @@ impl Node {
             .connect_lazy()
     }
 
-    /// The state of the cluster as this node reports it; `None` if it does not answer.
+    /// The state of the cluster as this node reports it; `None` if it does not respond.
     pub(crate) async fn status(&self) -> Option<v1::ClusterStatus> {
         let mut client = ClusterClient::new(self.channel());
         let asked = timeout(ASK_LIMIT, client.get_status(v1::GetStatusRequest {})).await;
@@ -232,7 +232,7 @@ impl Node {
 impl Drop for Node {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // An error means that the process has already ended.
+            // An error means that the process has already exited.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -255,7 +255,7 @@ impl Nodes {
         Self::start_with(count, groups, &[]).await
     }
 
-    /// The same with options for every node.
+    /// Like `start`, with extra options for every node.
     pub(crate) async fn start_with(count: usize, groups: u64, options: &[&str]) -> Self {
         let root = tempfile::tempdir().unwrap();
         let mut first = Node::new(root.path(), 1);
@@ -304,13 +304,13 @@ impl Nodes {
         self.join_as(self.plan())
     }
 
-    /// The same with a prepared node.
+    /// Like `join`, with a preconfigured node.
     pub(crate) fn join_as(&mut self, mut node: Node) -> usize {
         let first = self
             .nodes
             .iter()
             .find(|node| node.child.is_some())
-            .expect("a node that runs");
+            .expect("a running node");
         node.options.clone_from(&first.options);
         node.start(Some(first.api()));
         self.nodes.push(node);
@@ -327,7 +327,7 @@ impl Nodes {
         &mut self.nodes[position]
     }
 
-    /// Restarts every node whose process has ended on its own. Returns how many these were.
+    /// Restarts every node whose process has exited on its own. Returns their number.
     pub(crate) fn restart_ended(&mut self) -> usize {
         let mut restarted = 0;
         for node in &mut self.nodes {
@@ -349,11 +349,11 @@ impl Nodes {
             let reachable = active.filter(|node| node.reachable).count();
             reachable == count && status.groups_moving == 0 && status.groups_without_leader == 0
         };
-        let what = format!("{count} nodes take part and no group is moving");
+        let what = format!("{count} nodes are active and no group is moving");
         until(&what, || async { self.status().await.filter(settled) }).await
     }
 
-    /// The state of the cluster as the first running node that answers reports it.
+    /// The cluster status from the first running node that responds.
     pub(crate) async fn status(&self) -> Option<v1::ClusterStatus> {
         for node in self.nodes.iter().filter(|node| node.child.is_some()) {
             if let Some(status) = node.status().await {

@@ -1,4 +1,4 @@
-//! Free ports on loopback for the nodes of a test program.
+//! Free ports on loopback for the nodes of a test binary.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;

@@ -1,8 +1,8 @@
-//! Checks that crates depend on each other exactly as ARCHITECTURE.md draws it, and that some libraries are used by one crate
-//! only.
+//! Checks that crate dependencies match the diagram in ARCHITECTURE.md exactly, and that some libraries are confined to specific
+//! crates.
 //!
-//! The drawing is the code block that begins with "```arrows", with lines such as `cluster -> storage, state`. A crate without a
-//! line depends on no other crate of the workspace.
+//! The diagram is the code block that begins with "```arrows", with lines such as `cluster -> storage, state`. A crate without a
+//! line depends on no other workspace crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::violation::Violation;
 const DRAWING: &str = "ARCHITECTURE.md";
 const FENCE: &str = "```arrows";
 const PREFIX: &str = "covey-";
-/// The name of the installed package, whose folder is `node/`.
+/// The name of the installed package, whose directory is `node/`.
 const PRODUCT: &str = "covey";
 
 /// Libraries that only these crates may depend on, so that replacing one changes a single place.
@@ -37,7 +37,7 @@ const CONFINED: [(&str, &[&str]); 9] = [
     ),
 ];
 
-/// For each crate the line of ARCHITECTURE.md that draws it, and the crates that it may depend on.
+/// Maps each crate to its line in ARCHITECTURE.md and its allowed dependencies.
 type Arrows = BTreeMap<String, (usize, BTreeSet<String>)>;
 
 /// Reports each drawn dependency that does not exist, each existing one that is not drawn, and each use of a confined library.
@@ -54,7 +54,7 @@ pub(crate) fn check(tree: &Tree, metadata: &Metadata) -> Vec<Violation> {
         }
         _ => {
             let advice =
-                "draw the crates: a code block that opens with ```arrows, with lines like `storage -> state`";
+                "add a dependency diagram: a code block that opens with ```arrows, with lines like `storage -> state`";
             violations.push(Violation::new(DRAWING, 1, "arrows", advice));
         }
     }
@@ -86,7 +86,7 @@ fn check_drawn(package: &Package, arrows: &Arrows) -> Vec<Violation> {
     let all = ours(package, |_| true);
     let missing_from_drawing = all.difference(drawn).map(|to| {
         let advice =
-            format!("{name} depends on {to}, an arrow that {DRAWING} does not draw; see docs/internals/adr");
+            format!("{name} depends on {to}, which the diagram in {DRAWING} does not allow; see docs/internals/adr");
         Violation::new(&manifest(package), 1, "arrows", advice)
     });
     let missing_from_manifest = drawn.difference(&ordinary).map(|to| {
@@ -96,7 +96,7 @@ fn check_drawn(package: &Package, arrows: &Arrows) -> Vec<Violation> {
     missing_from_drawing.chain(missing_from_manifest).collect()
 }
 
-/// Reports each name in the drawing that is no crate, and each crate that is missing in the drawing.
+/// Reports each name in the diagram that is not a crate, and each crate that is missing from the diagram.
 fn check_crates_exist(metadata: &Metadata, arrows: &Arrows) -> Vec<Violation> {
     let members: BTreeSet<&str> = metadata
         .members()
@@ -110,7 +110,7 @@ fn check_crates_exist(metadata: &Metadata, arrows: &Arrows) -> Vec<Violation> {
             DRAWING,
             line_of(name),
             "arrows",
-            format!("{name} is drawn, but is no crate of the workspace"),
+            format!("{name} is drawn, but is not a workspace crate"),
         )
     });
     let missing = members.difference(&drawn).map(|name| {
@@ -135,13 +135,13 @@ fn check_confined(package: &Package) -> Vec<Violation> {
     });
     strays
         .map(|(library, crates)| {
-            let advice = format!("{library} belongs to {} alone", crates.join(", "));
+            let advice = format!("{library} may only be used by {}", crates.join(", "));
             Violation::new(&manifest(package), 1, "arrows", advice)
         })
         .collect()
 }
 
-/// The crates of the workspace among the dependencies for which `wanted` is true.
+/// Returns the workspace dependencies that satisfy `wanted`.
 fn ours(package: &Package, wanted: impl Fn(&Dependency) -> bool) -> BTreeSet<String> {
     let picked = package
         .dependencies
@@ -236,7 +236,7 @@ mod tests {
             &arrows(),
         );
         let expected = [
-            "storage is drawn, but is no crate of the workspace",
+            "storage is drawn, but is not a workspace crate",
             "crate ml is not drawn; add it to the block \"arrows\"",
         ];
         assert_eq!(advice(&found), expected);
@@ -246,6 +246,6 @@ mod tests {
     fn a_confined_library_elsewhere_is_reported() {
         assert_eq!(check_confined(&package("covey-cluster", &["openraft"])), []);
         let found = check_confined(&package("covey", &["openraft"]));
-        assert_eq!(advice(&found), ["openraft belongs to cluster alone"]);
+        assert_eq!(advice(&found), ["openraft may only be used by cluster"]);
     }
 }

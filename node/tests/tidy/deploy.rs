@@ -56,7 +56,7 @@ fn check_beginnings(file: &SourceFile) -> Vec<Violation> {
             violation(
                 &file.path,
                 1,
-                format!("says nothing of {setting}, so no cluster forms"),
+                format!("does not mention {setting}, so no cluster forms"),
             )
         })
         .collect()

@@ -9,7 +9,7 @@ pub(crate) fn check(file: &SourceFile) -> Option<Violation> {
     let says_something = first
         .strip_prefix("//!")
         .is_some_and(|words| !words.trim().is_empty());
-    let advice = "begin with `//!`: what this file is, what it is not, which invariant it keeps";
+    let advice = "begin with a `//!` comment that states the file's purpose, scope and invariants";
     (!says_something).then(|| Violation::new(&file.path, 1, "header", advice))
 }
 

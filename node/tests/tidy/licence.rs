@@ -1,6 +1,6 @@
 //! Checks that the licence of every dependency is allowed by deny.toml.
 //!
-//! The list is the one of cargo-deny. SPDX expressions are evaluated by their rules: `OR` needs one side, `AND` needs both, and a
+//! The list is shared with cargo-deny. SPDX expressions are evaluated by their rules: `OR` needs one side, `AND` needs both, and a
 //! licence with an exception counts as a separate licence.
 
 use crate::metadata::{Metadata, Package};
@@ -55,7 +55,7 @@ fn refusal(package: &Package, allowed: &[String]) -> Option<String> {
         ..
     } = package;
     let Some(expression) = license else {
-        return Some(format!("{name} {version} names no licence"));
+        return Some(format!("{name} {version} declares no licence"));
     };
     let follows = Expression::new(expression, allowed).follows();
     (!follows).then(|| format!("{name} {version} is `{expression}`, which {LIST} does not allow"))
@@ -183,7 +183,7 @@ mod tests {
         let package: Package = serde_json::from_str(text).expect("a package as cargo prints it");
         assert_eq!(
             refusal(&package, &["MIT".to_owned()]).as_deref(),
-            Some("a 1.0.0 names no licence")
+            Some("a 1.0.0 declares no licence")
         );
     }
 }

@@ -1,6 +1,6 @@
 //! Checks the style of the source tree. This test reports all violations at once and never writes.
 //!
-//! STYLE.md lists the rules. Each rule is a small function that takes a file, or the metadata of cargo, and returns violations.
+//! STYLE.md lists the rules. Each rule is a small function that takes a file, or the Cargo metadata, and returns violations.
 //! It has its own file, with tests that show that it can fail.
 
 mod arrows;

@@ -1,7 +1,7 @@
 //! Replaces comments and literals in Rust source by blanks, so that a rule sees only code.
 //!
-//! This is no parser: it only recognises where comments, strings and characters begin and end. Each byte keeps its position, so a
-//! position in the masked code is also one in the file.
+//! This is not a parser: it only recognises where comments, strings and characters begin and end. Byte offsets in the masked code
+//! match those in the file.
 
 /// The code of a file, and its comments.
 pub(crate) struct Masked {
@@ -101,7 +101,7 @@ fn block_comment_length(rest: &str) -> usize {
     at
 }
 
-/// The length of a raw string: `r"…"`, `r#"…"#`, or the same after `b` or `c`. The raw identifier `r#type` is none.
+/// The length of a raw string: `r"…"`, `r#"…"#`, or the same after `b` or `c`. The raw identifier `r#type` is not one.
 fn raw_string_length(rest: &str) -> Option<usize> {
     let after_prefix = rest.strip_prefix(['b', 'c']).unwrap_or(rest).strip_prefix('r')?;
     let body = after_prefix.trim_start_matches('#');

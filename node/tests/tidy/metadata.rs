@@ -1,4 +1,4 @@
-//! The metadata of the workspace from cargo: the crates, their dependencies, and the licences.
+//! Cargo metadata for the workspace: crates, dependencies and licences.
 
 use std::path::Path;
 use std::process::Command;
@@ -12,7 +12,7 @@ pub(crate) struct Metadata {
     pub(crate) workspace_members: Vec<String>,
 }
 
-/// A crate of the workspace or of the registry.
+/// A workspace or registry crate.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Package {
     pub(crate) id: String,
@@ -23,7 +23,7 @@ pub(crate) struct Package {
     pub(crate) dependencies: Vec<Dependency>,
 }
 
-/// A dependency as a manifest writes it.
+/// A dependency as declared in a manifest.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Dependency {
     pub(crate) name: String,
@@ -47,7 +47,7 @@ impl Metadata {
             ])
             .current_dir(root)
             .output()
-            .expect("cargo started this test, so it can be started");
+            .expect("cargo is available because it started this test");
         assert!(
             output.status.success(),
             "cargo metadata: {}",

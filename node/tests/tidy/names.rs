@@ -1,4 +1,4 @@
-//! Checks that files are named after their subject: no `mod.rs`, and no names that could mean anything.
+//! Checks that files are named after their subject: no `mod.rs`, and no generic names.
 
 use crate::mask::{Masked, is_word_character};
 use crate::tree::SourceFile;
@@ -17,11 +17,11 @@ const ATTICS: [&str; 10] = [
     "utilities",
 ];
 
-/// Reports each meaningless name in the path, and of a module inside the file.
+/// Reports each generic name in the path or among the file's modules.
 pub(crate) fn check(file: &SourceFile, masked: &Masked) -> Vec<Violation> {
     let mut violations = Vec::new();
     if file.path.ends_with("/mod.rs") {
-        let advice = "name the file after its directory and put it beside it";
+        let advice = "use `<module>.rs` next to the directory instead of `mod.rs`";
         violations.push(Violation::new(&file.path, 1, "names", advice));
     }
     let stem = file.path.trim_end_matches(".rs");
@@ -46,7 +46,7 @@ fn is_attic(name: &str) -> bool {
 }
 
 fn nameless(name: &str) -> String {
-    format!("`{name}` says nothing; name it after the one noun it holds")
+    format!("`{name}` is too generic; name the module after its contents")
 }
 
 #[cfg(test)]

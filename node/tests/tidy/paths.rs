@@ -1,12 +1,12 @@
-//! Checks that the Rust files that the documents name exist.
+//! Checks that Rust files referenced in the documentation exist.
 
 use crate::tree::{SourceFile, Tree};
 use crate::violation::Violation;
 
-/// Names files of other projects, which are models for the style.
+/// This document cites files from other projects as style examples.
 const EXEMPT: &str = "STYLE.md";
 
-/// Reports each name of a file in a document that is neither in the tree nor below the folder of the document.
+/// Reports each path in a document that resolves neither from the repository root nor from the document's directory.
 pub(crate) fn check(tree: &Tree) -> Vec<Violation> {
     let documents = tree.files().iter().filter(|file| file.path.ends_with(".md"));
     let exists = |path: &str| tree.file(path).is_some();
@@ -23,10 +23,10 @@ fn missing(document: &SourceFile, exists: &impl Fn(&str) -> bool) -> Vec<Violati
     let is_there = |path: &str| exists(path) || exists(&format!("{folder}/{path}"));
     let mut violations = Vec::new();
     for (index, line) in document.text.lines().enumerate() {
-        // What stands between backticks is every second part.
+        // Every second segment is inside backticks.
         let spans = line.split('`').skip(1).step_by(2);
         for path in spans.filter(|span| is_path(span) && !is_there(span)) {
-            let advice = format!("`{path}` does not exist; name the file that has it now");
+            let advice = format!("`{path}` does not exist; update the path");
             violations.push(Violation::new(&document.path, index + 1, "paths", advice));
         }
     }

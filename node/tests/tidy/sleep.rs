@@ -15,18 +15,18 @@ pub(crate) fn check(file: &SourceFile, masked: &Masked) -> Vec<Violation> {
         .filter(|(_, before, after)| is_call(before, after))
         .filter_map(|(line, _, _)| {
             let advice = if line >= tests_begin {
-                "a test waits for the event itself (a watch, a reply, a poll with a deadline)"
+                "tests must wait for the event itself (a watch, a reply, a poll with a deadline)"
             } else if has_reason(file, masked, line) {
                 return None;
             } else {
-                "say why waiting is right here: `// sleep: reason` above it"
+                "justify the sleep with a `// sleep: reason` comment above it"
             };
             Some(Violation::new(&file.path, line, "sleep", advice))
         })
         .collect()
 }
 
-/// The line from which on everything is test code: line 1 of a test file, otherwise the line of `#[cfg(test)]`.
+/// The first line of test code: line 1 of a test file, otherwise the line of `#[cfg(test)]`.
 fn first_test_line(file: &SourceFile, masked: &Masked) -> usize {
     let is_test_file = file
         .path

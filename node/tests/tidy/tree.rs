@@ -1,4 +1,4 @@
-//! The files of the source tree: those that git would commit, or, outside a checkout, all files below the top directory.
+//! The files of the source tree: those that git would commit, or, outside a checkout, all files under the root.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::process::Command;
 /// Directories with build output, which are skipped outside a checkout; git skips them because of .gitignore.
 const OUTPUT_DIRECTORIES: [&str; 4] = [".git", "target", "bench-results", "covey-demo"];
 
-/// A text file, with its path relative to the top directory and `/` as separator.
+/// A text file, with its path relative to the repository root and `/` as separator.
 #[derive(Debug)]
 pub(crate) struct SourceFile {
     pub(crate) path: String,
@@ -46,11 +46,11 @@ pub(crate) struct Tree {
 
 impl Tree {
     /// Reads the tree in which this test runs. It may differ from the one in which the test was built, because several clones can
-    /// share a target folder.
+    /// share a target directory.
     pub(crate) fn read() -> Self {
         let root = Path::new("..")
             .canonicalize()
-            .expect("the node package lies one level below the top");
+            .expect("the node package is one level below the repository root");
         let paths = tracked_by_git(&root).unwrap_or_else(|| walk(&root));
         let files = paths
             .into_iter()
@@ -64,7 +64,7 @@ impl Tree {
         Self { root, files }
     }
 
-    /// The top directory.
+    /// The repository root.
     pub(crate) fn root(&self) -> &Path {
         &self.root
     }
@@ -74,7 +74,7 @@ impl Tree {
         &self.files
     }
 
-    /// The file at `path`, if it is there.
+    /// The file at `path`, if it exists.
     pub(crate) fn file(&self, path: &str) -> Option<&SourceFile> {
         self.files.iter().find(|file| file.path == path)
     }
@@ -100,7 +100,7 @@ fn walk(root: &Path) -> Vec<String> {
             let entry = entry.expect("an entry of the tree can be read");
             let path = entry.path();
             if !path.is_dir() {
-                let relative = path.strip_prefix(root).expect("the walk stays below the top");
+                let relative = path.strip_prefix(root).expect("the walk stays under the root");
                 paths.push(relative.to_string_lossy().replace('\\', "/"));
             } else if !OUTPUT_DIRECTORIES.contains(&entry.file_name().to_string_lossy().as_ref()) {
                 directories.push(path);

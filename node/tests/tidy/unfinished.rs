@@ -12,7 +12,7 @@ pub(crate) fn check(file: &SourceFile, masked: &Masked) -> Vec<Violation> {
     for name in MACROS {
         for (line, _, after) in masked.words(name) {
             if after.starts_with('!') && !after.starts_with("!=") {
-                let advice = format!("`{name}!` is not finished work; write it or leave it out");
+                let advice = format!("`{name}!` marks unfinished work; finish or remove it");
                 violations.push(Violation::new(&file.path, line, "unfinished", advice));
             }
         }

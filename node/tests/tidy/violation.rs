@@ -1,11 +1,11 @@
-//! A violation of a rule at one line, which is the only result of the rules.
+//! A rule violation at one line. Every rule reports its results as these.
 
 use std::fmt;
 
-/// The place of a violation, and how to correct it. Violations are sorted by path and line.
+/// The location of a violation, and how to correct it. Violations are sorted by path and line.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Violation {
-    /// The path relative to the top directory.
+    /// The path relative to the repository root.
     pub(crate) path: String,
     /// The line number, counted from 1.
     pub(crate) line: usize,

@@ -1,4 +1,4 @@
-//! Checks for text that becomes outdated: promises without an issue number, and paths that exist on one machine only.
+//! Checks for text that goes stale: TODOs without an issue number, and machine-specific paths.
 
 use crate::mask::is_word_character;
 use crate::tree::SourceFile;
@@ -10,7 +10,7 @@ const MACHINE_PATHS: [&str; 3] = ["/work/", "/root/", "/home/"];
 /// This file is exempt, because its tests must contain the forbidden words.
 const EXEMPT: &str = "node/tests/tidy/words.rs";
 
-/// Reports each line with a promise that names no issue, or with a path of a particular machine.
+/// Reports each line with a TODO that names no issue, or with a machine-specific path.
 pub(crate) fn check(file: &SourceFile) -> Vec<Violation> {
     if file.path == EXEMPT {
         return Vec::new();
@@ -22,7 +22,7 @@ pub(crate) fn check(file: &SourceFile) -> Vec<Violation> {
             violations.push(Violation::new(&file.path, index + 1, "words", advice));
         }
         if let Some(path) = MACHINE_PATHS.into_iter().find(|path| is_machine_path(line, path)) {
-            let advice = format!("`{path}` is somebody's machine; use a path from the tree or a setting");
+            let advice = format!("`{path}` is machine-specific; use a repository path or a setting");
             violations.push(Violation::new(&file.path, index + 1, "words", advice));
         }
     }

@@ -1,9 +1,9 @@
-//! Experiments and runs on three nodes: a leader that dies while points are logged loses and doubles none, and the command line shows
-//! what was logged. A training job is a run, too.
+//! Experiment tracking on three nodes: a leader failure loses and duplicates no metric points, and the CLI shows the logged data.
+//! Training jobs also appear as runs.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 #[path = "../support/leader.rs"]
@@ -24,7 +24,7 @@ use nodes::Nodes;
 
 const NODES: usize = 3;
 const GROUPS: u64 = 4;
-/// Batches that are logged, and the one at which the leader dies.
+/// The number of logged batches, and the round in which the leader is killed.
 const ROUNDS: i64 = 60;
 const DEATH: i64 = 20;
 
@@ -80,7 +80,7 @@ fn covey(cluster: &Nodes, position: usize, arguments: &[&str]) -> Output {
     command.output().unwrap()
 }
 
-/// The same for a command that must succeed and prints JSON.
+/// Runs a command that must succeed, and returns its stdout as JSON.
 fn json(cluster: &Nodes, position: usize, arguments: &[&str]) -> Value {
     let output = covey(cluster, position, arguments);
     let said = String::from_utf8_lossy(&output.stderr);
@@ -122,7 +122,7 @@ async fn a_leader_that_dies_while_points_are_logged_loses_and_doubles_none() {
             .log_batch(points(&child.id, round))
             .await
             .unwrap();
-        // Clients that got no answer send everything again, as another request.
+        // A client that got no response resends the batch as a new request.
         client
             .tracking()
             .log_batch(points(&child.id, round))
@@ -150,7 +150,7 @@ async fn a_leader_that_dies_while_points_are_logged_loses_and_doubles_none() {
     keep_files(&cluster, alive, &child.id);
 }
 
-/// Files of a run go in and come out as they were.
+/// A run's artifacts round-trip unchanged.
 fn keep_files(cluster: &Nodes, node: usize, run: &str) {
     let folder = tempfile::tempdir().unwrap();
     let (file, back) = (folder.path().join("roc.bin"), folder.path().join("back.bin"));
@@ -174,7 +174,7 @@ fn keep_files(cluster: &Nodes, node: usize, run: &str) {
     assert!(std::fs::read(back).unwrap() == content);
 }
 
-/// What the command line shows of the runs.
+/// Checks how the CLI displays the runs.
 fn look(cluster: &Nodes, node: usize, (parent, child): (&str, &str)) {
     let experiments = json(cluster, node, &["experiment", "list"]);
     let names: Vec<&Value> = experiments
@@ -216,7 +216,7 @@ fn look(cluster: &Nodes, node: usize, (parent, child): (&str, &str)) {
     );
 }
 
-/// A search gives every run once, in order, however small its pages are.
+/// A search returns every run once, in order, regardless of page size.
 async fn search_in_pages(client: &Client) {
     for number in 0..25 {
         let run = create(client, &format!("n{number}"), &[], &[]).await;

@@ -73,9 +73,9 @@ async fn a_training_is_a_run_with_its_losses_and_its_result() {
         "--where",
         "tags.`covey.job` = 'first' AND status = 'FINISHED'",
     ];
-    let run = until("the job to be a run", || async {
+    let run = until("the job to appear as a run", || async {
         let output = covey(&cluster, 0, &find);
-        // The experiment is made with its first run.
+        // The experiment is created with its first run.
         let found: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         found.get(0).cloned()
     })

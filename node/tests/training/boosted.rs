@@ -1,4 +1,4 @@
-//! Trees that all nodes grow together: the same model from any number of nodes, and whichever of them is lost meanwhile.
+//! Distributed tree training: the same model on any number of nodes, even if any of them fails.
 
 use covey_proto::v1;
 
@@ -6,10 +6,10 @@ use crate::TRIES;
 use crate::lesson::Lesson;
 use crate::nodes::{Nodes, until};
 
-/// Enough trees to lose a node while they grow, with [`SLOW`] on any machine.
+/// With [`SLOW`], enough trees to kill a node mid-training on any machine.
 const TREES: f64 = 60.0;
 const SLOW: &str = "training::round=sleep(30)";
-/// Steps of a job before its first tree: it looks at the features, and chooses the bins with what it sees.
+/// Job steps before the first tree: the job scans the features and chooses the bins.
 const STEPS_BEFORE: u64 = 1;
 
 async fn submit(lesson: &Lesson, id: &str) {
@@ -27,7 +27,7 @@ async fn train(lesson: &Lesson, id: &str) -> String {
     lesson.finished(id).await
 }
 
-/// A cluster on which each round of trees takes some time.
+/// Starts a cluster with slowed-down training rounds.
 async fn slow(count: usize, groups: u64) -> Nodes {
     let plan = |nodes: &Nodes| {
         let mut node = nodes.plan();
@@ -58,7 +58,7 @@ async fn one_two_and_three_nodes_grow_the_same_trees_and_so_do_those_that_are_le
     let lesson = Lesson::prepare(&one, 0).await;
     let expected = train(&lesson, "alone").await;
     let linear = lesson.train("linear", "logistic_regression").await;
-    // The bins of all rows have no room any more, and then not even the rows.
+    // First the binned rows no longer fit in memory, then neither do the rows themselves.
     for (memory, model) in [(2_600_000, &expected), (1_000_000, &linear)] {
         one.node_mut(0).kill();
         one.node_mut(0)
@@ -77,7 +77,7 @@ async fn one_two_and_three_nodes_grow_the_same_trees_and_so_do_those_that_are_le
     let refused = lesson.try_submit("too-large", |spec| {
         spec.algorithm = "gradient_boosting".to_owned();
     });
-    let refused = refused.await.expect_err("not even the scores have room");
+    let refused = refused.await.expect_err("not even the scores fit in memory");
     assert!(refused.message().contains("on more nodes"), "{refused}");
     drop(one);
     let two = Nodes::start(2, 4).await;
@@ -87,13 +87,13 @@ async fn one_two_and_three_nodes_grow_the_same_trees_and_so_do_those_that_are_le
     let mut three = slow(3, 4).await;
     let lesson = Lesson::prepare(&three, 0).await;
     assert_eq!(train(&lesson, "together").await, expected);
-    // First the node of the coordinator is lost, then one that only works.
+    // First kill the coordinator's node, then a worker's.
     for (lost, steps) in [("coordinator", 0), ("worker", 1)] {
         let mut interrupted = false;
         for number in 0..TRIES {
             let id = format!("{lost}-{number}");
             submit(&Lesson::through(&three, 0), &id).await;
-            let grows = until("trees grow or the job is done", || async {
+            let grows = until("the job is training or done", || async {
                 let job = Lesson::through(&three, 0).job(&id).await;
                 job.filter(|job| job.step > STEPS_BEFORE)
             })
@@ -116,7 +116,7 @@ async fn one_two_and_three_nodes_grow_the_same_trees_and_so_do_those_that_are_le
         }
         assert!(
             interrupted,
-            "no {lost} was lost while trees grew in {TRIES} tries"
+            "no {lost} was killed mid-training in {TRIES} attempts"
         );
     }
 }
@@ -137,7 +137,7 @@ async fn five_nodes_grow_the_trees_of_one_although_one_joins_and_coordinator_and
     for number in 0..TRIES {
         let id = format!("both-{number}");
         submit(&lesson, &id).await;
-        let grows = until("trees grow or the job is done", || async {
+        let grows = until("the job is training or done", || async {
             lesson.job(&id).await.filter(|job| job.step > STEPS_BEFORE)
         });
         let first = coordinator(&nodes, &grows.await).await;
@@ -151,7 +151,7 @@ async fn five_nodes_grow_the_trees_of_one_although_one_joins_and_coordinator_and
             return;
         }
     }
-    panic!("no nodes were lost while trees grew in {TRIES} tries");
+    panic!("no nodes were killed mid-training in {TRIES} attempts");
 }
 
 fn lesson_of_another(nodes: &Nodes, lost: usize) -> Lesson {
@@ -178,7 +178,7 @@ async fn numbers_are_learnt_too_and_bad_settings_are_refused_by_name() {
             spec.algorithm = "gradient_boosting".to_owned();
             spec.text_parameters.insert(name.to_owned(), word.to_owned());
         });
-        let refused = refused.await.expect_err("it cannot be used");
+        let refused = refused.await.expect_err("the parameter is invalid");
         assert!(refused.message().contains(told), "{refused}");
     }
     for (name, value, told) in [
@@ -195,7 +195,7 @@ async fn numbers_are_learnt_too_and_bad_settings_are_refused_by_name() {
             spec.algorithm = "gradient_boosting".to_owned();
             spec.parameters.insert(name.to_owned(), value);
         });
-        let refused = refused.await.expect_err("it cannot be used");
+        let refused = refused.await.expect_err("the parameter is invalid");
         assert!(refused.message().contains(told), "{refused}");
     }
 }

@@ -1,4 +1,4 @@
-//! Classes with names, and clusters: the same model from any number of nodes, and what its report says.
+//! Named classes and clustering: the same model on any number of nodes, and the contents of its report.
 
 use covey_proto::v1;
 use covey_proto::v1::get_version_request::Which;
@@ -62,12 +62,12 @@ async fn says_what_it_is_worth(lesson: &Lesson) {
         .await
         .unwrap()
         .into_inner();
-    let trained_on = boosted.trained_on.expect("what it was trained on");
+    let trained_on = boosted.trained_on.expect("training set details");
     assert_eq!(
         (trained_on.dataset.as_str(), trained_on.label.as_str()),
         ("outcomes", "outcome")
     );
-    // A tenth of the rows was held out to end the training in time.
+    // 10% of the rows were held out for early stopping.
     assert_eq!(
         (boosted.rows, boosted.held_out, trained_on.rows),
         (4_000, true, 40_000)

@@ -1,4 +1,4 @@
-//! Models by the command line: a search for settings, and the import of a model that does not fit its feature service.
+//! CLI tests: hyperparameter search, and importing a model that does not match its feature service.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::lesson::Lesson;
 use crate::nodes::Nodes;
 
-/// What a command prints if it succeeds, or says if it fails.
+/// Returns a command's stdout on success, or its stderr on failure.
 fn covey(nodes: &Nodes, line: &str) -> Result<String, String> {
     let output = Command::new(env!("CARGO_BIN_EXE_covey"))
         .args(line.split(' '))

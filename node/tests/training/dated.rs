@@ -1,4 +1,4 @@
-//! Examples from a file, which may be in any order: the rows that judge a training are still the latest.
+//! A spine file may be in any order. The validation rows are still the most recent ones.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::nodes::Nodes;
 /// Enough for two partitions.
 const EXAMPLES: i64 = 20_000;
 
-/// Trips, the latest first. Of the latest tenth a half is late, and of the others one in ten.
+/// Returns trips, newest first. Half of the newest 10% are late, and 10% of the rest.
 fn examples() -> Vec<u8> {
     let trips = (0..EXAMPLES).rev();
     let outcome = |trip: i64| match trip % if trip >= EXAMPLES / 10 * 9 { 2 } else { 10 } {
@@ -89,8 +89,8 @@ async fn a_file_that_begins_with_its_latest_examples_is_not_judged_by_its_oldest
     let late: f64 = bins.map(|bin| bin.rows as f64 * bin.observed).sum();
     assert!(
         (late - 1_000.0).abs() < 1.0,
-        "{late} of those that judged were late"
+        "{late} of the held-out rows were late"
     );
-    // Trees that have seen few late trips are surprised by so many.
+    // The held-out rows have a much higher share of late trips than the training rows.
     assert!(report.held_out_losses[0] > report.learnt_losses[0], "{report:?}");
 }

@@ -76,7 +76,7 @@ impl Lesson {
         }
         let manifest = manifest.expect("a manifest");
         assert_eq!(manifest.rows, u64::try_from(TRIPS).unwrap());
-        assert!(manifest.partitions.len() > 1, "one partition would show nothing");
+        assert!(manifest.partitions.len() > 1, "the test needs several partitions");
     }
 
     /// The same cluster, accessed through another node.
@@ -167,10 +167,10 @@ impl Lesson {
     /// Waits until the job has succeeded and returns the digest of its model file.
     pub(crate) async fn finished(&self, id: &str) -> String {
         let is_final = |job: &v1::Job| !matches!(job.state(), v1::JobState::Pending | v1::JobState::Running);
-        // The time limit is for each step, so a slow machine may take as long as it needs.
+        // The timeout applies per step, so a slow machine may take as long as it needs.
         let mut step = 0;
         let job = loop {
-            let job = until(&format!("job {id} goes on after step {step}"), || async {
+            let job = until(&format!("job {id} advances past step {step}"), || async {
                 self.job(id).await.filter(|job| is_final(job) || job.step > step)
             })
             .await;
@@ -184,7 +184,7 @@ impl Lesson {
         version.spec.expect("a specification").artifacts.remove(0).sha256
     }
 
-    /// A job; `None` if it does not exist or the cluster does not answer.
+    /// A job; `None` if it does not exist or the cluster does not respond.
     pub(crate) async fn job(&self, id: &str) -> Option<v1::Job> {
         let request = v1::GetJobRequest { id: id.to_owned() };
         self.training()
@@ -244,7 +244,7 @@ impl Lesson {
         self.registry().set_alias(request).await.map(|_| ())
     }
 
-    /// All moves of the alias `champion`; with a time, only the one that was in force then.
+    /// The history of the alias `champion`. With a timestamp, only the entry in effect at that time.
     pub(crate) async fn alias_history(&self, at_micros: Option<i64>) -> Vec<v1::AliasMove> {
         let request = v1::AliasHistoryRequest {
             model: MODEL.to_owned(),

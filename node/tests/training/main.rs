@@ -1,9 +1,9 @@
-//! Training on real nodes. One node and three nodes must produce the same model, even if the node of the coordinator is killed
-//! during the job. The registry must refuse invalid requests, and artifacts must be returned as they were stored.
+//! Training on real nodes. One node and three nodes must produce the same model, even if the coordinator is killed during the
+//! job. The registry must reject invalid requests, and artifacts must round-trip unchanged.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a panic fails the test"
 )]
 
 mod boosted;
@@ -20,7 +20,7 @@ use lesson::Lesson;
 use nodes::{Nodes, until};
 use tonic::Code;
 
-/// Limit of attempts to kill the node of the coordinator in the middle of a job.
+/// Maximum number of attempts to kill the coordinator mid-job.
 const TRIES: usize = 8;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,7 +69,7 @@ async fn one_node_three_nodes_and_a_killed_coordinator_train_the_same_model() {
     }
     assert!(
         interrupted,
-        "no coordinator was caught in the middle of a job in {TRIES} tries"
+        "no coordinator was killed mid-job in {TRIES} attempts"
     );
 }
 
@@ -84,7 +84,7 @@ async fn algorithms_of_one_node_make_versions_that_can_be_downloaded() {
             .version(lesson.job(&id).await.expect("the job").version)
             .await;
         let mut spec = version.spec.expect("a specification");
-        let lineage = spec.lineage.take().expect("where it came from");
+        let lineage = spec.lineage.take().expect("the version's lineage");
         assert_eq!(
             (
                 lineage.job.as_str(),
@@ -111,7 +111,7 @@ async fn an_alias_moves_only_from_where_it_is_expected() {
     lesson
         .set_alias(1, Some(0))
         .await
-        .expect("the alias pointed nowhere");
+        .expect("the alias was unset");
     let refused = lesson
         .set_alias(2, Some(0))
         .await
@@ -166,12 +166,12 @@ async fn a_model_with_the_wrong_signature_is_refused_by_the_name_of_the_field() 
         .await
         .expect_err("the chunk was never uploaded");
     assert!(refused.message().contains("artifacts"), "{refused}");
-    assert_eq!(lesson.versions().await, 1, "a refusal changes nothing");
+    assert_eq!(lesson.versions().await, 1, "a rejected request changes nothing");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_submission_that_is_repeated_finds_its_job_also_if_the_first_try_only_made_the_model() {
-    // With a single group, the cluster remembers the request ids of the job and of the model in the same place.
+    // With a single group, the request IDs of the job and the model are deduplicated in the same place.
     let nodes = Nodes::start(1, 1).await;
     let lesson = Lesson::prepare(&nodes, 0).await;
     let request = "00000000000000000000000000000abc";

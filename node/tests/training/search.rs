@@ -1,4 +1,4 @@
-//! The search for good settings: the same outcome on any number of nodes, also when its coordinator is lost.
+//! Hyperparameter search: the same result on any number of nodes, even if the coordinator fails.
 
 use covey_proto::v1;
 
@@ -7,7 +7,7 @@ use crate::boosted::coordinator;
 use crate::lesson::Lesson;
 use crate::nodes::{Nodes, until};
 
-/// Steps after which a search is under way: it has begun, and tried something.
+/// Steps after which a search has started and run at least one trial.
 const STEPS_BEFORE: u64 = 2;
 
 fn searched(spec: &mut v1::JobSpec, ranges: &[(&str, &str)]) {
@@ -41,7 +41,7 @@ async fn a_search_finds_the_same_on_one_node_and_on_three_of_which_one_is_lost()
     let version = lesson.version(job.version).await;
     let files = version.spec.expect("a specification").artifacts;
     let trials = files.iter().find(|file| file.name == "trials.json");
-    let trials = lesson.download(trials.expect("all that was tried").clone()).await;
+    let trials = lesson.download(trials.expect("the trials artifact").clone()).await;
     let trials: serde_json::Value = serde_json::from_slice(&trials).unwrap();
     assert_eq!(trials["trials"].as_array().map(Vec::len), Some(6));
     assert!(trials["trials"][0]["rungs"][0][1]["metrics"]["log_loss"].as_f64() > Some(0.0));
@@ -53,7 +53,7 @@ async fn a_search_finds_the_same_on_one_node_and_on_three_of_which_one_is_lost()
     for number in 0..TRIES {
         let id = format!("lost-{number}");
         submit(&Lesson::through(&three, 0), &id).await;
-        let tries = until("settings are tried", || async {
+        let tries = until("trials are running", || async {
             let job = Lesson::through(&three, 0).job(&id).await;
             job.filter(|job| job.step > STEPS_BEFORE)
         })
@@ -69,7 +69,7 @@ async fn a_search_finds_the_same_on_one_node_and_on_three_of_which_one_is_lost()
             break;
         }
     }
-    assert!(interrupted, "no search was interrupted in {TRIES} tries");
+    assert!(interrupted, "no search was interrupted in {TRIES} attempts");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -82,14 +82,14 @@ async fn a_search_that_cannot_be_done_is_refused_by_name() {
         (("subsample", "much"), "search.ranges.subsample"),
     ] {
         let refused = lesson.try_submit("odd", |spec| searched(spec, &[range]));
-        let refused = refused.await.expect_err("it cannot be searched");
+        let refused = refused.await.expect_err("the range is invalid");
         assert!(refused.message().contains(told), "{refused}");
     }
     let refused = lesson.try_submit("odd", |spec| {
         searched(spec, &[]);
         spec.search.as_mut().expect("it was set").folds = 30;
     });
-    let refused = refused.await.expect_err("there are too many parts");
+    let refused = refused.await.expect_err("there are too many folds");
     assert!(refused.message().contains("folds is 30"), "{refused}");
     let refused = lesson.try_submit("odd", |spec| {
         searched(spec, &[]);

@@ -15,7 +15,7 @@ const BINARY: &str = "covey";
 /// The command that reads the variables of the environment file.
 const START: &str = "start";
 
-/// One use of the command line: its place, the subcommand, and the options or variables that must occur in the help.
+/// A CLI invocation: its location, the subcommand, and the options or variables that must occur in the help.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Call {
     path: String,
@@ -116,7 +116,7 @@ fn call_in(file: &SourceFile, anchor: &str, words: &Value) -> Option<Call> {
     Some(Call::new(file, file.line_of(anchor), words))
 }
 
-/// Reports each command that the binary would refuse.
+/// Reports each command that the binary would reject.
 pub(super) fn check(calls: &[Call]) -> Vec<Violation> {
     let mut helps: BTreeMap<&str, Option<String>> = BTreeMap::new();
     let mut violations = Vec::new();
@@ -131,7 +131,7 @@ pub(super) fn check(calls: &[Call]) -> Vec<Violation> {
 
 fn refusals(call: &Call, help: Option<&str>) -> Vec<Violation> {
     let Some(help) = help else {
-        let advice = format!("`{BINARY} {}` is no command of the CLI", call.subcommand);
+        let advice = format!("`{BINARY} {}` is not a CLI command", call.subcommand);
         return vec![violation(&call.path, call.line, advice)];
     };
     let is_named = |name: &String| {
@@ -141,7 +141,7 @@ fn refusals(call: &Call, help: Option<&str>) -> Vec<Violation> {
     let unknown = call.names.iter().filter(|name| !is_named(name));
     unknown
         .map(|name| {
-            let advice = format!("`{BINARY} {} --help` does not know {name}", call.subcommand);
+            let advice = format!("`{BINARY} {} --help` does not list {name}", call.subcommand);
             violation(&call.path, call.line, advice)
         })
         .collect()
@@ -173,7 +173,7 @@ mod tests {
         let found = refusals(&call(&["start", "--data", "/a"]), Some(HELP));
         assert_eq!(
             found[0].to_string(),
-            "a.service:3: deploy: `covey start --help` does not know --data"
+            "a.service:3: deploy: `covey start --help` does not list --data"
         );
     }
 

@@ -84,7 +84,7 @@ fn check_document(document: &Map<String, Value>) -> Vec<Problem> {
     if services(document).count() < 3 {
         problems.push((
             "services:".to_owned(),
-            "three nodes make a cluster that survives one".to_owned(),
+            "at least three services are needed to survive a node failure".to_owned(),
         ));
     }
     problems.extend(check_beginnings(document));
@@ -121,7 +121,7 @@ fn check_beginnings(document: &Map<String, Value>) -> Vec<Problem> {
     if founders != 1 {
         problems.push((
             "services:".to_owned(),
-            format!("{founders} services start with --init; exactly one makes the cluster"),
+            format!("{founders} services start with --init; exactly one must create the cluster"),
         ));
     }
     problems
@@ -133,7 +133,7 @@ fn unknown_keys(map: &Map<String, Value>, owner: &str, known: impl Fn(&str) -> b
         .map(|key| {
             (
                 format!("{key}:"),
-                format!("{owner}: `{key}` is not a key that tidy knows"),
+                format!("{owner}: `{key}` is not a known key"),
             )
         })
         .collect()
@@ -166,7 +166,7 @@ fn check_service(name: &str, service: &Map<String, Value>) -> Vec<Problem> {
     require(
         grace.is_none_or(is_duration),
         "stop_grace_period",
-        "stop_grace_period is no duration",
+        "stop_grace_period is not a duration",
     );
     let health = service.get("healthcheck").and_then(Value::as_object);
     require(health.is_some(), name, "needs a healthcheck");
@@ -175,10 +175,10 @@ fn check_service(name: &str, service: &Map<String, Value>) -> Vec<Problem> {
         require(
             known,
             key,
-            &format!("healthcheck: `{key}` is not a key that tidy knows"),
+            &format!("healthcheck: `{key}` is not a known key"),
         );
         let is_sound = !HEALTH_DURATIONS.contains(&key.as_str()) || is_duration(value);
-        require(is_sound, key, &format!("healthcheck: {key} is no duration"));
+        require(is_sound, key, &format!("healthcheck: {key} is not a duration"));
     }
     if let Some(build) = service.get("build").and_then(Value::as_object) {
         problems.extend(unknown_keys(build, &owner, |key| BUILD_KEYS.contains(&key)));
@@ -194,7 +194,7 @@ fn check_ports(name: &str, service: &Map<String, Value>, taken: &mut BTreeSet<u1
         let (container, host) = (parts.next().flatten(), parts.next().flatten());
         let advice = match (container, host) {
             (Some(_), Some(host)) if taken.insert(host) => continue,
-            (Some(_), Some(host)) => format!("service {name}: port {host} of the host is taken twice"),
+            (Some(_), Some(host)) => format!("service {name}: host port {host} is used twice"),
             _ => format!("service {name}: `{port}` is not [address:]host:container"),
         };
         problems.push((port.to_owned(), advice));
@@ -234,7 +234,7 @@ fn check_names(
     problems
 }
 
-/// Each `dockerfile:` must name a file of the tree, relative to the top directory.
+/// Each `dockerfile:` must name an existing file, relative to the repository root.
 fn check_dockerfiles(file: &SourceFile, tree: &Tree) -> Vec<Problem> {
     let named = file
         .text
@@ -316,12 +316,12 @@ volumes:
         assert_problem(
             "volumes:\n",
             "volume: {}\nvolumes:\n",
-            "the file: `volume` is not a key that tidy knows",
+            "the file: `volume` is not a known key",
         );
         assert_problem(
             "ports: ['7410",
             "port: ['7410",
-            "service b: `port` is not a key that tidy knows",
+            "service b: `port` is not a known key",
         );
     }
 
@@ -341,14 +341,14 @@ volumes:
         assert_problem(
             "7410:7400",
             "7400:7400",
-            "service b: port 7400 of the host is taken twice",
+            "service b: host port 7400 is used twice",
         );
         assert_problem(
             "'7410:7400'",
             "'7410'",
             "service b: `7410` is not [address:]host:container",
         );
-        assert_problem("60s", "sixty", "service a: stop_grace_period is no duration");
+        assert_problem("60s", "sixty", "service a: stop_grace_period is not a duration");
     }
 
     #[test]
@@ -360,7 +360,7 @@ volumes:
         let two = problems(&GOOD.replacen("--join, 'a:7400'", "--init, y", 1));
         assert_eq!(
             two,
-            ["2 services start with --init; exactly one makes the cluster"]
+            ["2 services start with --init; exactly one must create the cluster"]
         );
     }
 

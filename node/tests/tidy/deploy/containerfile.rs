@@ -86,7 +86,7 @@ fn check_each(instructions: &[Instruction]) -> Vec<Problem> {
     } in instructions
     {
         if !INSTRUCTIONS.contains(&name.as_str()) {
-            problems.push((*line, format!("`{name}` is no instruction")));
+            problems.push((*line, format!("`{name}` is not an instruction")));
         }
         if arguments.is_empty() {
             problems.push((*line, format!("{name} needs arguments")));
@@ -94,7 +94,7 @@ fn check_each(instructions: &[Instruction]) -> Vec<Problem> {
         if ["CMD", "ENTRYPOINT"].contains(&name.as_str()) && words_of(arguments).is_none() {
             problems.push((
                 *line,
-                format!("{name} needs the form [\"program\", \"argument\"]: a shell eats signals"),
+                format!("{name} needs the form [\"program\", \"argument\"]: a shell does not forward signals"),
             ));
         }
         if name == "EXPOSE"
@@ -146,7 +146,7 @@ fn check_stages(instructions: &[Instruction]) -> Vec<Problem> {
     if stages.len() < 2 {
         problems.push((
             last_line,
-            "build in one stage and run in another: the compiler stays out of the image".to_owned(),
+            "build in one stage and run in another, to keep the compiler out of the image".to_owned(),
         ));
     }
     if ["root", "0"].contains(&user.split(':').next().unwrap_or_default()) {
@@ -190,7 +190,7 @@ fn check_rust_version(instructions: &[Instruction], manifest: Option<&SourceFile
     (!is_wanted).then(|| {
         (
             from.line,
-            format!("Cargo.toml says rust-version {wanted}; use rust:{wanted}"),
+            format!("Cargo.toml sets rust-version {wanted}; use rust:{wanted}"),
         )
     })
 }
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn instructions_are_checked() {
-        assert!(problem("RUN a", "RUNS a").starts_with("3: `RUNS` is no instruction"));
+        assert!(problem("RUN a", "RUNS a").starts_with("3: `RUNS` is not an instruction"));
         assert!(problem("[\"b\"]", "b").starts_with("9: ENTRYPOINT needs the form"));
         assert!(problem("USER covey", "USER covey\nEXPOSE api").contains("EXPOSE needs port numbers"));
     }

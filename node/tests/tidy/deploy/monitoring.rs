@@ -1,4 +1,4 @@
-//! Checks the rules for Prometheus and the dashboard for Grafana: both are well formed, and ask only for metrics that nodes have.
+//! Checks that the Prometheus rules and the Grafana dashboard are well formed and query only metrics that nodes export.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::violation;
 use crate::tree::{SourceFile, Tree};
 use crate::violation::Violation;
 
-/// What Prometheus appends to the name of a histogram.
+/// Suffixes that Prometheus appends to histogram names.
 const OF_HISTOGRAMS: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 /// All violations in the file, which is YAML or JSON.
@@ -37,7 +37,7 @@ pub(super) fn check(file: &SourceFile, tree: &Tree) -> Vec<Violation> {
             violation(
                 &file.path,
                 file.line_of(name),
-                format!("no node has the metric {name}"),
+                format!("no node exports the metric {name}"),
             )
         });
     incomplete.chain(unknown).collect()
@@ -48,7 +48,7 @@ fn rules(document: &Value) -> impl Iterator<Item = &Value> {
     groups.flat_map(|group| group["rules"].as_array().into_iter().flatten())
 }
 
-/// The names of Covey's metrics in a text, without what belongs to a histogram.
+/// Returns the Covey metric names in `text`, without histogram suffixes.
 fn metrics(text: &str) -> BTreeSet<&str> {
     let is_of_name = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let words = text.split(|letter| !is_of_name(letter));

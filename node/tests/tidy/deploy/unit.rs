@@ -7,7 +7,7 @@ use super::violation;
 use crate::tree::SourceFile;
 use crate::violation::Violation;
 
-/// The allowed keys of each section. These are not all keys of systemd, but those whose documentation was read.
+/// The allowed keys of each section: the subset of systemd's keys that was checked against its documentation.
 const KEYS: [(&str, &[&str]); 3] = [
     (
         "Unit",
@@ -97,7 +97,7 @@ pub(super) fn check(file: &SourceFile) -> Vec<Violation> {
         let known = KEYS.iter().find(|(section, _)| *section == setting.section);
         if !known.is_some_and(|(_, keys)| keys.contains(&setting.key)) {
             let advice = format!(
-                "[{}] {}: not a key that tidy knows; check systemd's manual, then add it",
+                "[{}] {}: not a known key; check systemd's manual, then add it",
                 setting.section, setting.key
             );
             violations.push(violation(&file.path, setting.line, advice));
@@ -159,7 +159,7 @@ pub(super) fn parse(file: &SourceFile) -> (Vec<Setting<'_>>, Vec<Violation>) {
 /// The messages of `systemd-analyze verify`, if it is installed. The unit's binary is replaced by `true`, because it is not
 /// installed.
 pub(super) fn ask_systemd(file: &SourceFile) -> Vec<Violation> {
-    let directory = tempfile::tempdir().expect("a temporary directory can be made");
+    let directory = tempfile::tempdir().expect("a temporary directory can be created");
     let copy = directory.path().join("covey.service");
     fs::write(&copy, file.text.replace("/usr/bin/covey", "/bin/true")).expect("the copy can be written");
     let Ok(output) = Command::new("systemd-analyze")
