@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 
 use prost_types::{FileDescriptorSet, MethodDescriptorProto, ServiceDescriptorProto};
 
-/// Where the `.proto` files are, and what their imports are relative to.
+/// Root directory of the `.proto` files and their imports.
 const ROOT: &str = "proto";
 
-/// The package of another project's interface.
+/// A third-party API package.
 const FOREIGN: &str = "etcdserverpb";
 
-/// The packages of the services for clients.
+/// The packages of the public services.
 const PUBLIC: [&str; 3] = ["covey.v1", "inference", "arrow.flight.protocol"];
 
-/// The values that are messages: in a box, so that a table of numbers takes no more memory because of them.
+/// Message-typed values, boxed so that they do not increase the memory of numeric tables.
 const LONG_VALUES: [&str; 11] = [
     "bytes_value",
     "vector",
@@ -36,7 +36,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     collect(Path::new(ROOT), &mut files)?;
     files.sort();
     let descriptors = protox::compile(files, [ROOT])?;
-    // Reflection shows what Covey serves, not what its benchmark speaks.
+    // Exclude the benchmark-only API from reflection.
     let mut served = descriptors.clone();
     served.file.retain(|file| file.package() != FOREIGN);
     let bytes = prost::Message::encode_to_vec(&served);
@@ -55,15 +55,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The source of the list of boxed values.
+/// Generates the list of boxed values.
 fn boxed() -> String {
     let names = LONG_VALUES.map(|field| format!("Value.{field}"));
     format!(
-        "/// The fields that are messages in a box, as `Message.field`.\npub const BOXED: &[&str] = &{names:?};\n"
+        "/// The boxed message fields, as `Message.field`.\npub const BOXED: &[&str] = &{names:?};\n"
     )
 }
 
-/// The source of the list of public services.
+/// Generates the list of public services.
 fn services(served: &FileDescriptorSet) -> String {
     let public = served.file.iter().filter(|file| PUBLIC.contains(&file.package()));
     let names = public.flat_map(|file| {
@@ -71,10 +71,10 @@ fn services(served: &FileDescriptorSet) -> String {
         file.service.iter().map(name)
     });
     let names: Vec<String> = names.collect();
-    format!("/// The names of the services for clients.\npub const SERVICES: &[&str] = &{names:?};\n")
+    format!("/// The names of the public services.\npub const SERVICES: &[&str] = &{names:?};\n")
 }
 
-/// The source of two lists: the paths of the calls whose request streams, and of those whose answer does.
+/// Generates the lists of client-streaming and server-streaming method paths.
 fn streams(served: &FileDescriptorSet) -> String {
     let list = |name: &str, whose: &str, streams: fn(&MethodDescriptorProto) -> bool| {
         let mut paths = Vec::new();
@@ -97,12 +97,12 @@ fn streams(served: &FileDescriptorSet) -> String {
         MethodDescriptorProto::client_streaming,
     ) + &list(
         "SERVER_STREAMS",
-        "answer",
+        "response",
         MethodDescriptorProto::server_streaming,
     )
 }
 
-/// Adds the `.proto` files below `folder`, and tells cargo to watch each folder on the way.
+/// Adds the `.proto` files below `folder`, and tells cargo to watch each directory.
 fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={}", folder.display());
     for entry in fs::read_dir(folder)? {

@@ -13,7 +13,7 @@ use crate::transport::{Settings, Transport};
 /// The timeout of requests that set no deadline of their own.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Limit for establishing a connection, and for the answer to a keep-alive ping before the connection counts as broken.
+/// Timeout for connecting and for keep-alive pings.
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 /// The interval of keep-alive pings while a request is in flight.
 const PING_EVERY: Duration = Duration::from_secs(5);
@@ -22,7 +22,7 @@ const PING_EVERY: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// An endpoint is not a valid address.
-    #[error("`{endpoint}` is no address")]
+    #[error("`{endpoint}` is not a valid address")]
     Endpoint {
         /// The endpoint as the caller gave it.
         endpoint: String,
@@ -30,8 +30,8 @@ pub enum ConnectError {
         #[source]
         source: tonic::transport::Error,
     },
-    /// An endpoint asks for TLS, and the client does not know whom to believe. Nothing is sent without encryption then.
-    #[error("`{endpoint}` asks for TLS, and no certificate of an authority was given")]
+    /// An endpoint requires TLS, but no CA is configured. The client never falls back to plaintext.
+    #[error("`{endpoint}` requires TLS, but no CA certificate was given")]
     Authority {
         /// The endpoint as the caller gave it.
         endpoint: String,
@@ -83,38 +83,38 @@ impl Builder {
         self
     }
 
-    /// The user name that the audit trail records while the cluster does not ask for proof. A name with characters other than
+    /// The user name that the audit trail records while authentication is disabled. A name with characters other than
     /// printable ASCII cannot be sent and is ignored.
     pub fn user(mut self, user: &str) -> Self {
         self.user = HeaderValue::from_str(user).ok();
         self
     }
 
-    /// The API token that proves who sends the requests. One with characters other than printable ASCII is none, and is ignored.
+    /// The API token that authenticates requests. A token with characters other than printable ASCII is ignored.
     pub fn token(mut self, token: &str) -> Self {
         self.token = HeaderValue::from_str(&format!("Bearer {token}"))
             .ok()
             .map(|mut value| {
-                // Left out where requests are printed.
+                // Redact it in debug output.
                 value.set_sensitive(true);
                 value
             });
         self
     }
 
-    /// Connects with TLS to servers whose certificates this authority has signed, and shows the certificate if there is one.
+    /// Enables TLS. Trusts the identity's CA and presents its certificate, if it has one.
     pub fn tls(mut self, identity: Identity) -> Self {
         self.tls = Some(identity);
         self
     }
 
-    /// Returns every error at once instead of retrying, for callers that have a retry policy of their own.
+    /// Returns every error immediately instead of retrying, for callers that have a retry policy of their own.
     pub fn without_retries(mut self) -> Self {
         self.retries = false;
         self
     }
 
-    /// Connects to the first endpoint that answers; connections to the others are opened when they are needed.
+    /// Connects to the first endpoint that responds; connections to the others are opened when they are needed.
     pub async fn connect(self) -> Result<Client, ConnectError> {
         let endpoints = self.parsed()?;
         let mut nodes: Vec<Channel> = endpoints
@@ -131,7 +131,7 @@ impl Builder {
                 Err(source) => failed = Some((place, source)),
             }
         }
-        let (place, source) = failed.expect("a builder begins with an endpoint");
+        let (place, source) = failed.expect("a builder has at least one endpoint");
         let endpoint = self.endpoints[place].clone();
         Err(ConnectError::Unreachable { endpoint, source })
     }
@@ -176,7 +176,7 @@ impl Builder {
         let parse = |endpoint: &String| {
             let url = match endpoint.split_once("://") {
                 None => format!("http://{endpoint}"),
-                // The connector encrypts, whatever the address says.
+                // The connector applies TLS regardless of the scheme.
                 Some(("https", address)) if self.tls.is_some() => format!("http://{address}"),
                 Some(("https", _)) => {
                     let endpoint = endpoint.clone();

@@ -23,7 +23,7 @@ use crate::transport::Transport;
 /// The largest message that the client sends or accepts.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// A client of a cluster. Clones share its connections.
+/// A client for a cluster. Clones share its connections.
 #[derive(Debug, Clone)]
 pub struct Client {
     pub(crate) transport: Transport,
@@ -73,15 +73,15 @@ impl Client {
         alerting, AlertingClient
     );
     service!(
-        /// Places from which the cluster fetches rows.
+        /// External data sources.
         sources, SourcesClient
     );
     service!(
-        /// The rows of views by Arrow Flight.
+        /// Arrow Flight access to view rows.
         flight, FlightServiceClient
     );
     service!(
-        /// Roles, tokens, and who may do what.
+        /// Roles, tokens and permissions.
         access, AccessClient
     );
     service!(

@@ -1,4 +1,4 @@
-//! A client of Covey's public API. One [`Client`] reaches every service and handles failover between nodes, deadlines, request
+//! A client for Covey's public API. One [`Client`] reaches every service and handles failover between nodes, deadlines, request
 //! ids and retries.
 //!
 //! ```no_run
@@ -16,8 +16,8 @@
 //!     rows: Some(cards),
 //!     ..v1::PredictRequest::default()
 //! };
-//! let answer = client.serving().predict(request).await?.into_inner();
-//! println!("{:?}", answer.predictions);
+//! let response = client.serving().predict(request).await?.into_inner();
+//! println!("{:?}", response.predictions);
 //! # Ok(())
 //! # }
 //! ```

@@ -1,4 +1,4 @@
-//! What the errors of requests mean: the stable names that Covey's nodes give to them, and what is known of a connection that broke.
+//! Interprets request errors: Covey's stable error names, and the causes of connection failures.
 
 use covey_proto::metadata;
 use tonic::codegen::StdError;
@@ -10,14 +10,13 @@ pub fn code_of(status: &Status) -> &str {
     code.and_then(|code| code.to_str().ok()).unwrap_or_default()
 }
 
-/// Whether the other side has ended the connection instead of answering: it failed, it speaks TLS and this side does not, or it does not
-/// believe the certificate that was shown.
+/// Whether the server closed the connection without responding: it failed, it requires TLS, or it does not trust the client
+/// certificate.
 pub fn hangs_up(status: &Status) -> bool {
     code_of(status).is_empty() && status.code() == Code::Unknown
 }
 
-/// The error of a connection with everything that is known of its cause, which the library leaves out of the message. The end of a
-/// request's time is no such error.
+/// Adds a connection error's causes, which the library omits, to its message. Timeouts are returned unchanged.
 pub(crate) fn explained(error: StdError) -> StdError {
     let mut text = error.to_string();
     let mut source = error.source();
@@ -33,7 +32,7 @@ pub(crate) fn explained(error: StdError) -> StdError {
         source = cause.source();
     }
     let code = match Status::from_error(error).code() {
-        // These are said of a node's faults and of callers that give up, and here nobody has answered.
+        // These codes imply a server fault or a caller's cancellation, but no server responded.
         Code::Internal | Code::Cancelled => Code::Unknown,
         code => code,
     };

@@ -9,7 +9,7 @@ use covey_proto::v1::value::Kind;
 pub struct TableBuilder(Vec<v1::TableColumn>);
 
 impl TableBuilder {
-    /// Adds a column of texts.
+    /// Adds a string column.
     pub fn texts<'a>(self, name: &str, values: impl IntoIterator<Item = &'a str>) -> Self {
         self.column(
             name,
@@ -19,7 +19,7 @@ impl TableBuilder {
         )
     }
 
-    /// Adds a column of texts that may be missing.
+    /// Adds a nullable string column.
     pub fn optional_texts<'a>(self, name: &str, values: impl IntoIterator<Item = Option<&'a str>>) -> Self {
         self.column(
             name,
@@ -29,12 +29,12 @@ impl TableBuilder {
         )
     }
 
-    /// Adds a column of integers that may be missing.
+    /// Adds a nullable integer column.
     pub fn integers(self, name: &str, values: impl IntoIterator<Item = Option<i64>>) -> Self {
         self.column(name, values.into_iter().map(|value| value.map(Kind::Int64Value)))
     }
 
-    /// Adds a column of numbers that may be missing.
+    /// Adds a nullable float column.
     pub fn numbers(self, name: &str, values: impl IntoIterator<Item = Option<f64>>) -> Self {
         self.column(
             name,
@@ -42,7 +42,7 @@ impl TableBuilder {
         )
     }
 
-    /// Adds a column of flags.
+    /// Adds a boolean column.
     pub fn flags(self, name: &str, values: impl IntoIterator<Item = bool>) -> Self {
         self.column(name, values.into_iter().map(|value| Some(Kind::BoolValue(value))))
     }
@@ -55,7 +55,7 @@ impl TableBuilder {
         )
     }
 
-    /// The table.
+    /// Builds the table.
     pub fn build(self) -> v1::Table {
         v1::Table {
             columns: self.0,
@@ -73,7 +73,7 @@ impl TableBuilder {
     }
 }
 
-/// A value as a number; `None` for null, text and timestamps.
+/// A value as a number; `None` for null, strings and timestamps.
 pub fn number(value: &v1::Value) -> Option<f64> {
     as_given(value.clone()).as_number()
 }

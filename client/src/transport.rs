@@ -28,9 +28,9 @@ const TIMEOUT: &str = "grpc-timeout";
 const STATUS: &str = "grpc-status";
 /// The header in which a busy node says how long to wait before a retry, in milliseconds.
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
-/// The timeout of calls that stream their request or their answer and set no deadline of their own.
+/// The timeout of calls that stream their request or their response and set no deadline of their own.
 const STREAM_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
-/// The pause after every node has failed once. It doubles with each further round, up to `PAUSE_MAX`.
+/// The delay after every node has failed once. It doubles with each further round, up to `PAUSE_MAX`.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -115,7 +115,7 @@ impl Shared {
             if deadline.is_some_and(|deadline| Instant::now() + pause >= deadline) {
                 return answer;
             }
-            // sleep: the node asked for this pause, or every node has just failed.
+            // sleep: the node requested this delay, or every node has just failed.
             tokio::time::sleep(pause).await;
         }
     }
@@ -140,7 +140,7 @@ impl Shared {
         headers.entry(TIMEOUT).or_insert_with(|| timeout_header(timeout));
     }
 
-    /// Returns the pause before the next attempt. Unless the node is merely busy, the next attempt goes to the next node.
+    /// Returns the delay before the next attempt. Unless the node is merely busy, the next attempt goes to the next node.
     fn pause(&self, node: usize, attempts: u32, advice: Advice) -> Duration {
         if let Advice::Wait(pause) = advice {
             return pause;
@@ -164,11 +164,11 @@ impl Shared {
 enum Advice {
     /// Try the next node: this one cannot serve the request now.
     GoOn,
-    /// Try the same node again after this pause.
+    /// Retry the same node after this delay.
     Wait(Duration),
 }
 
-/// How to retry after this answer; `None` if the answer is final.
+/// How to retry after this result, or `None` if it is final.
 fn advice(answer: &Result<Response<Body>, StdError>) -> Option<Advice> {
     let Ok(response) = answer else {
         return Some(Advice::GoOn);

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::config::HostConfig;
 use crate::error::Error;
 
-/// Estimated memory that a proposal takes beside the bytes of its entry: its task and its places in queues.
+/// Estimated memory overhead of a proposal: its task and queue slots.
 const OVERHEAD_BYTES: usize = 1_024;
 
 /// A queue is full. Nothing was done.
@@ -58,7 +58,7 @@ impl Admission {
         let cost = u32::try_from(bytes + OVERHEAD_BYTES).unwrap_or(u32::MAX);
         let room = Arc::clone(&self.room).try_acquire_many_owned(cost);
         room.map_err(|_| Busy {
-            queue: Cow::Borrowed("room for proposals in bytes"),
+            queue: Cow::Borrowed("proposal memory budget in bytes"),
             limit: self.bytes_max,
             retry_after: self.retry_after,
         })

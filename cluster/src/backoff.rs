@@ -1,10 +1,10 @@
-//! How long to wait before a failed step is tried again: doubled each time, with jitter, up to a limit.
+//! Capped exponential backoff with jitter.
 
 use std::time::Duration;
 
 use rand::RngExt as _;
 
-/// Computes pauses that grow with every failure.
+/// Computes delays that grow with every failure.
 #[derive(Debug, Clone)]
 pub(crate) struct Backoff {
     min: Duration,
@@ -17,15 +17,15 @@ impl Backoff {
         Self { min, max, next: min }
     }
 
-    /// Returns the next pause: a random time between half of the current step and all of it, so that callers that failed at the
-    /// same time do not retry at the same time.
+    /// Returns a random delay between 50% and 100% of the current step, so that callers that failed together do not retry
+    /// together.
     pub(crate) fn pause(&mut self) -> Duration {
         let step = self.next;
         self.next = (step * 2).min(self.max);
         step.mul_f64(rand::rng().random_range(0.5..=1.0))
     }
 
-    /// Goes back to the shortest pause, after a success.
+    /// Resets to the minimum delay after a success.
     pub(crate) fn reset(&mut self) {
         self.next = self.min;
     }

@@ -10,7 +10,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The work panicked.
 #[derive(Debug, thiserror::Error)]
-#[error("work on the disk panicked: {0}")]
+#[error("blocking disk task panicked: {0}")]
 pub(crate) struct Panicked(String);
 
 /// Runs the work and returns its result.
@@ -24,8 +24,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     worked.map_err(|error| Panicked(error.to_string()))
 }
 
-/// Runs the work without waiting for it. Works inside and outside a runtime; without a runtime of several threads, the caller
-/// runs the work itself.
+/// Runs the work in the background on a multi-threaded runtime, and inline otherwise.
 pub(crate) fn detached(work: impl FnOnce() + Send + 'static) {
     match Handle::try_current() {
         Ok(runtime) if !is_alone(&runtime) => drop(runtime.spawn_blocking(work)),
@@ -40,7 +39,7 @@ fn is_alone(runtime: &Handle) -> bool {
 fn words(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned())
-        .unwrap_or_else(|| "without a word".to_owned())
+        .unwrap_or_else(|| "no panic message".to_owned())
 }
 
 #[cfg(test)]

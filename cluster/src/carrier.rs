@@ -1,4 +1,4 @@
-//! How calls reach other nodes: over network connections or, in a simulation, through a replacement for the network.
+//! Transport for peer RPCs: the network, or a simulated replacement.
 
 use std::error::Error;
 use std::fmt;
@@ -13,13 +13,13 @@ use tonic::transport::Channel;
 
 use crate::identity::Peer;
 
-/// The outcome of a call: the response of the peer, or the reason why there is none.
+/// The peer's response, or a transport error.
 pub type Reply = Result<http::Response<Body>, Box<dyn Error + Send + Sync>>;
 
 /// Carries calls between hosts instead of the network. The bodies are gRPC messages; the receiving host handles them with the
 /// service of [`crate::Host::peer_service`].
 pub trait Carrier: fmt::Debug + Send + Sync + 'static {
-    /// Delivers a call to `to` and returns its answer. Like a network, it may lose, delay, repeat or reorder messages.
+    /// Delivers a call to `to` and returns its response. Like a network, it may lose, delay, repeat or reorder messages.
     fn carry(&self, to: &Peer, call: http::Request<Body>) -> BoxFuture<'static, Reply>;
 }
 

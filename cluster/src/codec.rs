@@ -30,7 +30,7 @@ fn seal(message: &impl Message) -> Bytes {
     bytes.put_u8(STORED_VERSION);
     message
         .encode(&mut bytes)
-        .expect("a growable buffer has room for any message");
+        .expect("BytesMut grows as needed");
     bytes.freeze()
 }
 
@@ -40,7 +40,7 @@ fn open<M: Message + Default>(what: &'static str, bytes: &Bytes) -> Result<M, Er
         Some(&STORED_VERSION) => M::decode(bytes.slice(1..)).map_err(|error| Error::decode(what, error)),
         Some(version) => Err(Error::decode(
             what,
-            format!("its version {version} is newer than this program"),
+            format!("its version {version} is newer than this binary supports"),
         )),
         None => Err(Error::decode(what, "it is empty")),
     }
@@ -51,7 +51,7 @@ fn required<T>(what: &'static str, field: &'static str, value: Option<T>) -> Res
     value.ok_or_else(|| Error::decode(what, format!("its field `{field}` is missing")))
 }
 
-/// An entry on the wire.
+/// Converts an entry to its wire form.
 pub(crate) fn entry(entry: Entry) -> wire::Entry {
     let payload = match entry.payload {
         EntryPayload::Blank => wire::entry::Payload::Blank(wire::Blank {}),
@@ -67,7 +67,7 @@ pub(crate) fn entry(entry: Entry) -> wire::Entry {
     }
 }
 
-/// An entry from the wire.
+/// Converts an entry from its wire form.
 pub(crate) fn entry_from(entry: wire::Entry) -> Result<Entry, Error> {
     let log_id = log_id_from(required("entry", "log_id", entry.log_id)?);
     let payload = match required("entry", "payload", entry.payload)? {
@@ -81,37 +81,37 @@ pub(crate) fn entry_from(entry: wire::Entry) -> Result<Entry, Error> {
     Ok(Entry { log_id, payload })
 }
 
-/// An entry on disk.
+/// Encodes an entry for storage.
 pub(crate) fn store_entry(value: Entry) -> Bytes {
     seal(&entry(value))
 }
 
-/// An entry from disk.
+/// Decodes a stored entry.
 pub(crate) fn load_entry(bytes: &Bytes) -> Result<Entry, Error> {
     entry_from(open("stored entry", bytes)?)
 }
 
-/// A vote on disk.
+/// Encodes a vote for storage.
 pub(crate) fn store_vote(value: &Vote) -> Bytes {
     seal(&vote(value))
 }
 
-/// A vote from disk.
+/// Decodes a stored vote.
 pub(crate) fn load_vote(bytes: &Bytes) -> Result<Vote, Error> {
     Ok(vote_from(open("stored vote", bytes)?))
 }
 
-/// A log id on disk.
+/// Encodes a log id for storage.
 pub(crate) fn store_log_id(value: &LogId) -> Bytes {
     seal(&log_id(value))
 }
 
-/// A log id from disk.
+/// Decodes a stored log id.
 pub(crate) fn load_log_id(bytes: &Bytes) -> Result<LogId, Error> {
     Ok(log_id_from(open("stored log id", bytes)?))
 }
 
-/// Encodes the applied marker, which is stored beside a state: the last applied log id and the membership.
+/// Encodes the applied marker, which is stored with the state: the last applied log id and the membership.
 pub(crate) fn store_applied(last: Option<&LogId>, membership: &StoredMembership) -> Bytes {
     seal(&wire::Applied {
         log_id: last.map(log_id),
@@ -132,7 +132,7 @@ pub(crate) fn load_applied(bytes: Option<&Bytes>) -> Result<(Option<LogId>, Stor
     ))
 }
 
-/// The record of a snapshot: the log id and the membership up to which it reaches, and its manifest.
+/// Builds a snapshot record from its last log id, membership and manifest.
 pub(crate) fn snapshot_record(meta: &SnapshotMeta, manifest: Bytes) -> wire::SnapshotRecord {
     let meta = wire::SnapshotMeta {
         last_log_id: meta.last_log_id.as_ref().map(log_id),
@@ -144,7 +144,7 @@ pub(crate) fn snapshot_record(meta: &SnapshotMeta, manifest: Bytes) -> wire::Sna
     }
 }
 
-/// The metadata and the manifest in the record of a snapshot.
+/// Splits a snapshot record into metadata and manifest.
 pub(crate) fn snapshot_record_from(record: wire::SnapshotRecord) -> Result<(SnapshotMeta, Bytes), Error> {
     let meta = required("snapshot record", "meta", record.meta)?;
     let membership = required("snapshot record", "last_membership", meta.last_membership)?;
@@ -161,7 +161,7 @@ pub(crate) fn store_snapshot_record(record: &wire::SnapshotRecord) -> Bytes {
     seal(record)
 }
 
-/// A snapshot record from disk.
+/// Decodes a stored snapshot record.
 pub(crate) fn load_snapshot_record(bytes: &Bytes) -> Result<wire::SnapshotRecord, Error> {
     open("snapshot record", bytes)
 }

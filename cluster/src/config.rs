@@ -1,4 +1,4 @@
-//! Every setting and limit of a host, with its default and its reason.
+//! Host settings and limits, with defaults and rationale.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::error::Error;
 /// Settings of a [`crate::Host`]. The defaults suit a few hundred groups per node on a slow disk.
 #[derive(Debug, Clone)]
 pub struct HostConfig {
-    /// Interval of the heartbeats; all leaders on a node send theirs at the same time. 300 ms keeps hundreds of idle groups
+    /// Heartbeat interval; all leaders on a node send theirs at the same time. 300 ms keeps hundreds of idle groups
     /// cheap, and three heartbeats fit into a lease.
     pub heartbeat: Duration,
     /// The shortest election timeout: how long a follower waits after the end of the leader's lease before it campaigns. 600 ms.
@@ -21,54 +21,54 @@ pub struct HostConfig {
     /// nodes.
     pub election_max: Duration,
     /// The largest size of one group's log. A quarter of it is kept for followers that lag behind: they catch up from the log,
-    /// which is cheaper than a snapshot up to about the size of the state. The rest is room for entries that arrive while a
+    /// which is cheaper than a snapshot up to about the size of the state. The rest is headroom for entries that arrive while a
     /// snapshot is sent. 1 GiB.
     pub log_bytes_max: u64,
     /// The same limit for the logs of all groups on a node together; the largest logs are purged first. 8 GiB, which the disk
     /// must have in addition to the state.
     pub logs_bytes_max: u64,
-    /// Number of entries after which a log is purged although its size is within the limits; `None` for never. For tests that
-    /// need early snapshots, and for operators who want short logs. None.
+    /// Purge a log after this many entries, even if it is within the size limits. For tests that need early snapshots and
+    /// operators who want short logs. Disabled by default.
     pub snapshot_every: Option<u64>,
-    /// Number of entries that such a purge keeps. 5,000.
+    /// Entries retained by a count-based purge. 5,000.
     pub logs_kept: u64,
-    /// The smallest number of entries that such a purge removes, because each purge flushes the state of the node. 1,000.
+    /// Minimum entries removed by a count-based purge, since each purge flushes the node's state. 1,000.
     pub purge_batch: u64,
     /// How long sending and installing one snapshot may take. 10 minutes.
     pub snapshot_timeout: Duration,
     /// Bytes per snapshot chunk. 512 KiB.
     pub snapshot_chunk_bytes: usize,
-    /// Bytes per second at which a snapshot is made, and at which it is sent, so that it leaves room for entries. 64 MiB.
+    /// Rate limit for building and for sending a snapshot, which leaves bandwidth for entries. 64 MiB/s.
     pub snapshot_bytes_per_second: u64,
-    /// Bytes per second of the logs that are verified after a start, while the node works. 32 MiB.
+    /// Rate limit for background log verification after startup. 32 MiB/s.
     pub log_check_bytes_per_second: u64,
-    /// Bytes per second of state that one comparison of replicas reads on each of them. 32 MiB.
+    /// Per-replica read rate limit for one replica comparison. 32 MiB/s.
     pub verify_bytes_per_second: u64,
-    /// Snapshots that are sent at one time. 2.
+    /// Maximum concurrent outgoing snapshots. 2.
     pub snapshot_sends_max: usize,
-    /// Snapshots that are received at one time. 2.
+    /// Maximum concurrent incoming snapshots. 2.
     pub snapshot_receives_max: usize,
     /// Bytes of entries in one message to a follower, unless a single entry is larger. 1 MiB.
     pub append_bytes_max: usize,
     /// Entries in one message to a follower. 1,024.
     pub append_entries_max: u64,
-    /// Unanswered append messages to one follower of one group. 64.
+    /// In-flight append messages per group and follower. 64.
     pub append_window: usize,
-    /// Bytes of these messages, unless a single message is larger: what a link of 1 Gbit/s carries in 130 ms, and as much again
-    /// for the disk and the answer. 32 MiB.
+    /// In-flight append bytes, unless a single message is larger: the bandwidth-delay product of 1 Gbit/s and 130 ms, doubled to
+    /// cover the disk and the response. 32 MiB.
     pub append_window_bytes: u32,
-    /// How long the leader holds back a message that brings a follower only a newer commit index, unless a reader there waits for
-    /// it: usually the next entries bring the index too. 20 ms.
+    /// How long the leader delays a message that only advances a follower's commit index, unless a reader is waiting for it. The
+    /// next append usually carries the index anyway. 20 ms.
     pub commit_pause: Duration,
-    /// How long the answer to a small append message may take before the follower counts as unreachable. 1.5 s.
+    /// Timeout for a small append, after which the follower is considered unreachable. 1.5 s.
     pub append_timeout: Duration,
-    /// Messages of this size and more use a separate connection, so that small ones never wait behind them. 128 KiB.
+    /// Messages of at least this size use a separate connection, so that small ones never wait behind them. 128 KiB.
     pub large_from: usize,
-    /// How long the answer to a large message may take, counted from the last moment at which large messages moved between the
-    /// two nodes; also how long a peer may take to answer a ping on a connection for large messages. 30 s.
+    /// Timeout for a large message, measured from the last large-message progress between the two nodes. Also the ping timeout on
+    /// bulk connections. 30 s.
     pub large_timeout: Duration,
-    /// How long a peer's machine may leave sent data unacknowledged before the connection is closed; also how long its process
-    /// may take to answer a ping on any other connection. 3 s.
+    /// How long sent data may stay unacknowledged before the connection is closed. Also the ping timeout on non-bulk connections.
+    /// 3 s.
     pub silence_max: Duration,
     /// Entries that are applied in one batch. 1,024.
     pub apply_entries_max: usize,
@@ -76,34 +76,32 @@ pub struct HostConfig {
     pub apply_bytes_max: usize,
     /// Messages that may wait for one peer, counted per priority and separately for small and large ones. 4,096.
     pub outbox_messages_max: usize,
-    /// Bytes of small messages that wait for one peer, and of large ones. 64 MiB each.
+    /// Queued bytes per peer, counted separately for small and large messages. 64 MiB each.
     pub outbox_bytes_max: usize,
-    /// Requests of one peer that are answered at one time. 4,096.
+    /// Concurrent requests served per peer. 4,096.
     pub peer_requests_max: usize,
-    /// Forwarded proposals and reads of one peer that wait at one time, over all groups. 16,384.
+    /// In-flight forwarded proposals and reads per peer, across all groups. 16,384.
     pub peer_forwarded_max: usize,
-    /// How long a connection may take to come up. 1 s.
+    /// Connection timeout. 1 s.
     pub connect_timeout: Duration,
-    /// The shortest wait before a failed step is tried again; doubled each time, with jitter. 20 ms.
+    /// Initial retry delay; doubled each time, with jitter. 20 ms.
     pub retry_min: Duration,
-    /// The longest such wait. 1 s.
+    /// Maximum retry delay. 1 s.
     pub retry_max: Duration,
-    /// Proposals of one group that wait for their answer on this node. 8,192.
+    /// In-flight proposals per group on this node. 8,192.
     pub proposals_max: usize,
-    /// Whether a leader that a quorum confirmed a moment ago answers linearizable reads without asking again. Faster, but
-    /// then clocks must run at nearly the same speed on all nodes, and a machine must never be resumed from a snapshot
-    /// of its memory. Off.
+    /// Whether a leader with a recent quorum confirmation serves linearizable reads without a new one. Faster, but requires
+    /// nearly equal clock rates on all nodes, and a machine must never be resumed from a memory snapshot. Off.
     pub lease_reads: bool,
-    /// Bytes of proposals that wait for their answer on this node, over all groups, its own and forwarded ones, with a
-    /// fixed charge for each. 128 MiB.
+    /// Memory budget for local and forwarded in-flight proposals across all groups, including a fixed overhead for each. 128 MiB.
     pub proposal_bytes_max: usize,
-    /// When a caller that found a queue full should try again. 100 ms.
+    /// Suggested retry delay when a queue is full. 100 ms.
     pub retry_after: Duration,
     /// Reads of one group that wait for a confirmed index on this node. 65,536.
     pub reads_max: usize,
-    /// How many entries a learner may miss when it becomes a voter. 1,000.
+    /// Maximum lag, in entries, at which a learner can be promoted. 1,000.
     pub promote_lag_max: u64,
-    /// How long one step of a change of members may take; a later pass tries again. 20 s.
+    /// Timeout for one step of a membership change; a later pass retries. 20 s.
     pub member_step_timeout: Duration,
     /// How long another node may take to report on its replicas before a step that depends on the report. 2 s.
     pub member_ask_timeout: Duration,
@@ -111,13 +109,13 @@ pub struct HostConfig {
     pub entry_bytes_max: usize,
     /// The largest message between peers; twice the largest entry must fit into it. 64 MiB.
     pub message_bytes_max: usize,
-    /// Groups that are opened at one time during the start. 16.
+    /// Groups opened concurrently at startup. 16.
     pub open_parallel: usize,
-    /// Where metrics are registered; `None` means nowhere.
+    /// The metrics registry, if any.
     pub registry: Option<prometheus::Registry>,
-    /// What this host shows to its peers, and whom it believes; `None` means connections without TLS.
+    /// This host's certificate and trusted CAs. `None` disables TLS.
     pub tls: Option<covey_tls::Identity>,
-    /// What carries the calls between hosts; `None` means the network.
+    /// Custom transport between hosts. `None` uses the network.
     pub carrier: Option<Arc<dyn Carrier>>,
 }
 
@@ -175,7 +173,7 @@ impl Default for HostConfig {
     }
 }
 
-/// The fraction of a lease during which the leader answers reads without a new confirmation. The rest is the margin for clocks
+/// The fraction of a lease during which the leader serves reads without a new confirmation. The rest is the margin for clocks
 /// that run at different speeds.
 const LEASE_PART: f64 = 0.6;
 
@@ -214,7 +212,7 @@ impl HostConfig {
             max_in_snapshot_log_to_keep: self.snapshot_every.map_or(u64::MAX, |_| self.logs_kept),
             purge_batch_size: self.purge_batch,
             enable_pre_vote: Some(true),
-            // A leader that restarts must win an election, or it could answer reads from an older state.
+            // A leader that restarts must win an election, or it could serve reads from an older state.
             enable_leader_restore: Some(false),
             // The host decides when a replica may campaign; a replica must not do so as soon as it is opened.
             enable_elect: false,
@@ -272,7 +270,7 @@ impl HostConfig {
         Ok(())
     }
 
-    /// Checks that the size limits fit together.
+    /// Checks that the size limits are consistent.
     fn check_bytes(&self) -> Result<(), Error> {
         let room = 4 * (self.append_bytes_max.max(self.entry_bytes_max) as u64);
         if self.log_bytes_max < room || self.logs_bytes_max < self.log_bytes_max {

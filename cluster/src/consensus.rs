@@ -1,4 +1,4 @@
-//! The consensus library's type parameters, pinned once. Everything else in this crate names these aliases.
+//! The consensus library's type parameters, pinned once. Everything else in this crate uses these aliases.
 
 use std::fmt;
 

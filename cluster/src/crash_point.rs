@@ -7,7 +7,7 @@ macro_rules! crash_point {
         fail::fail_point!($point, |_| {
             #[allow(
                 clippy::disallowed_methods,
-                reason = "an orderly stop is what the test is not about"
+                reason = "simulates a crash, not a graceful shutdown"
             )]
             std::process::abort();
         })

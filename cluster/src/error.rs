@@ -14,7 +14,7 @@ use crate::machine::Ahead;
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
     /// A setting is out of range or contradicts another one.
-    #[error("host configuration is not usable: {reason}")]
+    #[error("invalid host configuration: {reason}")]
     Config {
         /// Which setting, and what is wrong with it.
         reason: String,
@@ -25,7 +25,7 @@ pub enum Error {
         /// The group.
         group: GroupId,
     },
-    /// The replica on this node stopped after a fault; other groups and other nodes go on.
+    /// The replica on this node stopped after a fault; other groups and other nodes are unaffected.
     #[error("group {group} is stopped on this node: {reason}")]
     Stopped {
         /// The group.
@@ -33,16 +33,16 @@ pub enum Error {
         /// The fault.
         reason: String,
     },
-    /// The replica on this node is stopped because its store is damaged. It does not go on until it is rebuilt.
-    #[error("group {group} is damaged on this node: {reason}")]
+    /// The local replica's store is corrupt. It stays stopped until it is rebuilt.
+    #[error("group {group} is corrupt on this node: {reason}")]
     Damaged {
         /// The group.
         group: GroupId,
         /// What was found, and where.
         reason: String,
     },
-    /// Time ran out. A proposal may still be committed: repeat it with the same request id to learn its answer.
-    #[error("{operation} on group {group} did not finish in time, last obstacle: {obstacle}")]
+    /// The deadline expired. A proposal may still commit: retry with the same request id to get its result.
+    #[error("{operation} on group {group} did not finish in time, last error: {obstacle}")]
     Deadline {
         /// The group.
         group: GroupId,
@@ -66,23 +66,23 @@ pub enum Error {
     TooLarge {
         /// The group.
         group: GroupId,
-        /// The entry's bytes.
+        /// The entry's size.
         bytes: usize,
         /// The limit.
         limit: usize,
     },
-    /// The group refuses the requested change of members.
-    #[error("group {group} refuses: {reason}")]
+    /// The group rejected a membership change.
+    #[error("group {group} rejected the change: {reason}")]
     Refused {
         /// The group.
         group: GroupId,
-        /// Why.
+        /// The reason for the rejection.
         reason: String,
     },
     /// The timestamp of an entry, taken from this node's clock, is too far ahead of the clock of the group's leader. One of the
-    /// two clocks is wrong; the leader cannot tell which, and refuses the entry.
+    /// two clocks is wrong; the leader cannot tell which, and rejects the entry.
     #[error(
-        "to node {leader}, which leads group {group}, the clock of node {node} is {ahead}: check the time \
+        "relative to node {leader}, which leads group {group}, the clock of node {node} is {ahead}: check the time \
          synchronisation (NTP) of both"
     )]
     ClockAhead {
@@ -102,7 +102,7 @@ pub enum Error {
         node: NodeId,
     },
     /// A node's address cannot be parsed.
-    #[error("address `{address}` of node {node} is not usable: {reason}")]
+    #[error("address `{address}` of node {node} is invalid: {reason}")]
     Address {
         /// The node.
         node: NodeId,
@@ -114,22 +114,22 @@ pub enum Error {
     /// The store failed.
     #[error("cannot {action} of group {group}")]
     Storage {
-        /// What was tried.
+        /// The attempted operation.
         action: &'static str,
         /// The group.
         group: GroupId,
-        /// The error of the store.
+        /// The storage error.
         #[source]
         source: covey_storage::Error,
     },
-    /// The file system refused an operation on a snapshot.
+    /// A file operation on a snapshot failed.
     #[error("cannot {action} `{path}`")]
     File {
-        /// What was tried.
+        /// The attempted operation.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The OS error.
         #[source]
         source: Arc<io::Error>,
     },
@@ -142,9 +142,9 @@ pub enum Error {
         reason: String,
     },
     /// A metric could not be registered.
-    #[error("cannot register the metrics of the host")]
+    #[error("cannot register the host metrics")]
     Metrics {
-        /// The error of the registry.
+        /// The registry error.
         #[source]
         source: Arc<prometheus::Error>,
     },

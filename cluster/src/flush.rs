@@ -13,7 +13,7 @@ use crate::round::{NoAnswer, Rounds};
 #[derive(Clone)]
 pub(crate) struct StateFlush {
     state: StateDb,
-    /// The error is a text, because every group in a round gets a copy of it.
+    /// The error is a string, because every group in a round gets a copy of it.
     rounds: Arc<Rounds<Result<(), String>>>,
 }
 
@@ -40,7 +40,7 @@ impl StateFlush {
         };
         match self.rounds.join(flush).await {
             Ok(flushed) => flushed.map_err(io::Error::other),
-            Err(NoAnswer::Full | NoAnswer::Lost) => Err(io::Error::other("the flush of the state broke off")),
+            Err(NoAnswer::Full | NoAnswer::Lost) => Err(io::Error::other("the state flush was aborted")),
         }
     }
 }

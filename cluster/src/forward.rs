@@ -1,10 +1,10 @@
-//! Finds the leader of a group, from any node, and has it carry out a request.
+//! Routes a request from any node to the group's leader.
 //!
-//! The search follows the hints of nodes that do not lead, tries the members in turn if there is no hint, and goes on with
-//! growing pauses until the deadline. A forwarded request must be safe to repeat.
+//! The search follows leader hints, falls back to trying each member, and retries with backoff until the deadline. Forwarded
+//! requests must be idempotent.
 //!
-//! A request is sent again only if the asked node may have failed. A leader that still sends messages will answer, however slow
-//! its disk is; a repeated request would double its work when it is already overloaded.
+//! A request is resent only if the target may have failed. A leader that still sends messages will respond, however slow its disk
+//! is, and a retry would double its work when it is already overloaded.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -27,28 +27,28 @@ use crate::machine::Ahead;
 use crate::replica::Replica;
 use crate::transport::{CallError, Transport};
 
-/// Number of hints that are followed without a pause. More of them mean that nodes refer to each other in a circle.
+/// Maximum redirects followed without backoff. More than this indicates a redirect loop.
 const HOPS_MAX: usize = 3;
 
-/// How often the patience with silent nodes is doubled.
+/// How many times the timeout for unresponsive nodes is doubled.
 const PATIENCE_DOUBLINGS_MAX: u32 = 4;
 
-/// The result of asking one node.
+/// The result of one attempt.
 #[derive(Debug, Clone)]
 pub(crate) enum Outcome<T> {
-    /// The request was carried out.
+    /// The request succeeded.
     Done(T),
     /// The node does not lead the group, but may know the leader.
     NotLeader(Option<Peer>),
     /// The node has no running replica of the group.
     NotHosted,
-    /// The request failed for the moment; it may or may not have been carried out.
+    /// A transient failure. The request may or may not have been executed.
     Unavailable(String),
     /// A queue on the node, or on the way to it, is full.
     Busy(Busy),
     /// The timestamp of the entry is too far ahead of the leader's clock.
     Ahead(Ahead),
-    /// The request was refused; repeating it does not help.
+    /// The request was rejected and should not be retried.
     Rejected(String),
 }
 
@@ -74,7 +74,7 @@ impl<T> Outcome<T> {
         }
     }
 
-    /// Converts the error of a message that got no answer.
+    /// Converts a transport error.
     pub(crate) fn of_call(error: CallError, to: NodeId, config: &HostConfig) -> Self {
         match error {
             CallError::Full { messages, .. } => Self::Busy(Busy {
@@ -86,7 +86,7 @@ impl<T> Outcome<T> {
         }
     }
 
-    /// Interprets an answer that does not belong to the request. A refusal means that the node's queue is full.
+    /// Converts an unexpected response. A rejection means that the node's queue is full.
     pub(crate) fn of_other_answer(body: &Body, to: NodeId, config: &HostConfig) -> Self {
         if matches!(body, Body::Refusal(_)) {
             return Self::Busy(Busy {
@@ -95,7 +95,7 @@ impl<T> Outcome<T> {
                 retry_after: config.retry_after,
             });
         }
-        Self::Unavailable(format!("the answer of {to} does not fit the request"))
+        Self::Unavailable(format!("unexpected response from {to}"))
     }
 
     /// This node does not lead. The result names the leader, if the consensus library knows it.
@@ -105,18 +105,18 @@ impl<T> Outcome<T> {
     }
 }
 
-/// A request that only the leader of a group can carry out.
+/// A request that only the leader of a group can execute.
 pub(crate) trait LeaderCall: Sync {
-    /// The answer of the leader.
+    /// The leader's response.
     type Answer: Send;
 
     /// The name of the request in errors.
     const NAME: &'static str;
 
-    /// How long the asked node may show no sign of leading before another one is asked.
+    /// How long the target may show no leader activity before another node is tried.
     fn patience(&self, config: &HostConfig) -> Duration;
 
-    /// Carries out the request with the replica on this node.
+    /// Executes the request on the local replica.
     fn here(
         &self,
         replica: Arc<Replica>,
@@ -132,7 +132,7 @@ pub(crate) trait LeaderCall: Sync {
     ) -> impl Future<Output = Outcome<Self::Answer>> + Send;
 }
 
-/// Finds the leader of `group` and has it carry out `call`, before `deadline`.
+/// Executes `call` on the leader of `group` before `deadline`.
 pub(crate) async fn lead<C: LeaderCall>(
     inner: &Inner,
     group: GroupId,
@@ -162,8 +162,8 @@ pub(crate) async fn lead<C: LeaderCall>(
             }
             // An immediate retry would only add to the load; the caller decides whether to wait.
             Outcome::Busy(busy) if search.unanswered == 0 => return Err(busy.into()),
-            // This refusal says nothing about an earlier attempt without an answer, which may have succeeded.
-            Outcome::Ahead(ahead) => search.failed(format!("to {target} the clock here is {ahead}")),
+            // An earlier attempt with an unknown outcome may have succeeded, so this rejection is not final.
+            Outcome::Ahead(ahead) => search.failed(format!("relative to {target}, the local clock is {ahead}")),
             Outcome::Busy(busy) => search.failed(format!("{} of {target} is full", busy.queue)),
             Outcome::Unavailable(reason) => {
                 search.unanswered += 1;
@@ -185,11 +185,10 @@ pub(crate) async fn lead<C: LeaderCall>(
     }
 }
 
-/// Waits until this node's replica learns of a new leader, but not longer than `until`. So a caller that waits for an election
-/// goes on as soon as it is over.
+/// Waits until the local replica learns of a new leader or `until` passes, so callers resume as soon as an election ends.
 async fn elected(inner: &Inner, group: GroupId, until: Instant) -> Option<NodeId> {
     let Some(replica) = inner.replica(group) else {
-        // sleep: without a replica, this node is not told of an election; the pause grows with every try.
+        // sleep: without a replica, this node cannot observe elections, so it backs off.
         tokio::time::sleep_until(until).await;
         return None;
     };
@@ -200,9 +199,9 @@ async fn elected(inner: &Inner, group: GroupId, until: Instant) -> Option<NodeId
         match changed {
             Ok(Ok(())) if leader.is_none() => {}
             Ok(Ok(())) => return leader,
-            // The replica on this node has stopped; the others may go on.
+            // The local replica has stopped; the others may still be running.
             Ok(Err(_)) => {
-                // sleep: a stopped replica is not told of an election either.
+                // sleep: a stopped replica cannot observe elections either.
                 tokio::time::sleep_until(until).await;
                 return None;
             }
@@ -233,10 +232,10 @@ struct Search<'a> {
     group: GroupId,
     hint: Option<NodeId>,
     hops: usize,
-    /// Nodes still to be tried before the next pause.
+    /// Nodes left to try before backing off.
     round: Vec<NodeId>,
     rounds: u64,
-    /// Attempts that ended without an answer: the request may have been carried out.
+    /// Attempts with an unknown outcome, which may have executed the request.
     unanswered: u32,
     pause_now: bool,
     backoff: Backoff,
@@ -255,11 +254,11 @@ impl<'a> Search<'a> {
             unanswered: 0,
             pause_now: false,
             backoff: Backoff::new(inner.config.retry_min, inner.config.retry_max),
-            obstacle: "nobody was asked".to_owned(),
+            obstacle: "no node was contacted".to_owned(),
         }
     }
 
-    /// The node to ask next.
+    /// The next node to try.
     fn next(&mut self) -> NodeId {
         self.pause_now = false;
         if let Some(hint) = self.hint.take() {
@@ -272,15 +271,15 @@ impl<'a> Search<'a> {
         self.round.pop().unwrap_or(self.inner.identity.node)
     }
 
-    /// How long the next node may show no sign of leading. An election takes two or three attempts; after that the time grows,
-    /// because a node without a replica of the group cannot tell a slow leader from a failed one.
+    /// The idle timeout for the next attempt. It grows after the two or three attempts that an election takes, because a node
+    /// without a replica cannot distinguish a slow leader from a failed one.
     fn patience(&self, first: Duration) -> Duration {
         let doublings = self.unanswered.saturating_sub(2).min(PATIENCE_DOUBLINGS_MAX);
         first.saturating_mul(1 << doublings)
     }
 
-    /// Waits for the answer of `target`. As long as this node's replica hears from `target` as the leader, it waits until the
-    /// deadline; otherwise until `target` has been silent for longer than `patience`.
+    /// Waits for a response from `target` until the deadline. Gives up earlier if the local replica has received no leader
+    /// messages from it for `patience`.
     async fn answer<T>(
         &self,
         target: NodeId,
@@ -299,12 +298,12 @@ impl<'a> Search<'a> {
             let rest = silence.and_then(|silence| patience.checked_sub(silence));
             match rest.filter(|rest| !rest.is_zero()) {
                 Some(rest) if Instant::now() < deadline => until = Instant::now() + rest,
-                _ => return Outcome::Unavailable(format!("{target} gave no answer")),
+                _ => return Outcome::Unavailable(format!("{target} did not respond")),
             }
         }
     }
 
-    /// The nodes to ask in the next round: alternately the members known on this node and all nodes, because the known members
+    /// The nodes to try in the next round: alternately the members known on this node and all nodes, because the known members
     /// may be out of date.
     fn candidates(&self) -> Vec<NodeId> {
         let members = if self.rounds.is_multiple_of(2) {
@@ -319,11 +318,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Handles the case that the asked node could not carry out the request.
+    /// Records a failed attempt.
     fn failed(&mut self, obstacle: String) {
         self.obstacle = obstacle;
         self.inner.forget_leader(self.group);
-        // The remaining nodes of the round are tried at once. A pause and a new search follow when a whole round has failed.
+        // Try the remaining nodes immediately. Back off only after a whole round has failed.
         if self.round.is_empty() {
             self.pause_now = true;
             self.hops = 0;
@@ -331,12 +330,12 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Handles the case that the asked node does not lead: follows its hint, if it gave one.
+    /// Follows a non-leader's hint, if it gave one.
     fn redirected(&mut self, from: NodeId, hint: Option<Peer>) {
         let Some(peer) = hint.filter(|peer| peer.node != from && self.hops < HOPS_MAX) else {
             return self.failed(format!("{from} knows no leader"));
         };
-        self.obstacle = format!("{from} says that {} leads", peer.node);
+        self.obstacle = format!("{from} redirected to {}", peer.node);
         self.inner.transport.heard_of(&peer);
         self.hint = Some(peer.node);
         self.hops += 1;

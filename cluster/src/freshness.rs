@@ -1,13 +1,12 @@
-//! An upper bound for the age of the state that a replica shows.
+//! An upper bound on a replica's staleness.
 //!
-//! This is the closed timestamp of a group. A leader knows when a quorum last confirmed it, and tells the age of that
-//! with every message. Everything that was acknowledged anywhere before that moment is at or before the commit index in
-//! the same message, provided the leader has committed an entry of its own term. So the state of a follower that has
-//! applied that index is closed up to that moment.
+//! This is the group's closed timestamp. Every leader message carries the age of its last quorum confirmation. Once the leader
+//! has committed an entry in its own term, every write acknowledged before that confirmation is at or below the message's commit
+//! index. A follower that has applied that index is therefore closed up to that time.
 //!
-//! The clocks of two nodes are never compared, and the travel time of a message does not matter: a frame returns a stamp of the
-//! follower's own clock that was taken before the frame was sent (see `Frame` in `peer.proto`), and the age is subtracted from
-//! that stamp. So a follower that was suspended does not mistake the old messages in its socket for new ones.
+//! The bound depends on neither clock offsets nor network delay: each frame echoes a timestamp from the follower's own clock,
+//! taken before the frame was sent (see `Frame` in `peer.proto`), and the age is subtracted from that. A suspended follower
+//! therefore cannot mistake old messages in its socket for new ones.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -21,21 +20,21 @@ use crate::quorum_acks::QuorumAcks;
 
 pub(crate) type MetricsWatch = WatchReceiverOf<TypeConfig, RaftMetrics>;
 
-/// The known facts about the age of one replica's state.
+/// Tracks one replica's staleness.
 pub(crate) struct Freshness {
     acks: Arc<QuorumAcks>,
     metrics: OnceLock<MetricsWatch>,
     heard: Mutex<Heard>,
-    /// On a follower: the leader whose message came last, and when.
+    /// On a follower: the sender and arrival time of the last leader message.
     came: Mutex<Option<(u64, Instant)>>,
 }
 
-/// What a follower has heard from its leader.
+/// A follower's closed timestamp.
 #[derive(Debug, Default)]
 struct Heard {
-    /// The state includes everything acknowledged before this moment.
+    /// The state includes everything acknowledged before this time.
     proven: Option<Instant>,
-    /// The state will include everything acknowledged before this moment once this index is applied.
+    /// The state will include everything acknowledged before this time once this index is applied.
     promised: Option<(Instant, u64)>,
 }
 
@@ -49,7 +48,7 @@ impl Freshness {
         }
     }
 
-    /// Connects it to the metrics of the replica, once the replica runs.
+    /// Attaches the replica's metrics once it is running.
     pub(crate) fn watch(&self, metrics: MetricsWatch) {
         // A second call would pass the metrics of the same replica.
         let _ = self.metrics.set(metrics);
@@ -99,12 +98,12 @@ impl Freshness {
         if applied >= commit.index {
             heard.proven = heard.proven.max(Some(at));
         } else {
-            // The oldest promise is kept, because it is fulfilled first.
+            // Keep the oldest pending timestamp, since it is reached first.
             heard.promised.get_or_insert((at, commit.index));
         }
     }
 
-    /// How old the state may be at most; `None` when nothing is known.
+    /// An upper bound on staleness, or `None` if unknown.
     pub(crate) fn staleness(&self, applied: u64) -> Option<Duration> {
         if let Some(age) = self.leader_staleness(applied) {
             return Some(age);

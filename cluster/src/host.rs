@@ -47,7 +47,7 @@ pub struct Stores {
     pub raftdb: RaftDb,
     /// The state of all groups.
     pub statedb: StateDb,
-    /// The directory of the snapshots; the host makes one directory per group in it.
+    /// Root snapshot directory, with one subdirectory per group.
     pub snapshot_dir: PathBuf,
 }
 
@@ -58,10 +58,10 @@ pub struct Host {
 }
 
 impl Host {
-    /// Opens every group that has anything on disk. A group that cannot be opened is stopped, and the rest go on.
+    /// Opens every group that has anything on disk. A group that cannot be opened is stopped, and the rest keep running.
     ///
     /// # Errors
-    /// When the configuration is not usable, or the stores as a whole cannot be read.
+    /// When the configuration is invalid, or the stores as a whole cannot be read.
     pub async fn start(
         config: HostConfig,
         identity: Identity,
@@ -77,7 +77,7 @@ impl Host {
         Ok(Self { inner })
     }
 
-    /// Makes `members` the first voters of a new group; each of them must have the group open. Repeating it changes nothing.
+    /// Makes `members` the first voters of a new group; each of them must have the group open. Idempotent.
     ///
     /// # Errors
     /// When the group cannot be opened here, or this node is not among the members.
@@ -92,8 +92,8 @@ impl Host {
             .is_some_and(|replica| replica.is_prepared())
     }
 
-    /// Makes `members` the first voters of a group that is prepared here; otherwise it changes nothing. For callers that first have
-    /// to find out whether this node may begin the group: a prepared replica survives a restart, and does not campaign.
+    /// Makes `members` the first voters of a locally prepared group, and otherwise does nothing. For callers that must first
+    /// check whether this node may bootstrap the group: a prepared replica survives restarts and does not campaign.
     ///
     /// # Errors
     /// As [`Self::bootstrap_group`].
@@ -118,23 +118,23 @@ impl Host {
         groups::admit(&self.inner, group, probation).await
     }
 
-    /// Stops this node's replica of a group. Erase it only if this node is not a member any more.
+    /// Stops this node's replica of a group. Erase it only if this node is no longer a member.
     ///
     /// # Errors
-    /// When the store fails; the replica is stopped all the same.
+    /// When the store fails; the replica is stopped regardless.
     pub async fn close_group(&self, group: GroupId, wipe: Wipe) -> Result<(), Error> {
         groups::close(&self.inner, group, wipe).await
     }
 
-    /// Records that a reader found the store of this node's replica damaged. The replica goes on until its own work meets the
-    /// damage, because the group may need its vote; see [`GroupStatus::damaged`].
+    /// Marks the local replica as corrupt on behalf of a reader. The replica keeps running until it hits the corruption itself,
+    /// because the group may need its vote; see [`GroupStatus::damaged`].
     pub fn found_damaged(&self, group: GroupId, reason: &str) {
         if let Some(replica) = self.inner.replica(group) {
             replica.found_damaged(reason);
         }
     }
 
-    /// The same for a replica that differs from the others. Its files are sound, so it may be rebuilt any number of times without a restart.
+    /// Marks a replica that differs from the others. Its files are intact, so it can be rebuilt repeatedly without a restart.
     pub fn condemn(&self, group: GroupId, reason: &str) {
         groups::condemn(&self.inner, group, reason);
     }
@@ -159,7 +159,7 @@ impl Host {
         comparison.run(nodes).await
     }
 
-    /// Every replica on this node, in ascending order of the groups.
+    /// Every replica on this node, ordered by group.
     pub fn groups(&self) -> Vec<GroupStatus> {
         groups::statuses(&self.inner)
     }
@@ -173,7 +173,7 @@ impl Host {
     /// proposed more than once on the way, so it must carry a request id that the state machine recognises.
     ///
     /// # Errors
-    /// [`Error::Deadline`] when time runs out, and then the entry may still be committed; [`Error::Overloaded`] when too many
+    /// [`Error::Deadline`] on timeout, in which case the entry may still be committed; [`Error::Overloaded`] when too many
     /// proposals wait here or at the leader, or its disk is behind; [`Error::TooLarge`] for an entry above the limit.
     pub async fn propose(
         &self,
@@ -184,7 +184,7 @@ impl Host {
         self.propose_for(String::new(), group, entry, deadline).await
     }
 
-    /// Like [`Self::propose`], as a part of `request`, which the leader's node names in its log lines.
+    /// Like [`Self::propose`], with a request ID for the leader's log messages.
     ///
     /// # Errors
     /// Those of [`Self::propose`].
@@ -212,7 +212,7 @@ impl Host {
     /// [`Self::still_has`].
     ///
     /// # Errors
-    /// [`Error::NotHosted`] when there is no replica here, [`Error::Deadline`] when time runs out.
+    /// [`Error::NotHosted`] when there is no replica here, [`Error::Deadline`] on timeout.
     pub async fn read(
         &self,
         group: GroupId,
@@ -238,7 +238,7 @@ impl Host {
     /// before the node has caught up: see [`GroupStatus::replication`].
     ///
     /// # Errors
-    /// [`Error::Refused`] when the change is not possible, [`Error::Deadline`] when time runs out.
+    /// [`Error::Refused`] when the change is not possible, [`Error::Deadline`] on timeout.
     pub async fn add_learner(
         &self,
         group: GroupId,
@@ -254,7 +254,7 @@ impl Host {
     /// must have the node open the group again: its log may hold memberships that this probation does not cover.
     ///
     /// # Errors
-    /// [`Error::Refused`] when this node does not lead in that term any more.
+    /// [`Error::Refused`] when this node is no longer the leader in that term.
     pub async fn admit_learner(&self, group: GroupId, peer: Peer, probation: Probation) -> Result<(), Error> {
         self.inner.transport.heard_of(&peer);
         members::admit(&*self.inner.hosted(group)?, peer, probation.term).await
@@ -265,11 +265,11 @@ impl Host {
         LeaderTerm::new(self.clone(), group, term)
     }
 
-    /// Replaces the voters. New ones must be learners; the leader waits until they have nearly caught up. Leaders are asked one
-    /// after the other until the deadline, so this may undo a decision made in the meantime; see [`LeaderTerm`].
+    /// Replaces the voters. New ones must be learners; the leader waits until they have nearly caught up. Retries across leaders
+    /// until the deadline, so it may undo a decision made in the meantime; see [`LeaderTerm`].
     ///
     /// # Errors
-    /// [`Error::Refused`] when the change is not possible, [`Error::Deadline`] when time runs out.
+    /// [`Error::Refused`] when the change is not possible, [`Error::Deadline`] on timeout.
     pub async fn change_voters(
         &self,
         group: GroupId,
@@ -291,7 +291,7 @@ impl Host {
     /// Removes a node that does not vote.
     ///
     /// # Errors
-    /// [`Error::Refused`] when it votes, [`Error::Deadline`] when time runs out.
+    /// [`Error::Refused`] when it votes, [`Error::Deadline`] on timeout.
     pub async fn remove_learner(
         &self,
         group: GroupId,
@@ -305,7 +305,7 @@ impl Host {
     /// Hands leadership to a voter and returns when that voter leads.
     ///
     /// # Errors
-    /// [`Error::Refused`] when it is no voter, [`Error::Deadline`] when time runs out.
+    /// [`Error::Refused`] when it is not a voter, [`Error::Deadline`] on timeout.
     pub async fn transfer_leader(
         &self,
         group: GroupId,
@@ -324,7 +324,7 @@ impl Host {
         self.inner.transport.knows(peer)
     }
 
-    /// Records the names in the certificates of the nodes. A node that shows another's is refused, whoever has called whom.
+    /// Sets each node's certificate name. A node that presents another's certificate is rejected, as client or server.
     pub fn knows_certificates(&self, names: BTreeMap<NodeId, String>) {
         self.inner.transport.certificates.replace(names);
     }
@@ -353,7 +353,7 @@ impl Host {
     /// The node that made a call on a [`PeerChannel`], according to the call's metadata; `None` if that names no node.
     ///
     /// # Errors
-    /// The status to answer with, if the call is not for this node, or its caller is not who it says, or an old copy of it.
+    /// The status to return if the call is for another node, or the caller's identity is wrong or stale.
     pub fn caller_of<T>(&self, request: &Request<T>) -> Result<Option<NodeId>, Status> {
         self.inner.gate.admit_if_named(request)
     }
@@ -363,7 +363,7 @@ impl Host {
         self.inner.identity
     }
 
-    /// Brings the gauges of the groups up to date; call it before the registry is read.
+    /// Updates the group gauges. Call this before reading the registry.
     pub fn observe(&self) {
         self.inner.metrics.observe(&self.groups());
     }

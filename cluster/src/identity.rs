@@ -1,4 +1,4 @@
-//! Who this node is, and who its peers are.
+//! Node and peer identities.
 
 use std::fmt;
 
@@ -6,14 +6,14 @@ use covey_state::NodeId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Who this node is. Sent with every call to a peer and checked by it.
+/// This node's identity. Sent with every call to a peer and checked by it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster; nodes of another cluster are refused.
+    /// The cluster; nodes of another cluster are rejected.
     pub cluster: Uuid,
     /// This node's id, never used by another node before or after it.
     pub node: NodeId,
-    /// Counts the starts of this node's data directory. Peers refuse a number below one they have seen: it comes
+    /// Counts the starts of this node's data directory. Peers reject a number below one they have seen: it comes
     /// from an old copy of the directory.
     pub incarnation: u64,
 }

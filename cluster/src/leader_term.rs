@@ -1,9 +1,9 @@
-//! Changes of a group's members that only the leader of one term may make.
+//! Membership changes fenced to one leader's term.
 //!
-//! Invariant: a change that was decided in a term is made by the leader of that term, or never. The decision depends on the
-//! members and on which replicas are intact, and under a later leader both may differ. A leader that is to lose its own vote hands
-//! over instead, and the next leader decides for itself: asked to make that change, it might want another one by then, and hand
-//! over in turn, back and forth.
+//! Invariant: a change planned in a term is made by that term's leader or not at all. The plan depends on the membership and on
+//! which replicas are intact, and both may differ under a later leader. A leader about to lose its vote transfers leadership
+//! instead, and the next leader makes its own plan. Forwarding the change could make leadership bounce between leaders with
+//! different plans.
 
 use std::collections::BTreeSet;
 
@@ -27,12 +27,12 @@ impl LeaderTerm {
         Self { host, group, term }
     }
 
-    /// Replaces the voters. New ones must be learners; the leader waits until they have nearly caught up. If this node is not to vote any
-    /// more, it only hands leadership over to a voter that stays.
+    /// Replaces the voters. New ones must be learners; the leader waits until they have nearly caught up. If this node would lose
+    /// its vote, it only transfers leadership to a remaining voter.
     ///
     /// # Errors
-    /// [`Error::Refused`] when the change is not possible, or this node does not lead in that term any more, also because it has just
-    /// handed over; then a change may be half done. [`Error::Deadline`] when time runs out.
+    /// [`Error::Refused`] when the change is not possible or this node is no longer the leader in that term, including after its
+    /// own transfer; the change may then be incomplete. [`Error::Deadline`] on timeout.
     pub async fn change_voters(
         &self,
         voters: BTreeSet<NodeId>,

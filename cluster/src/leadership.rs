@@ -1,4 +1,4 @@
-//! Confirms for linearizable reads that this replica leads.
+//! Leadership confirmation for linearizable reads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,11 +21,11 @@ pub(crate) struct Leadership {
     raft: Raft,
     acks: Arc<QuorumAcks>,
     confirming: Arc<AtomicBool>,
-    /// How the library is asked for a linearizable read.
+    /// The library's options for linearizable reads.
     question: LinearizerOption,
-    /// How old the last acceptance of the leader by a quorum may be; zero without leases.
+    /// Maximum age of the last quorum acknowledgment. Zero without leases.
     lease: Duration,
-    /// How long a quorum may take to answer.
+    /// How long a quorum may take to respond.
     patience: Duration,
 }
 
@@ -58,14 +58,14 @@ impl Leadership {
         self.confirming.store(false, Ordering::Relaxed);
         confirmed.unwrap_or_else(|_| {
             Outcome::Unavailable(format!(
-                "no quorum answered the leader within {:?}",
+                "no quorum responded to the leader within {:?}",
                 self.patience
             ))
         })
     }
 
-    /// The library sends messages to the members and returns the index that a read must wait for. Whether a quorum has answered a
-    /// message sent since `asked` is decided by the acks.
+    /// The library messages the members and returns the read index. `acks` determines whether a quorum has acknowledged a message
+    /// sent since `asked`.
     async fn confirmed(&self, asked: Instant) -> Outcome<u64> {
         let (leader, index) = match self.raft.get_read_linearizer(self.question.clone()).await {
             Ok(linearizer) => {
@@ -92,7 +92,7 @@ impl Leadership {
         tokio::select! {
             biased;
             () = self.acks.wait(leader, members.membership(), since) => Outcome::Done(index),
-            () = replaced => Outcome::Unavailable("the leader was replaced meanwhile".to_owned()),
+            () = replaced => Outcome::Unavailable("the leader was replaced".to_owned()),
         }
     }
 

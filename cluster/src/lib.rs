@@ -1,8 +1,8 @@
 //! Many Raft groups on one host: the log, the transport, the router, membership and reads.
 //!
-//! A [`Host`] keeps this node's replicas of any number of groups. Entries and answers are opaque bytes: the
-//! application gives a [`StateMachine`] that decides each committed entry and stages its effect: [`PlanMachine`], in
-//! Covey. The consensus library (openraft) is in no public signature, nor on any disk or wire.
+//! A [`Host`] runs this node's replicas of any number of groups. Entries and responses are opaque bytes: the application supplies
+//! a [`StateMachine`] that executes each committed entry and stages its effect ([`PlanMachine`] in Covey). The consensus library
+//! (openraft) appears in no public signature, storage format or wire format.
 //!
 //! Invariants: an acknowledged entry is synced on a quorum; state and the position it was applied to reach disk in one batch; a
 //! log is purged only below what is durable in the state; a storage fault stops one group on this node and nothing else; every

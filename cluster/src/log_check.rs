@@ -1,7 +1,7 @@
-//! Verifies the logs after a start, at a bounded rate, while the node works.
+//! Rate-limited background verification of the logs after startup.
 //!
 //! Opening a log reads only its ends, so that the time for a restart does not grow with the log; `recovery.rs` in `covey-storage`
-//! explains why a replica may vote before the rest was read. Damage found here is treated like damage found by a reader: the
+//! explains why a replica may vote before the rest was read. Corruption found here is treated like corruption found by a reader: the
 //! replica reports it and is rebuilt from the others.
 
 use std::sync::{Arc, Weak};
@@ -15,7 +15,7 @@ use crate::error::chain;
 use crate::host::Inner;
 use crate::pace::Pace;
 
-/// Bytes that are read at once.
+/// Bytes per read.
 const PART_BYTES: usize = 1 << 20;
 
 /// Verifies the logs of all groups that are open, one after the other, until the host shuts down or is dropped.

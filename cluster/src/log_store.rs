@@ -1,7 +1,7 @@
 //! The log of one group for the consensus library, stored in `covey-storage`'s log database.
 //!
 //! Votes, entries, truncations and purges of a group go through one first-in-first-out queue into the committer, so
-//! they reach the disk in the order in which they were asked for. Invariant: an entry is purged only after the state
+//! they reach the disk in submission order. Invariant: an entry is purged only after the state
 //! it led to has been flushed.
 
 use std::fmt::Debug;
@@ -23,10 +23,10 @@ use crate::consensus::{Entry, LogId, TypeConfig, Vote};
 use crate::damage::Damage;
 use crate::flush::StateFlush;
 
-/// Bytes that are read from the log at once when a whole range is wanted.
+/// Bytes per read when reading a whole range.
 const READ_BYTES_MAX: usize = 4 << 20;
 
-/// How long to wait before a job that found the committer's queue full is offered again.
+/// Retry delay when the committer's queue is full.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 
 /// The log of one group. Clones share it.
@@ -53,7 +53,7 @@ impl LogStore {
     }
 
     /// Reads entries from `start` on: recent ones from memory, others from disk on a blocking thread. `None` if the entry at
-    /// `start` is not in the log any more.
+    /// `start` is no longer in the log.
     async fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Option<Vec<Entry>>> {
         let in_memory = self.log.read_memory(start..end, bytes_max);
         let stored = match in_memory.map_err(|error| self.io_error(&error))? {
@@ -67,7 +67,7 @@ impl LogStore {
                 }
             }
         };
-        // The log may have been purged before the reading began.
+        // The log may have been purged before the read began.
         if stored.first().is_none_or(|first| first.index != start) {
             return Ok(None);
         }
@@ -105,7 +105,7 @@ impl LogStore {
         Ok((start.max(bounds.first_index), end.min(last_end)))
     }
 
-    /// Submits a job, repeatedly while the committer's queue is full, and waits until it is durable.
+    /// Submits a job, retrying while the committer's queue is full, and waits until it is durable.
     async fn durable(&self, submit: impl Fn(Done) -> Result<(), StorageError>) -> io::Result<()> {
         loop {
             let (done, finished) = told();
@@ -124,7 +124,7 @@ impl LogStore {
         match submitted {
             Ok(()) => {
                 let outcome = finished.await;
-                let outcome = outcome.map_err(|_| io::Error::other("the log committer is gone"))?;
+                let outcome = outcome.map_err(|_| io::Error::other("the log committer has stopped"))?;
                 outcome.map(|()| true).map_err(|error| self.io_error(&error))
             }
             Err(StorageError::Busy { .. }) => {
@@ -165,7 +165,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // Read in parts: a replica that has much to catch up with must not hold all of it in memory.
+        // Read in chunks, so that a replica that is far behind does not buffer the whole range.
         let parts = self.clamp(&range).map(|(start, end)| (self.clone(), start, end));
         let (first, failed) = match parts {
             Ok(parts) => (Some(parts), None),
@@ -255,7 +255,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 bytes: codec::store_entry(entry),
             })
             .collect();
-        // A refused job drops its callback without calling it, so the library's callback is kept until a job is accepted.
+        // A rejected job drops its callback without calling it, so the library's callback is kept until a job is accepted.
         let callback = Arc::new(Mutex::new(Some(callback)));
         loop {
             let (waiting, damage) = (Arc::clone(&callback), self.damage.clone());

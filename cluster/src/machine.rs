@@ -9,10 +9,10 @@ use covey_storage as storage;
 
 /// The state machine that the host replicates.
 pub trait StateMachine: Send + Sync + 'static {
-    /// Decides one committed entry, stages its effect in `batch` and returns the answer for the proposer.
+    /// Executes one committed entry, stages its effect in `batch` and returns the response for the proposer.
     ///
     /// It must be deterministic: every replica calls it with the same entries in the same order, and after a restart some entries
-    /// are applied again, to the state from before them. A refusal of the entry is an answer like any other; an error is a fault
+    /// are applied again, to the state from before them. Rejecting the entry is a normal response; an error is a fault
     /// of the store, and it stops this group on this node.
     ///
     /// # Errors
@@ -25,7 +25,7 @@ pub trait StateMachine: Send + Sync + 'static {
     ) -> Result<Bytes, storage::Error>;
 
     /// Checks whether the leader accepts the entry into the log. It is called before anything is replicated, and only the
-    /// leader's answer counts, so it may read a clock, which [`Self::apply`] must not.
+    /// leader's decision counts, so it may read a clock, which [`Self::apply`] must not.
     ///
     /// # Errors
     /// When the timestamp of the entry is too far ahead of the leader's clock.
@@ -72,6 +72,6 @@ impl fmt::Display for LogPosition {
 pub struct Committed {
     /// The position of the entry.
     pub position: LogPosition,
-    /// The answer of the state machine.
+    /// The state machine's response.
     pub answer: Bytes,
 }

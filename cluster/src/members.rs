@@ -1,4 +1,4 @@
-//! Changes of a group's members and of its leader.
+//! Membership changes and leadership transfers.
 //!
 //! Invariants: a node becomes a voter only when it has nearly caught up and has received the entry of its admission; a leader
 //! hands over leadership before it loses its vote; every change is one committed entry or one joint change, and a second one
@@ -31,11 +31,11 @@ use crate::transport::Transport;
 /// A change that the leader makes.
 #[derive(Debug, Clone)]
 pub(crate) enum Change {
-    /// Add a node that follows without voting.
+    /// Add a learner.
     AddLearner(Peer),
     /// Replace the voters.
     ReplaceVoters {
-        /// Every voter afterwards.
+        /// The new voter set.
         voters: BTreeSet<NodeId>,
         /// Whether voters that leave stay as learners.
         retain_as_learners: bool,
@@ -50,17 +50,17 @@ pub(crate) enum Change {
 pub(crate) struct ChangeCall {
     pub(crate) group: GroupId,
     pub(crate) change: Change,
-    /// How many entries a learner may miss when it becomes a voter.
+    /// Maximum lag, in entries, at which a learner can be promoted.
     pub(crate) promote_lag_max: u64,
 }
 
 impl LeaderCall for ChangeCall {
     type Answer = ();
 
-    const NAME: &'static str = "change of members";
+    const NAME: &'static str = "membership change";
 
     fn patience(&self, _: &HostConfig) -> Duration {
-        // A learner that catches up may take any time; the caller's deadline is the limit.
+        // Catching up can take arbitrarily long, so only the caller's deadline applies.
         Duration::from_secs(24 * 3_600)
     }
 
@@ -121,7 +121,7 @@ pub(crate) async fn make(
                 return obstacle;
             }
             if let Some(heir) = heir(&replica.status(), &voters) {
-                // A leader without a vote would go on leading for ever, so it hands over before the change.
+                // A non-voting leader would keep leading indefinitely, so transfer leadership first.
                 return match transfer(replica, heir, until).await {
                     Outcome::Done(()) => Outcome::NotLeader(replica.peer(heir)),
                     failed => failed,
@@ -138,7 +138,7 @@ pub(crate) async fn make(
     }
 }
 
-/// Adds a node that follows without voting, if `replica` leads in this term.
+/// Adds a learner, if `replica` leads in this term.
 pub(crate) async fn admit(replica: &Replica, peer: Peer, term: u64) -> Result<(), Error> {
     leads_in(replica, term)?;
     let added = replica.raft.add_learner(peer.node.get(), peer.into(), false);
@@ -148,7 +148,7 @@ pub(crate) async fn admit(replica: &Replica, peer: Peer, term: u64) -> Result<()
     })
 }
 
-/// Refuses unless `replica` leads in this term.
+/// Fails unless `replica` leads in this term.
 pub(crate) fn leads_in(replica: &Replica, term: u64) -> Result<(), Error> {
     if replica.status().term == term && replica.raft.as_leader().is_ok() {
         return Ok(());
@@ -159,9 +159,9 @@ pub(crate) fn leads_in(replica: &Replica, term: u64) -> Result<(), Error> {
     })
 }
 
-/// Why a change of an earlier term is refused.
+/// The rejection message for a change from an earlier term.
 pub(crate) fn leads_no_more(term: u64) -> String {
-    format!("the leader of term {term} leads no more")
+    format!("the leader of term {term} has stepped down")
 }
 
 fn outcome<T>(written: Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>) -> Outcome<()> {
@@ -171,8 +171,7 @@ fn outcome<T>(written: Result<T, RaftError<TypeConfig, ClientWriteError<TypeConf
     }
 }
 
-/// The next leader, if the present one is not among the future voters: of the present voters that stay, the one that holds most
-/// of the log.
+/// If the leader is not among the new voters, picks the remaining voter with the longest log to succeed it.
 fn heir(leader: &GroupStatus, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
     if leader.leader.is_none_or(|leader| voters.contains(&leader)) {
         return None;
@@ -189,7 +188,7 @@ async fn remove_learner(
 ) -> Outcome<()> {
     let status = replica.status();
     if status.voters.contains(&node) {
-        return Outcome::Rejected(format!("{node} is a voter, it has to become a learner first"));
+        return Outcome::Rejected(format!("{node} is a voter; demote it to a learner first"));
     }
     if !status.learners.contains(&node) {
         return Outcome::Done(());
@@ -198,7 +197,7 @@ async fn remove_learner(
     outcome(replica.raft.change_membership_if(removal, false, condition).await)
 }
 
-/// Waits until every voter-to-be has nearly all of the log.
+/// Waits until every new voter has nearly caught up.
 async fn caught_up(
     replica: &Replica,
     voters: &BTreeSet<NodeId>,
@@ -222,13 +221,13 @@ async fn caught_up(
             Ok(Ok(()))
         ) {
             return Err(Outcome::Unavailable(format!(
-                "{node} still misses {missing} entries"
+                "{node} is still {missing} entries behind"
             )));
         }
     }
 }
 
-/// The first voter-to-be that misses too much, and how much.
+/// The first new voter that lags too far behind, and its lag.
 fn first_behind(
     metrics: &RaftMetrics,
     voters: &BTreeSet<NodeId>,
@@ -251,7 +250,7 @@ fn first_behind(
     for node in voters.iter().filter(|node| !present.contains(&node.get())) {
         if membership.get_node(&node.get()).is_none() {
             return Err(Outcome::Rejected(format!(
-                "{node} has to be added as a learner first"
+                "{node} must be added as a learner first"
             )));
         }
         let held = known
@@ -272,9 +271,9 @@ fn first_behind(
 /// Hands leadership to `to` and waits until that node leads.
 async fn transfer(replica: &Replica, to: NodeId, until: Instant) -> Outcome<()> {
     if !replica.status().voters.contains(&to) {
-        return Outcome::Rejected(format!("{to} is no voter, it cannot lead"));
+        return Outcome::Rejected(format!("{to} is not a voter and cannot lead"));
     }
-    // A leader that hands over to itself takes no entries until another node is elected.
+    // A leader that hands over to itself accepts no entries until another node is elected.
     if replica.status().leader == Some(to) {
         return Outcome::Done(());
     }
@@ -315,7 +314,7 @@ fn into_wire(change: &Change) -> WireChange {
 /// The change in a request.
 pub(crate) fn from_wire(change: Option<WireChange>) -> Result<Change, Error> {
     Ok(
-        match change.ok_or_else(|| Error::decode("change of members", "its field `change` is missing"))? {
+        match change.ok_or_else(|| Error::decode("membership change", "its field `change` is missing"))? {
             WireChange::AddLearner(member) => Change::AddLearner(codec::peer(member)),
             WireChange::ChangeVoters(change) => Change::ReplaceVoters {
                 voters: change.voters.into_iter().map(NodeId::new).collect(),

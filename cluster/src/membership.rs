@@ -1,11 +1,11 @@
-//! Membership: each group gets the members that its placement asks for.
+//! Reconciles each group's membership with its placement.
 //!
-//! The leader of a group takes one step at a time towards the placement (`lead`). A node erases replicas that its groups do not
-//! need any more (`release`), has damaged ones rebuilt from the others (`repair`), and makes the new groups for which it was
-//! chosen (`found`). Each of these is one pass, which the node repeats.
+//! A group's leader moves one step at a time towards the placement (`reconcile`). Each node erases replicas that are no longer
+//! needed (`release`), rebuilds corrupt ones from peers (`repair`), and creates the new groups assigned to it (`bootstrap`). Each
+//! is a pass that the node repeats.
 //!
-//! Invariant: nothing is remembered between passes. Each pass compares the present members with the placement, so it goes on
-//! after any crash, and repeating a step does no harm.
+//! Invariant: passes are stateless. Each compares the current members with the placement, so it resumes after any crash, and
+//! every step is idempotent.
 
 mod found;
 mod hand_over;
@@ -34,14 +34,14 @@ use crate::read::Consistency;
 use crate::status::{GroupStatus, Role};
 use turns::Turns;
 
-/// Groups whose members one node changes at one time.
+/// Maximum concurrent membership changes per node.
 const CHANGES_MAX: usize = 4;
-/// Leaderships that one node hands over at one time.
+/// Maximum concurrent leadership transfers per node.
 const HAND_OVERS_MAX: usize = 8;
-/// Replicas that one node fills at one time.
+/// Maximum replicas catching up concurrently per node.
 const FILLS_MAX: usize = 4;
 
-/// A node's part in the membership of its groups. Clones share it.
+/// Manages the membership of a node's groups. Clones share it.
 pub struct Membership<C> {
     host: Host,
     calls: C,
@@ -53,7 +53,7 @@ struct Shared {
     changing: Mutex<BTreeSet<GroupId>>,
     /// Held while a replica is opened or erased here.
     replicas: tokio::sync::Mutex<()>,
-    /// For each damaged replica, the reason why it could not be rebuilt, as logged last.
+    /// The last logged rebuild failure of each corrupt replica.
     unrepaired: Mutex<BTreeMap<GroupId, String>>,
     changes: Turns,
     hand_overs: Turns,
@@ -69,7 +69,7 @@ impl<C: Clone> Clone for Membership<C> {
     }
 }
 
-/// A group whose members this node is changing; ends when dropped.
+/// Marks a membership change as in progress until dropped.
 struct Change {
     shared: Arc<Shared>,
     group: GroupId,
@@ -100,18 +100,18 @@ impl<C: PeerCalls> Membership<C> {
     /// Opens an empty replica of a group. The leader of the group requests this before it admits this node.
     ///
     /// # Errors
-    /// [`Obstacle::Waits`] when this node leads the group or fills enough other replicas, [`Obstacle::Host`] when the store
+    /// [`Obstacle::Waits`] when this node leads the group or has too many replicas catching up, [`Obstacle::Host`] when the store
     /// fails.
     pub async fn open_replica(&self, group: GroupId, probation: Probation) -> Result<(), Obstacle> {
         let _held = self.shared.replicas.lock().await;
         let known = self.host.group(group);
         // The request comes from another leader. One of the two is out of date, and it may be the other one.
         if known.as_ref().is_some_and(|status| status.role == Role::Leader) {
-            let what = format!("a place for group {group}, which this node leads,");
+            let what = format!("a replica slot for group {group}, which this node leads,");
             return Err(Obstacle::Waits(what));
         }
         if known.is_none() && self.fills().await >= FILLS_MAX {
-            let what = format!("a place for group {group} beside the {FILLS_MAX} that are being filled");
+            let what = format!("a replica slot for group {group}, with {FILLS_MAX} already catching up,");
             return Err(Obstacle::Waits(what));
         }
         crash_point!("move::opening");
@@ -134,12 +134,12 @@ impl<C: PeerCalls> Membership<C> {
         fills
     }
 
-    /// Whether `node` takes part in a group that this node leads.
+    /// Whether `node` belongs to a group that this node leads.
     pub async fn part_of(&self, group: GroupId, node: NodeId, deadline: Instant) -> Part {
         if !self.leads(group) || self.is_changing(group) {
             return Part::Unknown;
         }
-        // A leader that was replaced without knowing it must not answer.
+        // A deposed leader must not respond.
         let confirmed = self.host.read(group, Consistency::Linearizable, deadline).await;
         if confirmed.is_err() {
             return Part::Unknown;
@@ -165,7 +165,7 @@ impl<C: PeerCalls> Membership<C> {
         status.is_some_and(|status| status.role == Role::Leader)
     }
 
-    /// The nodes that may lead a group: its voters by the placement, and the leader that this node knows of.
+    /// The nodes that may lead a group: its voters according to the placement, and the leader that this node knows of.
     fn candidates(&self, group: GroupId, placement: Option<&Placement>) -> BTreeSet<NodeId> {
         let leader = self.host.group(group).and_then(|status| status.leader);
         // A node that has lost the control group knows only its peers.
@@ -178,12 +178,12 @@ impl<C: PeerCalls> Membership<C> {
         candidates
     }
 
-    /// The report of this node about its replicas. It says that the node may lead, because a node that changes groups leads them.
+    /// This node's replica report. It is always eligible to lead, since only leaders change groups.
     pub fn report_here(&self) -> PeerReport {
         PeerReport::of(&self.host.groups(), true)
     }
 
-    /// The report of a node: this node's own, or that of another node, which is asked for it.
+    /// Fetches the report of the local or a remote node.
     async fn report_of(&self, node: NodeId, limit: Duration) -> Option<PeerReport> {
         if node == self.node() {
             return Some(self.report_here());

@@ -1,4 +1,4 @@
-//! Names, units and help texts of all metrics of this crate.
+//! Metric definitions for this crate.
 
 use std::sync::Arc;
 
@@ -15,15 +15,15 @@ pub struct HostMetrics {
     pub frames_sent: IntCounterVec,
     /// Consensus messages sent to a peer.
     pub messages_sent: IntCounterVec,
-    /// Consensus messages that did not find room in a peer's outbox.
+    /// Consensus messages rejected because a peer's outbox was full.
     pub messages_refused: IntCounterVec,
-    /// Frames of answers sent to a peer.
+    /// Response frames sent to a peer.
     pub answer_frames_sent: IntCounterVec,
-    /// Beats: each time, all groups led here create their heartbeats.
+    /// Heartbeat rounds across all locally led groups.
     pub beats: IntCounter,
     /// Proposals and reads that a peer forwarded beyond its limit.
     pub forwarded_refused: IntCounterVec,
-    /// Connections to a peer that came up.
+    /// Connections established to a peer.
     pub connections: IntCounterVec,
     /// Snapshots sent.
     pub snapshots_sent: IntCounter,
@@ -50,7 +50,7 @@ pub struct HostMetrics {
 }
 
 impl HostMetrics {
-    /// Makes the metrics and registers them, if there is a registry.
+    /// Creates the metrics and registers them, if there is a registry.
     ///
     /// # Errors
     /// [`Error::Metrics`] when a name is taken.
@@ -112,9 +112,9 @@ impl HostMetrics {
         Ok(metrics)
     }
 
-    /// Brings the gauges of the groups up to date; called before the metrics are read.
+    /// Updates the group gauges. Called before the metrics are read.
     pub(crate) fn observe(&self, groups: &[GroupStatus]) {
-        // The gauges of a group that is not here any more would keep their last values.
+        // Otherwise, removed groups would keep their last values.
         for gauges in [
             &self.group_role,
             &self.group_term,

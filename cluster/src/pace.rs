@@ -1,10 +1,10 @@
-//! Limits the rate of long work.
+//! Rate limiting for long-running work.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The limit in bytes per second, and the time at which the next bytes may follow.
+/// A byte rate limiter.
 #[derive(Debug)]
 pub(crate) struct Pace {
     bytes_per_second: u64,
@@ -12,7 +12,7 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// The limit for work that begins now.
+    /// Creates a limiter that starts now.
     pub(crate) fn new(bytes_per_second: u64) -> Self {
         Self {
             bytes_per_second,
@@ -20,9 +20,9 @@ impl Pace {
         }
     }
 
-    /// Waits until the next bytes may follow, and accounts for `bytes` of them.
+    /// Waits until the rate allows more work, then charges `bytes`.
     pub(crate) async fn spend(&mut self, bytes: u64) {
-        // sleep: snapshots and comparisons go at a bounded rate.
+        // sleep: snapshots and comparisons are rate-limited.
         tokio::time::sleep_until(self.due).await;
         let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
         self.due = self.due.max(Instant::now()) + cost;

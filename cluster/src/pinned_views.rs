@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 use crate::machine::LogPosition;
 
-/// Views that a node keeps of one group.
+/// Maximum pinned views per group.
 const OF_GROUP_MAX: usize = 2;
-/// Views that a node keeps.
+/// Maximum pinned views per node.
 const VIEWS_MAX: usize = 32;
 /// How long a view is kept without being read.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -37,7 +37,7 @@ struct Held {
 }
 
 impl PinnedViews {
-    /// Keeps a view; drops the oldest one if there are too many.
+    /// Pins a view; drops the oldest one if there are too many.
     pub(crate) fn hold(&self, position: LogPosition, view: GroupView, now: Instant) {
         let mut held = self.lock();
         held.retain(|other| other.position != position);
@@ -58,7 +58,7 @@ impl PinnedViews {
         }
     }
 
-    /// The view at a mark, if it is kept.
+    /// The view at a mark, if it is pinned.
     pub(crate) fn view(&self, position: LogPosition, now: Instant) -> Option<GroupView> {
         let mut held = self.lock();
         let held = held.iter_mut().find(|held| held.position == position)?;
@@ -126,8 +126,8 @@ mod tests {
         assert!(!kept(2, 7, later));
         marks.hold(position(1, 4), view(), start);
         let in_an_hour = start + AGE_MAX;
-        assert!(kept(1, 4, in_an_hour), "it is read all the time");
+        assert!(kept(1, 4, in_an_hour), "recently read");
         marks.sweep(in_an_hour);
-        assert!(!kept(1, 4, in_an_hour), "and is too old all the same");
+        assert!(!kept(1, 4, in_an_hour), "expired despite recent reads");
     }
 }

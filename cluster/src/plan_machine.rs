@@ -1,6 +1,6 @@
-//! The state machine of Covey's groups: decodes an entry, lets `covey-state` decide it, stages the changes.
+//! The state machine of Covey's groups: decodes an entry, lets `covey-state` plan it, and stages the changes.
 //!
-//! Invariant: whatever is staged follows from the entry and the group's own state, so every replica stages the same.
+//! Invariant: changes depend only on the entry and the group's state, so every replica stages the same ones.
 
 use bytes::Bytes;
 use covey_state::answer::encode_outcome;
@@ -31,7 +31,7 @@ impl StateMachine for PlanMachine {
 }
 
 /// An entry that a newer binary wrote stops the group on this node, because guessing its meaning would make the replicas differ.
-/// It does not count as damage.
+/// It does not count as corruption.
 fn undecoded(position: LogPosition, error: &DecodeError) -> Error {
     match error.is_newer() {
         true => newer(position, error),

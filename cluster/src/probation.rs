@@ -22,20 +22,20 @@ pub struct Probation {
 }
 
 impl Probation {
-    /// The probation of a prepared replica, which no membership ends: its node ends it by beginning the group, or a leader that
+    /// The probation of a prepared replica, which no membership ends: its node ends it by bootstrapping the group, or a leader that
     /// admits the replica replaces it.
     pub const UNTIL_TOLD: Self = Self {
         term: 0,
         index: u64::MAX,
     };
 
-    /// The probation of a prepared replica whose group has begun: it has ended.
+    /// The ended probation of a prepared replica whose group has been bootstrapped.
     pub(crate) const OVER: Self = Self {
         term: u64::MAX,
         index: 0,
     };
 
-    /// Whether a replica whose newest membership stands at this index is still on probation.
+    /// Whether a replica whose newest membership is at this index is still on probation.
     pub(crate) fn lasts(self, membership: Option<u64>) -> bool {
         self != Self::OVER && membership.is_none_or(|membership| membership <= self.index)
     }
@@ -45,14 +45,14 @@ impl Probation {
         self.term > earlier.term
     }
 
-    /// Its form on disk: term and index, big-endian.
+    /// Encodes the term and index as big-endian integers.
     pub(crate) fn store(self) -> Bytes {
         [self.term.to_be_bytes(), self.index.to_be_bytes()]
             .concat()
             .into()
     }
 
-    /// The probation in its form on disk.
+    /// Decodes a stored probation.
     pub(crate) fn load(bytes: &[u8]) -> Result<Self, Error> {
         let number = |bytes: &[u8; 8]| u64::from_be_bytes(*bytes);
         match bytes.split_first_chunk() {

@@ -1,13 +1,12 @@
-//! Writes the proposals of one group to its log, many at a time.
+//! Batches a group's proposals into log writes.
 //!
-//! A round through the log costs nearly the same for one entry as for a hundred: messages, wake-ups, a sync on every node. So
-//! proposals that arrive during a round wait, and go into the log together in the next one. That begins when the earlier round is
-//! done, or a while after it began, so that a distant quorum does not delay new proposals for long. If no other group on the node
-//! is active, overlapping rounds are faster, because the processors would otherwise be idle. If other groups are active too,
-//! fewer and larger rounds leave more processor time to all, and the rounds of all groups begin together (`round_scheduler.rs`).
-//! A proposal that arrives while no round is under way starts one at once.
+//! A replication round costs nearly the same for one entry as for a hundred: messages, wake-ups and a sync on every node.
+//! Proposals that arrive during a round are therefore batched into the next one. That starts when the current round finishes or
+//! after a short delay, so a distant quorum cannot hold up new proposals for long. If this is the only active group, overlapping
+//! rounds use otherwise idle CPUs. With several active groups, fewer and larger rounds save CPU time, and all groups start their
+//! rounds together (`round_scheduler.rs`). If no round is in progress, a proposal starts one immediately.
 //!
-//! Invariant: proposals enter the log in the order in which they came.
+//! Invariant: proposals enter the log in arrival order.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -65,12 +64,12 @@ impl Proposals {
         })
     }
 
-    /// Has a request committed and applied, if this replica leads the group.
+    /// Commits and applies a request, if this replica leads the group.
     pub(crate) async fn propose(self: &Arc<Self>, request: Request) -> Outcome<Committed> {
         if let Request::Entry(entry) = &request
             && let Err(ahead) = self.machine.admit(entry)
         {
-            // Only a leader may refuse the entry because of its own clock.
+            // Only a leader may reject the entry because of its own clock.
             let leads = self.raft.as_leader().map(drop);
             return leads.map_or_else(Outcome::elsewhere, |()| Outcome::Ahead(ahead));
         }
@@ -86,14 +85,14 @@ impl Proposals {
         }
         answered
             .await
-            .unwrap_or_else(|_| Outcome::Unavailable("the round of the proposal broke off".to_owned()))
+            .unwrap_or_else(|_| Outcome::Unavailable("the proposal round was aborted".to_owned()))
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether proposals wait for a round. If none do, the rounds end.
+    /// Whether any proposals are queued. If not, marks the task as stopped.
     fn is_wanted(&self) -> bool {
         let mut queue = self.lock();
         queue.running = !queue.waiting.is_empty();
@@ -117,7 +116,7 @@ impl Proposals {
         round
     }
 
-    /// Writes one round of proposals to the log and answers their callers.
+    /// Writes one round of proposals to the log and responds to their callers.
     async fn round(self: Arc<Self>, round: Vec<Proposal>) {
         let (requests, callers): (Vec<_>, Vec<_>) = round
             .into_iter()

@@ -1,13 +1,12 @@
-//! The latest moment at which each member is known to have accepted this leader.
+//! Tracks when each member last acknowledged this leader.
 //!
-//! A member that answers a message of a leader had not accepted a later leader by then, so it accepted this one when the message
-//! was sent. Linearizable reads, leases and the ages of bounded reads rely on a quorum of such answers.
+//! A member that acknowledges a leader's message has not yet accepted a later leader, so it accepted this one when the message
+//! was sent. Linearizable reads, leases and staleness bounds rely on a quorum of these acks.
 //!
-//! The consensus library records such moments too, but dates an answer by the newest message that ends with the same entry, even
-//! one that was sent after the member had answered an earlier one. A leader that was replaced in between would consider itself
-//! confirmed. So nothing here relies on the library's record.
+//! The consensus library also tracks acks, but dates each by the newest message that ends with the same entry, even one sent
+//! after the member responded. A leader deposed in between would consider itself confirmed, so the library's times are not used.
 //!
-//! Invariant: a moment is never later than the sending of the message that was answered.
+//! Invariant: a recorded time is never later than the send time of the acknowledged message.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,15 +15,15 @@ use tokio::time::Instant;
 
 use crate::consensus::{LeaderId, Membership};
 
-/// For each member: the leader that it answered last, and when the answered message was sent.
+/// For each member, the last acknowledged leader and the send time of that message.
 type Accepted = BTreeMap<u64, (LeaderId, Instant)>;
 
-/// The answers of the members of one group.
+/// The acks from one group's members.
 #[derive(Debug, Default)]
 pub(crate) struct QuorumAcks(watch::Sender<Accepted>);
 
 impl QuorumAcks {
-    /// Records that a member has answered a message of `leader` that was sent at `sent`.
+    /// Records that a member acknowledged a message from `leader` that was sent at `sent`.
     pub(crate) fn accepted(&self, member: u64, leader: LeaderId, sent: Instant) {
         self.0.send_if_modified(|accepted| {
             let last = accepted.entry(member).or_insert((leader, sent));
@@ -36,7 +35,7 @@ impl QuorumAcks {
         });
     }
 
-    /// The latest moment at which a quorum of `members` accepted `leader`, which is on this node: now, if it is the only voter.
+    /// The latest time at which a quorum of `members` accepted `leader`, which is on this node: now, if it is the only voter.
     pub(crate) fn quorum(&self, leader: LeaderId, members: &Membership) -> Option<Instant> {
         quorum_of(&self.0.borrow(), leader, members)
     }
@@ -50,7 +49,7 @@ impl QuorumAcks {
     }
 }
 
-/// During a change of voters, the earlier moment of the two majorities.
+/// Under joint consensus, returns the earlier time of the two majorities.
 fn quorum_of(accepted: &Accepted, leader: LeaderId, members: &Membership) -> Option<Instant> {
     let sides = members.get_joint_config().iter();
     sides
@@ -94,10 +93,10 @@ mod tests {
     #[tokio::test]
     async fn a_quorum_accepts_as_of_the_moment_of_its_latest_majority() {
         let (acks, begun) = (QuorumAcks::default(), Instant::now());
-        // All of these moments are in the past when the quorum is computed.
+        // All of these times are in the past when the quorum is computed.
         let at = |nanos| begun + Duration::from_nanos(nanos);
         let (three, five) = (members(&[&[1, 2, 3]]), members(&[&[1, 2, 3, 4, 5]]));
-        assert_eq!(acks.quorum(LEADER, &three), None, "nobody has answered");
+        assert_eq!(acks.quorum(LEADER, &three), None, "no acks yet");
         acks.accepted(2, LEADER, at(5));
         assert_eq!(acks.quorum(LEADER, &three), Some(at(5)));
         assert_eq!(acks.quorum(LEADER, &five), None, "two of five");
@@ -109,7 +108,7 @@ mod tests {
         assert_eq!(
             acks.quorum(LEADER, &three),
             Some(at(5)),
-            "an older answer takes nothing back"
+            "an older ack is ignored"
         );
         assert_eq!(acks.quorum(LEADER, &five), Some(at(4)));
     }

@@ -1,4 +1,4 @@
-//! Reads: which states of the local replica a caller accepts, and waiting for one.
+//! Read consistency levels, and waiting for the local replica to satisfy them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub enum Consistency {
     AtLeast(u64),
     /// Everything that was acknowledged anywhere longer ago than this.
     Bounded(Duration),
-    /// The present state of the replica here, provided that it is not older than the replica's admission to the group.
+    /// The current state of the local replica, provided that it is not older than the replica's admission to the group.
     Local,
 }
 
@@ -72,7 +72,7 @@ async fn at_least(inner: &Arc<Inner>, replica: &Replica, index: u64, deadline: I
     let follows = replica.leader() != Some(inner.identity.node);
     if replica.applied_index() < index && follows {
         let asking = std::pin::pin!(read_index(inner, replica, deadline));
-        // Only the entry counts, and it may arrive before the leader's answer.
+        // Only the entry counts, and it may arrive before the leader's response.
         return match select(waiting, asking).await {
             Either::Left((reached, _)) => reached,
             Either::Right((_, waiting)) => waiting.await,
@@ -84,7 +84,7 @@ async fn at_least(inner: &Arc<Inner>, replica: &Replica, index: u64, deadline: I
 async fn linearizable(inner: &Arc<Inner>, replica: &Replica, deadline: Instant) -> Result<ReadPoint, Error> {
     let index = read_index(inner, replica, deadline).await?;
     wait_applied(replica, index, deadline).await?;
-    // The state includes everything that was acknowledged before the read began; more is not promised.
+    // The state includes everything that was acknowledged before the read began; nothing more is guaranteed.
     Ok(ReadPoint {
         group: replica.group,
         index: replica.applied_index(),
@@ -92,10 +92,10 @@ async fn linearizable(inner: &Arc<Inner>, replica: &Replica, deadline: Instant) 
     })
 }
 
-/// The index that a read must wait for. One question to the leader serves all reads that began before it.
+/// The index that a read must wait for. One request to the leader serves all reads that began before it.
 async fn read_index(inner: &Arc<Inner>, replica: &Replica, deadline: Instant) -> Result<u64, Error> {
     let group = replica.group;
-    let mut obstacle = "no leader confirmed itself".to_owned();
+    let mut obstacle = "leadership was not confirmed".to_owned();
     loop {
         let asking = Arc::clone(inner);
         let round = move || {
@@ -110,7 +110,7 @@ async fn read_index(inner: &Arc<Inner>, replica: &Replica, deadline: Instant) ->
             Ok(Ok(Ok(index))) => return Ok(index),
             Ok(Ok(Err(Error::Deadline { obstacle: latest, .. }))) => obstacle = latest,
             Ok(Ok(Err(error))) => return Err(error),
-            Ok(Err(NoAnswer::Lost)) => "the round broke off".clone_into(&mut obstacle),
+            Ok(Err(NoAnswer::Lost)) => "the read round was aborted".clone_into(&mut obstacle),
             Ok(Err(NoAnswer::Full)) => {
                 return Err(Error::Overloaded {
                     queue: "queue of reads".into(),
@@ -146,7 +146,7 @@ pub(crate) async fn wait_applied(replica: &Replica, index: u64, deadline: Instan
         Ok(None) => Err(replica.fault().unwrap_or(Error::NotHosted { group })),
         Err(_) => {
             let obstacle = format!(
-                "entry {index} is awaited, entry {} is applied",
+                "waiting for entry {index}, applied through {}",
                 replica.applied_index()
             );
             Err(Error::Deadline {

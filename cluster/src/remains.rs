@@ -1,6 +1,6 @@
-//! What is left of a group of which a majority is lost: one replica in the stores of a node that is stopped.
+//! Salvages a group that has lost its majority, from one replica in a stopped node's stores.
 //!
-//! Invariant: nothing is discarded that the replica has. Entries of which nobody knows any more whether they were committed count as such.
+//! Invariant: none of the replica's data is discarded. Entries with unknown commit status are treated as committed.
 
 use covey_state::{GroupId, NodeId};
 use covey_storage::{LogEntry, RaftDb, StateDb};
@@ -11,23 +11,23 @@ use crate::consensus::{Request, StoredMembership};
 use crate::error::Error;
 use crate::machine::{LogPosition, StateMachine};
 
-/// Bytes of entries that are read and applied at once.
+/// Bytes of entries per batch.
 const READ_BYTES: usize = 16 << 20;
 
-/// A replica as it lies in the stores.
+/// A summary of a replica on disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remains {
     /// The group.
     pub group: GroupId,
-    /// The last entry that it has.
+    /// The index of its last entry.
     pub last: u64,
-    /// The last entry that this node knew to be committed, as far as it was recorded.
+    /// The last persisted commit index.
     pub committed: Option<u64>,
     /// The voters, as this node knew them.
     pub voters: Vec<NodeId>,
 }
 
-/// Looks at a replica. `None` if it is empty.
+/// Inspects a replica. Returns `None` if it is empty.
 ///
 /// # Errors
 /// When the stores cannot be read.
@@ -70,7 +70,7 @@ pub fn catch_up(
         let first = bounds.first_index;
         return Err(Error::decode(
             "log",
-            format!("that of {group} begins at {first}, and its state ends before {next}"),
+            format!("the log of {group} begins at {first}, but its state ends before {next}"),
         ));
     }
     while next <= last {
@@ -80,7 +80,7 @@ pub fn catch_up(
         let Some(newest) = entries.last().map(|entry| entry.index) else {
             return Err(Error::decode(
                 "log",
-                format!("that of {group} ends before entry {next}"),
+                format!("the log of {group} ends before entry {next}"),
             ));
         };
         membership = apply(statedb, group, (entries, membership), machine)?;

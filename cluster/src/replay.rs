@@ -1,7 +1,7 @@
-//! The committed entries of a group outside its replicas: read from a host, and applied to a state on which no host works. So a mirror
-//! follows a cluster, and a backup comes to a moment (ADR 0044).
+//! Reads committed entries from a host and replays them onto an offline state. Used for mirroring and point-in-time recovery (ADR
+//! 0044).
 //!
-//! Invariant: the state is then the one that every replica had at the same index.
+//! Invariant: the resulting state matches that of every replica at the same index.
 
 use std::ops::Range;
 
@@ -18,8 +18,8 @@ use crate::machine::{LogPosition, StateMachine as _};
 use crate::plan_machine::PlanMachine;
 
 impl Host {
-    /// The first entries of a range that is applied here, in their stored form: at least one, and no more once they reach `bytes_max`.
-    /// `None` if the log does not reach back so far. It waits for the disk.
+    /// Reads encoded entries from a locally applied range, up to `bytes_max` but at least one. Returns `None` if the log no
+    /// longer has them. Blocks on disk I/O.
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -34,7 +34,7 @@ impl Host {
         }
         let log = self.inner.stores.raftdb.group(group);
         let bounds = log.bounds().map_err(Error::storage("read the log", group))?;
-        // A log that ends earlier has been overtaken by a snapshot, and its entries may never have been committed.
+        // A log that ends earlier has been superseded by a snapshot, and its entries may never have been committed.
         if bounds.last.is_none_or(|last| last.index + 1 < applied.end) {
             return Ok(None);
         }
@@ -71,11 +71,11 @@ pub fn next_index(state: &GroupState) -> Result<Option<u64>, Error> {
         .map(|last| last.index + 1))
 }
 
-/// Applies stored entries in one batch, up to the first one that was proposed after `until`. Those that the state has are left out. Returns
-/// whether it has come to their end.
+/// Applies stored entries in one batch, stopping at the first one proposed after `until` and skipping those already applied.
+/// Returns whether it reached the end.
 ///
 /// # Errors
-/// When an entry is missing, damaged or of a newer release, or the state cannot be read or written. Nothing is applied then.
+/// When an entry is missing, corrupt or from a newer release, or the state cannot be read or written. Nothing is applied then.
 pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result<bool, Error> {
     let group = state.id();
     let applied = state
@@ -111,7 +111,7 @@ pub fn replay(state: &GroupState, entries: &[Bytes], until: Timestamp) -> Result
         last = Some(id);
     }
     if last != before {
-        // The members stay as they were: whoever makes a cluster of the state gives it new ones.
+        // Keep the membership. Restoring a cluster from this state replaces it.
         let written = batch.commit(codec::store_applied(last.as_ref(), &membership));
         written.map_err(Error::storage("write the state", group))?;
     }

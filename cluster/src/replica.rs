@@ -52,7 +52,7 @@ pub(crate) struct Replica {
     awaited: Arc<watch::Sender<u64>>,
     /// Gets the index for reads on this node from the leader, on whichever node that is.
     pub(crate) read_indexes: Arc<Rounds<Result<u64, Error>>>,
-    /// Before this moment it neither votes nor campaigns; see [`Replica::may_vote`].
+    /// Before this time it neither votes nor campaigns; see [`Replica::may_vote`].
     votes_from: Instant,
     /// Its probation, if it was opened with one.
     probation: Mutex<Option<Probation>>,
@@ -66,17 +66,17 @@ pub(crate) struct Replica {
     retry_after: Duration,
     /// Its log, which also tells how far the disk is behind.
     log: GroupLog,
-    /// From this size of its log on, it refuses proposals.
+    /// Log size at which proposals are rejected.
     log_bytes_max: u64,
-    /// A member that lacks this entry is sent no more entries, but a snapshot.
+    /// A member that lacks this entry gets a snapshot instead of entries.
     cut_off: Arc<AtomicU64>,
     metrics: MetricsWatch,
     applied: watch::Receiver<u64>,
     /// The index of the state's membership, if this node is a member in it.
     member_at: watch::Receiver<Option<u64>>,
-    /// Whether its end needs no report any more: it was stopped on purpose, or its fault was reported.
+    /// Set once the replica is stopped deliberately or its fault has been reported.
     silent: AtomicBool,
-    /// Whether its store was found damaged.
+    /// Whether its store was found corrupt.
     damage: Damage,
 }
 
@@ -84,7 +84,7 @@ impl Replica {
     /// Opens this node's replica of a group, which may still be empty, and starts it.
     ///
     /// # Errors
-    /// [`Error::Damaged`] when its store is damaged, others when the store cannot be read at the moment.
+    /// [`Error::Damaged`] when its store is corrupt, others when it is temporarily unreadable.
     pub(crate) async fn open(inner: &Inner, group: GroupId) -> Result<Arc<Self>, Error> {
         let damage = Damage::default();
         let opened = Self::open_stores(inner, group, &damage).await;
@@ -170,10 +170,10 @@ impl Replica {
         status
     }
 
-    /// Records that its store is damaged.
+    /// Records that its store is corrupt.
     pub(crate) fn found_damaged(&self, reason: &str) {
         if self.damage.note_found(reason) {
-            tracing::error!(group = %self.group, damage = reason, "the store of this group is damaged on this node");
+            tracing::error!(group = %self.group, damage = reason, "the store of this group is corrupt on this node");
         }
     }
 
@@ -196,7 +196,7 @@ impl Replica {
         *self.applied.borrow()
     }
 
-    /// Who leads, as far as this replica knows.
+    /// The leader, as far as this replica knows.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let metrics = self.metrics.borrow_watched();
         metrics
@@ -207,8 +207,8 @@ impl Replica {
             .map(NodeId::new)
     }
 
-    /// Time since the last sign of `leader`, if this replica takes that node for the leader. Zero for a leader on this node: if
-    /// it was replaced, the other members tell it so.
+    /// Time since the last message from `leader`, if this replica considers it the leader. Zero for a local leader, which the
+    /// other members notify if it is deposed.
     pub(crate) fn silence_of(&self, leader: NodeId) -> Option<Duration> {
         if self.leader() != Some(leader) {
             return None;
@@ -246,15 +246,15 @@ impl Replica {
         members.filter(|(node, _)| **node != metrics.id).count()
     }
 
-    /// Has the leader send its heartbeats. If the group is too busy to accept the request at once, it is skipped: the messages
-    /// that keep the group busy show its followers just as well that it leads.
+    /// Triggers the leader's heartbeats. Skipped if the group is too busy to accept the request immediately, since its other
+    /// messages serve the same purpose.
     pub(crate) fn beat(&self) {
         let trigger = self.raft.trigger();
-        // Never waits. Unconstrained, because otherwise a used-up tokio budget would look like a busy group.
+        // Never waits. Unconstrained, because otherwise an exhausted tokio budget would look like a busy group.
         let _ = tokio::task::unconstrained(trigger.heartbeat()).now_or_never();
     }
 
-    /// The fault that stopped it, but only at the first call.
+    /// The fault that stopped the replica, returned only once.
     pub(crate) fn new_fault(&self) -> Option<Error> {
         if self.silent.load(Ordering::Relaxed) {
             return None;
@@ -308,12 +308,12 @@ impl Replica {
             Ok(outcome) => outcome,
             Err(NoAnswer::Full) => self.busy("queue of reads", self.reads_max),
             Err(NoAnswer::Lost) => {
-                Outcome::Unavailable("the confirmation of leadership broke off".to_owned())
+                Outcome::Unavailable("leadership confirmation was aborted".to_owned())
             }
         }
     }
 
-    /// Like [`Self::confirm`], for a reader at another member. That member is soon told that everything up to the index is
+    /// Like [`Self::confirm`], for a reader at another member. That member is soon notified that everything up to the index is
     /// committed.
     pub(crate) async fn confirm_to_follower(&self) -> Outcome<u64> {
         let confirmed = self.confirm().await;
@@ -339,12 +339,12 @@ impl Replica {
     pub(crate) async fn stop(&self) {
         self.silent.store(true, Ordering::Relaxed);
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(group = %self.group, %error, "a replica did not stop in order");
+            tracing::warn!(group = %self.group, %error, "a replica did not shut down cleanly");
         }
     }
 }
 
-/// A replica that a fault has stopped.
+/// The error for a replica stopped by a fault.
 fn stopped(group: GroupId, fatal: &Fatal) -> Error {
     Error::Stopped {
         group,

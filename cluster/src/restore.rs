@@ -1,7 +1,7 @@
-//! Begins a group anew with one member, from a state that a backup held.
+//! Restarts a group with a single member, from state restored from a backup.
 //!
-//! Invariant: the replica is then as if the group had never had another member: its log is empty and goes on after the last entry of
-//! the state, and every later leader has a higher term than that entry.
+//! Invariant: the replica behaves as if the group never had another member. Its log is empty and continues after the state's last
+//! entry, and every later leader has a higher term than that entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
@@ -16,10 +16,10 @@ use crate::consensus::{LogId, Membership, StoredMembership};
 use crate::error::Error;
 use crate::identity::Peer;
 
-/// Makes `me` the only member of a group whose state is in `statedb`, and changes this state so. No host may use the stores.
+/// Makes `me` the only member of a group whose state is in `statedb`, and applies `changes`. No host may use the stores.
 ///
 /// # Errors
-/// When the state holds nothing, or the stores cannot be read or written. The call may be repeated.
+/// When the state is empty, or the stores cannot be read or written. The call may be repeated.
 pub fn begin_again(
     (raftdb, statedb): (&RaftDb, &StateDb),
     group: GroupId,
@@ -32,7 +32,7 @@ pub fn begin_again(
         .map_err(Error::storage("read the position", group))?;
     let (last, _) = codec::load_applied(applied.as_ref())?;
     let Some(last) = last else {
-        return Err(Error::decode("state", format!("that of {group} is empty")));
+        return Err(Error::decode("state", format!("the state of {group} is empty")));
     };
     let mut batch = state.batch();
     for change in changes {
@@ -71,7 +71,7 @@ fn durable(group: GroupId, submit: impl FnOnce(Done) -> Result<(), StorageError>
         Ok(outcome) => outcome.map_err(Error::storage("write the log", group)),
         Err(_) => Err(Error::Stopped {
             group,
-            reason: "the log committer is gone".to_owned(),
+            reason: "the log committer has stopped".to_owned(),
         }),
     }
 }

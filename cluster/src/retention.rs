@@ -1,9 +1,8 @@
-//! How much of the logs a node keeps.
+//! Size-based log retention.
 //!
-//! Old entries are kept for members that lag behind: they catch up from the log, and only a member that misses more gets a
-//! snapshot. So a log is kept as long as there is room, and the room is counted in bytes, for each group and for the node. The
-//! consensus library does the purging, because it knows which entries it still needs; it is told here how far it may go. A node
-//! whose logs do not grow does nothing here.
+//! Old entries let lagging members catch up without a snapshot, so logs are retained within per-group and per-node byte limits.
+//! The consensus library does the purging, because it knows which entries it still needs; this module sets how far it may go. It
+//! is idle while the logs are not growing.
 //!
 //! Invariant: a log that reaches its limit is purged even if a member still reads it; that member gets a snapshot instead.
 
@@ -20,36 +19,36 @@ use crate::host::Inner;
 /// How often the sizes of growing logs are checked: at 100 MiB a second, 25 MiB are written in between.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// The fraction of a limit, given as a divisor, that is kept when no member needs more. The rest is room for entries that arrive
+/// The fraction of a limit, given as a divisor, that is kept when no member needs more. The rest is headroom for entries that arrive
 /// while a snapshot is sent or a slow member catches up.
 const KEPT_PART: u64 = 4;
 
-/// A log that has to be shortened.
+/// A log to purge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Cut {
-    /// The group whose log it is.
+    /// The group.
     pub(crate) group: GroupId,
-    /// Bytes that may stay.
+    /// Bytes to retain.
     pub(crate) keep: u64,
     /// Whether entries that a member still needs may be purged.
     pub(crate) needed: Needed,
 }
 
-/// What becomes of entries that a member still needs.
+/// How to treat entries that a member still needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Needed {
-    /// They stay for now.
+    /// Retain them for now.
     Stays,
-    /// They are purged, because the log has come near its limit.
+    /// Purge them, because the log is near its limit.
     Goes,
 }
 
-/// The limits for the size of the logs.
+/// Log size limits.
 #[derive(Debug, Clone, Copy)]
 struct Bounds {
-    /// Of one group.
+    /// Per group.
     group: u64,
-    /// Of all groups together.
+    /// Across all groups.
     node: u64,
 }
 
@@ -94,7 +93,7 @@ impl Bounds {
     }
 }
 
-/// Decides which logs to shorten, given the size of each. If all of them together are too large, the largest are shortened.
+/// Selects the logs to purge. If the total is too large, the largest are purged.
 fn plan(sizes: &[(GroupId, u64)], bounds: Bounds) -> Vec<Cut> {
     // Acts before a limit is reached, because entries arrive during the purge.
     let nearly = |bound: u64| bound - bound / 8;
@@ -115,7 +114,7 @@ fn plan(sizes: &[(GroupId, u64)], bounds: Bounds) -> Vec<Cut> {
     cuts.collect()
 }
 
-/// The limit for the size of each log with which all of them together take no more than `total`.
+/// The per-log size cap that keeps the sum within `total`.
 fn level(sizes: &[(GroupId, u64)], total: u64) -> u64 {
     let mut ascending: Vec<u64> = sizes.iter().map(|(_, bytes)| *bytes).collect();
     ascending.sort_unstable();
@@ -160,7 +159,7 @@ mod tests {
 
     #[test]
     fn many_logs_share_the_room_of_the_node_and_the_largest_pay() {
-        // 500 bytes may stay: the small ones keep theirs, the others get the rest in equal parts.
+        // Of the 500-byte budget, small logs keep theirs and the others split the rest equally.
         let cuts = plan(&sizes(&[10, 10, 90, 120, 20, 120, 120, 120]), BOUNDS);
         assert_eq!(cuts, [4, 6, 7, 8].map(|group| cut(group, 92, Needed::Stays)));
         let total: u64 = 10 + 10 + 90 + 20 + 4 * 92;

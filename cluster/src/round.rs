@@ -1,6 +1,6 @@
-//! Rounds: one costly operation answers all callers that came before it began.
+//! Request coalescing: one expensive operation serves all callers that arrived before it started.
 //!
-//! Invariant: a caller gets the answer of a round that began after the call. That is what makes one quorum round enough for any
+//! Invariant: a caller gets the result of a round that began after the call. That is what makes one quorum round enough for any
 //! number of linearizable reads.
 
 use std::future::Future;
@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-/// Why there is no answer.
+/// Why a round produced no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NoAnswer {
-    /// Too many callers wait.
+    /// Too many callers are waiting.
     Full,
     /// The round panicked.
     Lost,
@@ -42,8 +42,7 @@ impl<T: Clone + Send + 'static> Rounds<T> {
         })
     }
 
-    /// Waits for the answer of the next round. `round` runs the operation; it is used only if no other caller's is running
-    /// already.
+    /// Waits for the result of the next round. `round` runs the operation, unless another caller's task is already running.
     pub(crate) async fn join<F, R>(self: &Arc<Self>, round: F) -> Result<T, NoAnswer>
     where
         F: Fn() -> R + Send + 'static,

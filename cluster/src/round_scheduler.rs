@@ -1,8 +1,7 @@
-//! Schedules rounds through the logs: those of different groups of one node begin together, in batches, so that they share frames,
-//! syncs and wake-ups.
+//! Starts the replication rounds of a node's groups in batches, so that they share frames, syncs and wake-ups.
 //!
-//! Invariants: a round that finds no batch under way begins at once. Any other begins when all rounds of the batch under
-//! way are done, or [`PATIENCE`] after that began.
+//! Invariants: a round starts immediately if no batch is in progress. Otherwise it starts when that batch finishes, or
+//! [`PATIENCE`] after that batch started.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 /// How long a slow round, for instance one with a distant quorum, may delay those of other groups.
 const PATIENCE: Duration = Duration::from_millis(10);
 
-/// The scheduler of a node: one batch after the other.
+/// A node's scheduler, which runs one batch at a time.
 #[derive(Debug, Default)]
 pub(crate) struct RoundScheduler {
     /// Number of active groups: those that have rounds to run.
@@ -26,11 +25,11 @@ pub(crate) struct RoundScheduler {
 struct State {
     /// Counts the batches.
     number: u64,
-    /// Rounds of this batch that are not done.
+    /// Unfinished rounds in this batch.
     under_way: usize,
-    /// When the next one begins at the latest; `None` before the first.
+    /// Deadline for starting the next batch; `None` before the first.
     until: Option<Instant>,
-    /// The rounds that will be in the next one.
+    /// Rounds queued for the next batch.
     waiting: Vec<oneshot::Sender<Place>>,
 }
 
@@ -38,7 +37,7 @@ struct State {
 #[derive(Debug)]
 pub(crate) struct Member(Arc<RoundScheduler>);
 
-/// A place in a batch. Its round counts as done when it is dropped.
+/// A slot in a batch. Its round counts as done when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Place {
     scheduler: Arc<RoundScheduler>,
@@ -68,7 +67,7 @@ impl RoundScheduler {
         self.begin_after(number);
         place
             .await
-            .expect("whoever begins a batch gives a place to all who wait")
+            .expect("starting a batch gives every waiter a slot")
     }
 
     /// Begins the batch after `number` with all waiting rounds, unless it has begun already.
@@ -85,7 +84,7 @@ impl RoundScheduler {
         drop(state);
         for offered in waiting {
             let scheduler = Arc::clone(self);
-            // If a round was given up, its place is dropped at once.
+            // A canceled round's slot is dropped immediately.
             let _ = offered.send(Place { scheduler, number });
         }
     }
@@ -101,7 +100,7 @@ impl Member {
         self.0.at_work.load(Ordering::Relaxed) <= 1
     }
 
-    /// Waits for the next batch. A group has at most one place in a batch, so it must drop the previous one first.
+    /// Waits for the next batch. A group has at most one slot in a batch, so it must drop the previous one first.
     pub(crate) async fn next(&self) -> Place {
         self.0.join().await
     }
@@ -181,7 +180,7 @@ mod tests {
         assert!(waited >= PATIENCE && waited < 2 * PATIENCE, "{waited:?}");
         drop(slow);
         let mut third = Box::pin(third.next());
-        assert!(poll!(&mut third).is_pending(), "the second is under way");
+        assert!(poll!(&mut third).is_pending(), "the second round is in progress");
     }
 
     #[tokio::test]

@@ -66,7 +66,7 @@ fn end_of(timeout_ms: u64) -> Instant {
 /// Waits for an outcome, but not longer than the caller does.
 async fn within<T>(until: Instant, work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
     let worked = tokio::time::timeout_at(until, work).await;
-    worked.unwrap_or_else(|_| Outcome::Unavailable("the time of the request is over".to_owned()))
+    worked.unwrap_or_else(|_| Outcome::Unavailable("the request timed out".to_owned()))
 }
 
 /// The longest timeout that a forwarded request may have.

@@ -4,7 +4,7 @@ use covey_state::{GroupId, slot};
 
 use crate::error::Error;
 
-/// The slot of a key: stable for ever, below 2^14.
+/// The slot of a key, below 2^14. The mapping never changes.
 pub fn slot_of(key: &[u8]) -> u16 {
     slot::slot_of(key)
 }

@@ -1,8 +1,8 @@
 //! The snapshots of one group on this node.
 //!
-//! The state is durable by itself, so a snapshot only records up to which entry the state reaches. Files are written only when a
-//! member has to be sent them, and deleted when they are not in use any more. Invariant: a node can start without the files in a
-//! snapshot directory, unless the state has lost what they hold; see [`SnapshotStore::settle`].
+//! The state is already durable, so a snapshot only records its last entry. Files are written only when a member needs them, and
+//! deleted once unused. Invariant: a node can start without its snapshot files, unless the state has lost their contents; see
+//! [`SnapshotStore::settle`].
 
 mod earlier;
 mod files;
@@ -25,7 +25,7 @@ use files::Source;
 
 pub(crate) use files::{SnapshotData, SnapshotDir, SnapshotFiles};
 
-/// A snapshot, and the log id and membership up to which it reaches.
+/// A snapshot with its last log id and membership.
 #[derive(Debug, Clone)]
 pub(crate) struct Taken {
     pub(crate) meta: SnapshotMeta,
@@ -44,7 +44,7 @@ pub(crate) struct SnapshotStore {
     damage: Damage,
     /// The snapshot that is being sent to members, as long as it is in use.
     lent: Mutex<Option<(SnapshotMeta, Weak<Source>)>>,
-    /// Files that hold more than the state does, found at the start.
+    /// Snapshot files found at startup that are ahead of the state.
     saved: Mutex<Option<Saved>>,
     /// The received part of a snapshot whose transfer broke. The lock is held while a snapshot is received.
     pub(crate) partial: tokio::sync::Mutex<Option<Partial>>,
@@ -56,8 +56,8 @@ impl SnapshotStore {
         snapshot_dir.join(group.to_string())
     }
 
-    /// Finds the saved snapshot, whose files were written in the given way, and deletes what is not needed. `log` is the group's log,
-    /// `damage` records damage of its store.
+    /// Finds the saved snapshot and deletes unneeded files. `log` is the group's log, and `damage` tracks corruption in its
+    /// store.
     pub(crate) fn open(
         snapshot_dir: &Path,
         log: GroupLog,
@@ -75,8 +75,8 @@ impl SnapshotStore {
         })
     }
 
-    /// Drops saved files that the state does not need, because it has reached the same entry by itself. Earlier releases kept
-    /// such files beside every state. Files that are ahead of the state are kept: the state was lost as a whole.
+    /// Discards saved files once the state has reached their last entry. Earlier releases kept such files alongside every state.
+    /// Files ahead of the state are kept, since they mean that the state was lost.
     pub(crate) fn settle(&self, applied: Option<LogId>) {
         let outdated = |saved: &mut Saved| saved.taken.meta.last_log_id <= applied;
         if let Some(saved) = lock(&self.saved).take_if(outdated) {
@@ -84,7 +84,7 @@ impl SnapshotStore {
         }
     }
 
-    /// The snapshot whose files hold more than the state does.
+    /// The saved snapshot, if it is ahead of the state.
     pub(crate) fn saved(&self) -> Option<Taken> {
         lock(&self.saved).as_ref().map(|saved| saved.taken.clone())
     }
@@ -112,7 +112,7 @@ impl SnapshotStore {
         Ok(Taken { meta, data })
     }
 
-    /// A snapshot of the present state.
+    /// A snapshot of the current state.
     pub(crate) fn now(&self, state: &GroupState) -> SnapshotData {
         SnapshotData::of_state(state, &self.path, &self.damage)
     }

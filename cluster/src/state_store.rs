@@ -1,7 +1,7 @@
 //! The state of one group for the consensus library, stored in `covey-storage`'s state database.
 //!
 //! Invariant: the effects of entries and the position of the last of them are written in one batch, and proposers are
-//! answered after it.
+//! notified afterwards.
 
 use std::io;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ struct Position {
     membership: StoredMembership,
 }
 
-/// What a [`StateStore`] is made of.
+/// The dependencies of a [`StateStore`].
 pub(crate) struct StateParts {
     pub(crate) node: NodeId,
     pub(crate) state: GroupState,
@@ -70,7 +70,7 @@ pub(crate) struct StateParts {
 }
 
 impl StateStore {
-    /// Opens the state where it was left.
+    /// Opens the state at its last applied position.
     pub(crate) fn open(parts: StateParts) -> Result<Self, Error> {
         let group = parts.state.id();
         let mut position = read_position(&parts.state, &parts.damage)?;
@@ -168,14 +168,14 @@ impl StateStore {
     }
 }
 
-/// Entries that are applied together, and the responders for their answers.
+/// Entries that are applied together, and their responders.
 #[derive(Default)]
 struct Batch {
     entries: Vec<Entry>,
     responders: Vec<Option<ApplyResponder<TypeConfig>>>,
 }
 
-/// What applying a batch needs; it runs on a thread that may block.
+/// Applies a batch on a blocking thread.
 struct Work {
     group: GroupId,
     state: GroupState,
@@ -320,7 +320,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         Ok(())
     }
 
-    /// Called when a member needs a snapshot, and at the start, when the library asks up to which entry the state reaches. The
+    /// Called when a member needs a snapshot, and at startup, when the library queries the state's last entry. The
     /// sender writes the files, so the group does not wait for them.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         let saved = self.snapshots.saved();

@@ -16,7 +16,7 @@ pub enum Role {
     Follower,
     /// It follows without a vote, or it waits to be added.
     Learner,
-    /// It asks for votes.
+    /// It requests votes.
     Candidate,
     /// It has stopped; the fault says why.
     Stopped,
@@ -34,7 +34,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// The status of a replica at one moment.
+/// A replica's status at a point in time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The group.
@@ -47,7 +47,7 @@ pub struct GroupStatus {
     pub leader: Option<NodeId>,
     /// The voters, in ascending order; during a change, those before and after it.
     pub voters: Vec<NodeId>,
-    /// Whether a change of voters is half done: decisions then need a majority of the old voters and one of the new.
+    /// Whether the group is in joint consensus, which requires majorities of both the old and new voters.
     pub joint: bool,
     /// The index of the entry with the membership.
     pub members_index: Option<u64>,
@@ -63,7 +63,7 @@ pub struct GroupStatus {
     pub snapshot_index: Option<u64>,
     /// Why it stopped.
     pub fault: Option<String>,
-    /// What was found damaged in its store. Such a replica should be rebuilt, whether or not it has stopped yet.
+    /// The corruption found in its store. Such a replica should be rebuilt, whether or not it has stopped yet.
     pub damaged: Option<String>,
     /// On the leader: the last entry that each other member is known to hold; `None` if nothing is known.
     pub replication: Vec<(NodeId, Option<u64>)>,
@@ -96,7 +96,7 @@ impl GroupStatus {
         }
     }
 
-    /// Whether a node votes in the group or follows without a vote.
+    /// Whether a node is a voter or learner.
     pub fn has_member(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.learners.contains(&node)
     }

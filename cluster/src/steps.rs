@@ -1,9 +1,8 @@
-//! Decides the next steps from the members that a group has to the members that it should have. A pure function.
+//! A pure function that plans the next steps from a group's current membership to the desired one.
 //!
-//! Wanted properties, in this order: never fewer voters than the group has now until the new ones have caught up; a group that is
-//! as desired gets no step; steps that were carried out need not be remembered; a leader never removes its own vote, because it
-//! would go on leading without one, and a node that asks the voters would find no leader; leadership does not wait for learners that
-//! come or go, because they may be down.
+//! Goals, in priority order: the voter count never drops before new voters have caught up; a converged group gets no steps;
+//! completed steps need not be remembered; a leader never removes its own vote, since it would keep leading and a node that
+//! queries the voters would not find it; leadership transfers do not wait for joining or leaving learners, which may be down.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +11,13 @@ use covey_state::topology::Placement;
 
 use crate::status::GroupStatus;
 
-/// A follower that misses at most this many entries has caught up.
+/// A follower that lags by at most this many entries has caught up.
 const LAG_MAX: u64 = 500;
 
 /// What a group's leader does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Add a node that follows without a vote.
+    /// Add a learner.
     Admit(NodeId),
     /// Replace the voters; those who leave stay as learners.
     Vote(BTreeSet<NodeId>),
@@ -35,7 +34,7 @@ pub struct Members {
     pub leader: Option<NodeId>,
     /// The voters; during a change, those before and after it.
     pub voters: BTreeSet<NodeId>,
-    /// Whether a change of voters is half done, so that the old voters still count.
+    /// Whether the group is in joint consensus, so that the old voters still count.
     pub joint: bool,
     /// The learners.
     pub learners: BTreeSet<NodeId>,

@@ -1,8 +1,7 @@
-//! How the nodes of a cluster reach each other.
+//! Transport between cluster nodes.
 //!
-//! To every known peer there are four connections, each of which comes up when it is first used, so that nothing small ever
-//! waits behind something large: a stream with the small messages of all groups, one with the large ones, one connection for
-//! calls (the host's and the application's), and one for transfers (snapshots and files).
+//! Each peer gets four lazily opened connections, to avoid head-of-line blocking: a stream for small messages of all groups, a
+//! stream for large ones, a connection for RPCs (the host's and the application's), and one for transfers (snapshots and files).
 
 mod append;
 mod certificates;
@@ -47,10 +46,10 @@ pub(crate) use outbox::{CallError, Priority};
 pub(crate) use peer_identity::Gate;
 pub use peer_identity::Stamp;
 
-/// A connection on which every call names both sides.
+/// A connection on which every call identifies both sides.
 pub type PeerChannel = InterceptedService<Channel, Stamp>;
 
-/// A client of a peer's service that names both sides in every call.
+/// A peer service client that identifies both sides in every call.
 type PeerClient = PeerServiceClient<InterceptedService<Line, Stamp>>;
 
 /// The address book and the links of a node.
@@ -58,12 +57,12 @@ pub(crate) struct Transport {
     pub(crate) identity: Identity,
     pub(crate) config: Arc<HostConfig>,
     pub(crate) metrics: HostMetrics,
-    /// Whom each node has to show itself as.
+    /// The certificate name that each node must present.
     pub(crate) certificates: Certificates,
-    /// Holds heartbeats back until those of all groups are there.
+    /// Coalesces heartbeats across groups.
     pub(crate) gathering: Gathering,
     links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
-    /// How the files of snapshots are written here.
+    /// Encryption of local snapshot files.
     encryption: Encryption,
     snapshot_sends: Semaphore,
     /// Snapshots whose transfer failed, kept for the next attempt.
@@ -143,7 +142,7 @@ impl Transport {
             .collect()
     }
 
-    /// The connection to a peer for calls other than files, whose callers should not wait behind them.
+    /// The RPC connection to a peer, which is separate from file transfers.
     pub(crate) fn channel(&self, node: NodeId) -> Result<PeerChannel, Error> {
         let calls = self.link(node)?.calls.clone();
         Ok(InterceptedService::new(calls, Stamp::new(&self.identity, node)))
@@ -158,7 +157,7 @@ impl Transport {
         ))
     }
 
-    /// Sends a request on the stream and waits for its answer. The caller sets the time limit.
+    /// Sends a request on the stream and waits for the response. The caller sets the timeout.
     pub(crate) async fn request(
         &self,
         to: NodeId,
@@ -183,7 +182,7 @@ impl Transport {
         answer.wait().await
     }
 
-    /// A client of a peer's service on the connection for calls.
+    /// A peer service client on the RPC connection.
     pub(crate) fn client(&self, node: NodeId) -> Result<PeerClient, Error> {
         let link = self.link(node)?;
         Ok(self.client_on(&link.calls, &link.peer))

@@ -1,11 +1,11 @@
-//! Comparing the replicas of a group: are they the same, and if not, which one differs, and where first?
+//! Compares a group's replicas and locates the first difference in each divergent one.
 //!
-//! A mark is written to the log. Every replica keeps a view of its state just after the mark, so all views show the same moment,
+//! A mark is written to the log. Every replica keeps a view of its state just after the mark, so all views show the same index,
 //! however fast each replica is. Then one replica splits its keys into ranges and computes their checksums, the others do so for
 //! the same ranges, page by page and at a bounded rate, and a range whose checksums differ is split again until one key is left.
 //!
-//! Invariants: only checksums are sent, never values; what the majority of the compared replicas has counts as right, and without
-//! a majority no replica counts as wrong; a replica that cannot be compared is reported as such, never as equal.
+//! Invariants: only checksums are sent, never values; the majority of the compared replicas is authoritative, and without a
+//! majority no replica is blamed; a replica that cannot be compared is reported as such, never as equal.
 
 mod locate;
 mod page;
@@ -29,12 +29,12 @@ use page::{Asked, MarkCall, Page, ask};
 
 /// Keys in one range.
 const RANGE_KEYS: u64 = 4_096;
-/// Bytes in one range, about.
+/// Approximate bytes per range.
 const RANGE_BYTES: u64 = 1 << 20;
 /// Ranges in one page; a page is what a replica handles in one request.
 const PAGE_RANGES: u64 = 16;
 
-/// How far a comparison is.
+/// Comparison progress.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Keys compared.
@@ -59,7 +59,7 @@ pub struct Verification {
 pub enum Finding {
     /// It is the same as the majority.
     Equal,
-    /// It differs from the majority, first here.
+    /// It differs from the majority.
     Different {
         /// The first key that differs, and how.
         place: String,
@@ -69,20 +69,20 @@ pub enum Finding {
         /// The first key that differs.
         place: String,
     },
-    /// Its store is damaged.
+    /// Its store is corrupt.
     Damaged {
-        /// What is damaged.
+        /// Location of the corruption.
         place: String,
     },
     /// It could not be compared.
     Missed {
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
 impl Finding {
-    /// Describes the difference or the damage, if any is known.
+    /// Describes the difference or the corruption, if any is known.
     pub fn trouble(&self) -> Option<&str> {
         match self {
             Self::Different { place } | Self::Disputed { place } | Self::Damaged { place } => Some(place),
@@ -173,7 +173,7 @@ impl Run<'_> {
         }
     }
 
-    /// The next page of any replica that can still be compared, cut into ranges.
+    /// The next page of any replica that can still be compared, split into ranges.
     async fn first_page(&mut self, from: &Position) -> Option<(NodeId, Page)> {
         let split = Split::Every {
             keys: RANGE_KEYS,
@@ -208,7 +208,7 @@ impl Run<'_> {
             match asked {
                 Asked::Summed(page) if page.ranges.len() == count => drop(pages.insert(node, page)),
                 Asked::Summed(_) => {
-                    let reason = "it has not summed the ranges that it was asked for".to_owned();
+                    let reason = "it returned checksums for the wrong ranges".to_owned();
                     self.drop_out(node, Finding::Missed { reason });
                 }
                 other => self.drop_out(node, other.into_finding()),
@@ -221,7 +221,7 @@ impl Run<'_> {
     async fn compare(&mut self, from: &Position, pages: &BTreeMap<NodeId, Page>) {
         let dissent = self.dissent(pages, |page| page.applied.clone());
         for (_, wrong) in dissent.pairs() {
-            self.blame(&dissent, wrong, "how far the state has come, as it says itself");
+            self.blame(&dissent, wrong, "the applied marker");
         }
         let ranges = pages.values().map(|page| page.ranges.len()).min().unwrap_or(0);
         let mut begin = from.clone();
@@ -243,7 +243,7 @@ impl Run<'_> {
         }
     }
 
-    /// Divides the replicas into those that have what most have, and the others.
+    /// Partitions the replicas into the largest agreeing set and the rest.
     fn dissent<T: PartialEq>(&self, pages: &BTreeMap<NodeId, Page>, part: impl Fn(&Page) -> T) -> Dissent {
         let mut opinions: Vec<(T, Vec<NodeId>)> = Vec::new();
         for (node, page) in pages.iter().filter(|(node, _)| self.compared.contains(node)) {
@@ -263,7 +263,7 @@ impl Run<'_> {
         }
     }
 
-    /// Ends the comparison for a replica that differs from most. If these are no majority, it ends for all of them.
+    /// Excludes a divergent replica from the comparison, or all replicas if there is no majority.
     fn blame(&mut self, dissent: &Dissent, wrong: NodeId, place: &str) {
         let place = place.to_owned();
         if dissent.is_majority {

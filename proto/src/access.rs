@@ -1,10 +1,10 @@
-//! What every call of the public API needs, and which objects a request names.
+//! The permissions that each public API call requires, and the objects that a request names.
 //!
-//! The first stage of a node asks here before it passes a request on: one table has a row for every call, and the names are read from
-//! the encoded message, so that no service has to ask anything itself.
+//! A node's API layer consults this module before dispatching a request. One table lists every call, and object names are read
+//! from the encoded message, so services need no checks of their own.
 //!
-//! Invariants: a call without a row is not allowed to anybody; a right is needed for every name that the decoder could take from
-//! the message, also where a field is there twice; a request that names no object needs the right to all of them.
+//! Invariants: a call without a row is denied; permission is required for every name that the decoder could read from the
+//! message, including duplicate fields; a request that names no object requires permission on all of them.
 
 mod fields;
 mod personal;
@@ -21,44 +21,44 @@ pub use personal::{ANSWERS, Personal};
 use fields::Messages;
 use table::{Row, rows};
 
-/// One right that a call needs.
+/// A permission that a call requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Right {
-    /// What the call does.
+    /// The action.
     pub action: Action,
-    /// With objects of which kind.
+    /// The object kind.
     pub kind: ObjectKind,
     /// Where the request names the object: the path of a field such as `spec.name`, or the parameter of a route; empty if it names
     /// none.
     pub name: &'static str,
-    /// The right is needed only if this field is set; empty: always.
+    /// If not empty, the permission is required only when this field is set.
     pub when: &'static str,
 }
 
 impl Right {
-    /// Whether it is needed for the names that the request has, and for none if it has none.
+    /// Whether the permission applies only to the objects that the request names, if any.
     fn is_for_each(&self) -> bool {
         !self.name.is_empty() && self.when == self.name
     }
 }
 
-/// What a call needs.
+/// The access requirement of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Needs {
-    /// Nothing, not even to know who asks: probes and descriptions of the API.
+    /// No authentication: health probes and API descriptions.
     Nothing,
-    /// That the caller has proved who it is.
+    /// An authenticated caller.
     Identity,
-    /// The same, and all of these rights.
+    /// An authenticated caller with all of these permissions.
     Rights(&'static [Right]),
 }
 
 /// A call of the public API.
 #[derive(Debug, Clone)]
 pub struct Call {
-    /// What it needs.
+    /// Its access requirement.
     pub needs: Needs,
-    /// The field numbers of name and condition, for each right.
+    /// The field numbers of name and condition, for each permission.
     paths: Vec<[Vec<u32>; 2]>,
 }
 
@@ -68,11 +68,11 @@ static CALLS: LazyLock<BTreeMap<&'static str, Call>> = LazyLock::new(|| {
 });
 
 /// The call with this name: the method of a gRPC call as `covey.v1.Serving/Predict`, or the route of an HTTP request as
-/// `v2/models/{model}/infer`. `None` if there is no such call; nobody may make it then.
+/// `v2/models/{model}/infer`. `None` if there is no such call, which is then denied.
 pub fn call(name: &str) -> Option<&'static Call> {
     match name.split_once("/versions/{version}") {
         None => CALLS.get(name),
-        // Every route to a model exists again for one of its versions.
+        // Every model route also has a per-version form.
         Some((model, rest)) => CALLS.get(format!("{model}{rest}").as_str()),
     }
 }
@@ -100,21 +100,21 @@ impl Call {
         }
     }
 
-    /// Whether it does nothing but predict.
+    /// Whether it requires only predict permissions.
     pub fn only_predicts(&self) -> bool {
         let mut rights = self.listed().iter();
         !self.listed().is_empty() && rights.all(|right| right.action == Action::Predict)
     }
 
-    /// Whether what it needs depends on the names in its messages.
+    /// Whether its permissions depend on names in its messages.
     pub fn reads_messages(&self) -> bool {
         self.paths.iter().flatten().any(|path| !path.is_empty())
     }
 
-    /// The rights that a gRPC request needs, given one of its messages.
+    /// The permissions that a gRPC request needs, given one of its messages.
     ///
     /// # Errors
-    /// When the message is not valid, so that its decoder will refuse it too.
+    /// When the message is malformed, in which case the decoder also rejects it.
     pub fn rights(&self, message: &[u8]) -> Result<Vec<(Action, Object)>, Malformed> {
         let mut needed = Vec::new();
         for (right, [name, when]) in self.listed().iter().zip(&self.paths) {
@@ -140,11 +140,11 @@ impl Call {
         Ok(needed)
     }
 
-    /// The rights that an HTTP request needs, given the parameters of its route.
+    /// The permissions that an HTTP request needs, given the parameters of its route.
     pub fn rights_of_route<'p>(&self, parameter: impl Fn(&str) -> Option<&'p str>) -> Vec<(Action, Object)> {
         let needed = |right: &Right| {
             let name = parameter(right.name).unwrap_or_default();
-            // KServe's first version writes the verb behind the name.
+            // KServe V1 appends the method to the name.
             let name = name.split_once(':').map_or(name, |(name, _)| name);
             (right.action, object(right.kind, name))
         };

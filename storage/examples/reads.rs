@@ -1,12 +1,12 @@
-//! Reads features from a group's state on disk, and prints how long it takes, without a node around it.
+//! Benchmarks feature reads from a group's on-disk state, without a node.
 //!
-//! `cargo run --release -p covey-storage --example reads`. A read is 50 columns of one view, or three windows of another one, for one or a
-//! hundred entities. Beside the way that nodes read, with hot rows and sums, stands that over whole records, which any other view of a group
-//! takes.
+//! Run with `cargo run --release -p covey-storage --example reads`. Each read fetches 50 columns of one view or three windows of
+//! another, for 1 or 100 entities. It compares the node's read path, with cached rows and sums, with the generic path that
+//! decodes whole records.
 #![allow(
     clippy::unwrap_used,
     clippy::print_stdout,
-    reason = "a program that measures prints, and ends at the first fault"
+    reason = "a benchmark prints its results and exits on the first error"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,13 +28,13 @@ use covey_state::{
 use covey_storage::statedb::{GroupState, Session};
 use covey_storage::{StateDb, StateDbConfig};
 
-/// Entities of each view.
+/// Entities per view.
 const ENTITIES: i64 = 200;
 /// The time between two rows of an entity.
 const EVERY: i64 = 20 * MINUTE;
 /// The columns of the first view.
 const COLUMNS: usize = 50;
-/// The moment of all reads.
+/// Timestamp of all reads.
 const NOW: i64 = 1_000 * DAY + 7 * HOUR + 13 * MINUTE;
 /// How long each read is measured.
 const WATCH: Duration = Duration::from_millis(700);
@@ -53,7 +53,7 @@ fn main() {
     for at in (NOW - 8 * DAY..NOW).step_by(EVERY.unsigned_abs() as usize) {
         writer.push(&busy, (0..ENTITIES).map(|entity| (entity, at + entity)));
     }
-    println!("µs for a read, median and 99 of 100");
+    println!("read latency in µs, p50 and p99");
     for entities in [1, 100] {
         for (name, read) in [("columns", columns as Read), ("windows", windows)] {
             let view = if name == "columns" { &wide } else { &busy };
@@ -98,7 +98,7 @@ fn windows(group: &dyn StateReader, view: &InstalledView, keys: &[EntityKey]) {
     }
 }
 
-/// Microseconds of the middle read and of the slowest of a hundred. Each read begins like that of a request, with a view of the group.
+/// Returns p50 and p99 latency in microseconds. Like a request, each read starts by opening a view of the group.
 fn measure(
     group: &GroupState,
     entities: i64,
@@ -119,7 +119,7 @@ fn measure(
     (times[times.len() / 2], times[times.len() * 99 / 100])
 }
 
-/// A reader that makes a record of everything.
+/// A reader that decodes every record in full.
 struct Records<'a>(&'a dyn StateReader);
 
 impl StateReader for Records<'_> {

@@ -1,9 +1,8 @@
-//! Artifacts: immutable chunks in files named by the SHA-256 of what they hold.
+//! Content-addressed artifact store: immutable chunks in files named by their SHA-256.
 //!
-//! Invariants: a chunk that `get` returns hashes to its name, and is complete: it is written to a temporary file, synced and
-//! renamed. A chunk for which `put` has returned is durable: its directory is synced too, even if another writer has stored the
-//! chunk. And it stays, although somebody may just have decided to remove it: a removal names the moment at which the chunk was put last,
-//! and does nothing if it was put since.
+//! Invariants: a chunk returned by `get` is complete and matches its digest; it is written to a temporary file, synced and
+//! renamed. Once `put` returns, the chunk is durable: its directory is synced even if another writer stored it. It also survives
+//! a concurrent removal, which passes the time of the last put and does nothing if there has been another one.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -22,7 +21,7 @@ use crate::files;
 /// The size of a chunk; only the last one of an artifact is smaller.
 pub const CHUNK_BYTES: usize = 1 << 20;
 
-/// The directories below that of the store, one for each first byte of a digest.
+/// Number of subdirectories, one per leading digest byte.
 const SHELVES: usize = 1 << u8::BITS;
 
 /// Splits an artifact into chunks of [`CHUNK_BYTES`].
@@ -39,19 +38,19 @@ struct Directory {
     root: PathBuf,
     unfinished: PathBuf,
     encryption: Encryption,
-    /// Gives the unfinished files of concurrent writers different names.
+    /// Makes temporary file names unique across concurrent writers.
     writes: AtomicU64,
-    /// One for each shelf. It is held while a file there is replaced, renewed or removed, and never while bytes are read or written.
+    /// One lock per bucket, held while a file is replaced, touched or removed, but never while data is read or written.
     shelves: [Mutex<()>; SHELVES],
 }
 
 impl ArtifactStore {
-    /// Opens the directory, creates it and its subdirectories if need be, and deletes unfinished chunks.
+    /// Opens the store, creating missing directories and deleting temporary files.
     pub fn open(path: &Path) -> Result<Self, Error> {
         Self::open_with(path, Encryption::default())
     }
 
-    /// Like [`ArtifactStore::open`], with files that are written in this way.
+    /// Like [`ArtifactStore::open`], with the given encryption.
     pub fn open_with(path: &Path, encryption: Encryption) -> Result<Self, Error> {
         let unfinished = path.join("unfinished");
         files::remove_dir(&unfinished)?;
@@ -69,12 +68,12 @@ impl ArtifactStore {
         })))
     }
 
-    /// Stores a chunk durably. Storing it again changes nothing, but replaces a copy that has gone bad.
+    /// Stores a chunk durably. Idempotent, except that it replaces a corrupt copy.
     pub fn put(&self, chunk: &[u8]) -> Result<Digest, Error> {
         let digest = Digest::of(chunk);
         match self.get(digest) {
             Ok(_) if self.renew(digest)? => {
-                // The writer that has stored it may not have synced the directory yet.
+                // The writer that stored it may not have synced the directory yet.
                 return self.sync_name(digest).map(|()| digest);
             }
             // It may have been removed since it was read.
@@ -89,8 +88,7 @@ impl ArtifactStore {
         self.sync_name(digest).map(|()| digest)
     }
 
-    /// Stores a chunk that another node has, durably, so that it need not be fetched again. Nobody has put it here, so it can be removed
-    /// as if it had been here all the time.
+    /// Durably caches a chunk fetched from another node. This does not count as a put, so it does not delay removal.
     pub fn keep(&self, chunk: &[u8]) -> Result<Digest, Error> {
         let digest = Digest::of(chunk);
         let unfinished = self.write(chunk, digest)?;
@@ -101,7 +99,7 @@ impl ArtifactStore {
         self.sync_name(digest).map(|()| digest)
     }
 
-    /// Writes a chunk anew if it is encrypted with an older data key than new files are. Returns whether it was.
+    /// Rewrites a chunk if it is encrypted with an old data key. Returns whether it did.
     pub fn renew_key(&self, digest: Digest) -> Result<bool, Error> {
         let (_, path) = self.place(digest);
         let is_older = |keyring: &Keyring| keyring.is_older(&path).unwrap_or(false);
@@ -110,7 +108,7 @@ impl ArtifactStore {
         }
         let unfinished = self.write(&self.get(digest)?, digest)?;
         let shelf = self.shelf(digest);
-        // A chunk that was removed meanwhile does not come back.
+        // Do not resurrect a chunk that was removed concurrently.
         match self.put_at(digest) {
             Some(put_at) => self.publish(&unfinished, digest, put_at)?,
             None => fs::remove_file(&unfinished).map_err(Error::file("remove", &unfinished))?,
@@ -119,7 +117,7 @@ impl ArtifactStore {
         self.sync_name(digest).map(|()| true)
     }
 
-    /// Writes a chunk into a file that nobody sees yet.
+    /// Writes a chunk to a temporary file.
     fn write(&self, chunk: &[u8], digest: Digest) -> Result<PathBuf, Error> {
         let number = self.0.writes.fetch_add(1, Ordering::Relaxed);
         let unfinished = self.0.unfinished.join(format!("{digest}.{number}"));
@@ -131,20 +129,20 @@ impl ArtifactStore {
         Ok(unfinished)
     }
 
-    /// Notes that a stored chunk was put again; false if it is not stored any more.
+    /// Updates a chunk's put time. Returns false if the chunk no longer exists.
     fn renew(&self, digest: Digest) -> Result<bool, Error> {
         let _shelf = self.shelf(digest);
         let (_, path) = self.place(digest);
         match date(&path, SystemTime::now()) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(Error::file("renew", &path)(error)),
+            Err(error) => Err(Error::file("touch", &path)(error)),
         }
     }
 
     fn publish(&self, unfinished: &Path, digest: Digest, put_at: SystemTime) -> Result<(), Error> {
         let (_, path) = self.place(digest);
-        date(unfinished, put_at).map_err(Error::file("date", unfinished))?;
+        date(unfinished, put_at).map_err(Error::file("set modification time of", unfinished))?;
         fs::rename(unfinished, &path).map_err(Error::file("rename to", &path))
     }
 
@@ -153,7 +151,7 @@ impl ArtifactStore {
         files::sync_dir(&self.place(digest).0)
     }
 
-    /// The chunk of that digest, verified.
+    /// Reads a chunk and verifies its digest.
     pub fn get(&self, digest: Digest) -> Result<Bytes, Error> {
         let (_, path) = self.place(digest);
         let corrupt = |path, reason| {
@@ -193,14 +191,14 @@ impl ArtifactStore {
         self.place(digest).1.exists()
     }
 
-    /// When a chunk was last put; nothing if it is not stored.
+    /// When a chunk was last put, or `None` if it is not stored.
     pub fn put_at(&self, digest: Digest) -> Option<SystemTime> {
         let found = fs::metadata(self.place(digest).1);
         found.and_then(|found| found.modified()).ok()
     }
 
-    /// Deletes a chunk that was put last at this moment; see [`ArtifactStore::put_at`]. One that was put again since stays. It is no error
-    /// if the chunk is not stored.
+    /// Deletes a chunk unless it has been put again since `put_at`; see [`ArtifactStore::put_at`]. A missing chunk is not an
+    /// error.
     pub fn remove(&self, digest: Digest, put_at: SystemTime) -> Result<(), Error> {
         let _shelf = self.shelf(digest);
         if self.put_at(digest) != Some(put_at) {
@@ -214,13 +212,13 @@ impl ArtifactStore {
         }
     }
 
-    /// The right to replace, renew or remove files on the shelf of a chunk.
+    /// Locks a chunk's bucket for replacing, touching or removing files.
     fn shelf(&self, digest: Digest) -> MutexGuard<'_, ()> {
         let shelf = &self.0.shelves[usize::from(digest.as_bytes()[0])];
         shelf.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The directory and the file of a chunk. The first byte of the digest keeps directories small.
+    /// A chunk's directory and file path. Bucketing by the first digest byte keeps directories small.
     fn place(&self, digest: Digest) -> (PathBuf, PathBuf) {
         let name = digest.to_string();
         let shelf = self.0.root.join(&name[..2]);
@@ -229,7 +227,7 @@ impl ArtifactStore {
     }
 }
 
-/// Notes in a file when its chunk was put.
+/// Records the put time as the file's modification time.
 fn date(path: &Path, put_at: SystemTime) -> std::io::Result<()> {
     File::options().append(true).open(path)?.set_modified(put_at)
 }

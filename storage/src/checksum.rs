@@ -1,6 +1,6 @@
-//! The checksum that every stored value carries: CRC-32C over its key and itself, in the last four bytes.
+//! Value checksums: the last four bytes of every stored value are a CRC-32C of its key and payload.
 //!
-//! The key takes part, so that a sound value under a wrong key is detected too.
+//! Including the key also detects an intact value stored under the wrong key.
 
 /// The length of a checksum.
 pub(crate) const CHECKSUM_BYTES: usize = 4;
@@ -16,7 +16,7 @@ pub(crate) fn seal(key: &[u8], mut payload: Vec<u8>) -> Vec<u8> {
     payload
 }
 
-/// The payload of a sealed value, or why it cannot be trusted.
+/// Verifies the checksum and returns the payload.
 pub(crate) fn unseal<'a>(key: &[u8], sealed: &'a [u8]) -> Result<&'a [u8], String> {
     let (payload, stored) = sealed
         .split_last_chunk::<CHECKSUM_BYTES>()

@@ -1,12 +1,12 @@
-//! Encryption at rest: how every file that holds users' data is written. RocksDB writes its own through [`env`], all others go
+//! Encryption at rest: covers every file that holds user data. RocksDB files go through [`env`], and all others
 //! through [`Encryption::create`] and [`Encryption::open`].
 //!
-//! A file begins with a header that names a data key of the [`Keyring`] and holds a random number. A key that is derived from both
-//! encrypts this file alone, with AES-256 in counter mode, so that any part can be read by itself.
+//! Each file starts with a header holding the ID of a data key in the [`Keyring`] and a random nonce. A per-file key derived from
+//! both encrypts the file with AES-256-CTR, which allows random access.
 //!
-//! Invariants: no two files share a key; no byte of a file is ever replaced by another; a header that fits none of the data keys is an
-//! error that says so. Without a keyring, files are written as they are. Whether a byte was changed is for the checksums inside to
-//! tell: a file that was flipped here reads as flipped there.
+//! Invariants: no two files share a key; no byte is ever overwritten with a different one; a header that matches no data key is
+//! reported as such. Without a keyring, files are plaintext. Integrity is left to the checksums inside each file: a flipped
+//! ciphertext bit flips the same plaintext bit.
 
 mod conversion;
 mod env;
@@ -30,7 +30,7 @@ pub use keyring::Keyring;
 pub use operator_key::{InvalidKey, KeyId, OperatorKey};
 pub(crate) use stream::HEADER_BYTES;
 
-/// How files are written: encrypted with the keys of a keyring, or as they are, which is the default. Clones share the keys.
+/// Whether files are encrypted with a keyring or written in plaintext (the default). Clones share the keys.
 #[derive(Clone, Default)]
 pub struct Encryption(Option<On>);
 
@@ -47,7 +47,7 @@ impl fmt::Debug for Encryption {
 }
 
 impl Encryption {
-    /// Encryption with the keys of a keyring.
+    /// Enables encryption with `keyring`.
     pub fn with(keyring: Keyring) -> Result<Self, Error> {
         let env = env::encrypted(&keyring).ok_or(Error::ForeignRocksDb)?;
         Ok(Self(Some(On { keyring, env })))
@@ -68,21 +68,21 @@ impl Encryption {
         NewFile::create(path, self.keyring())
     }
 
-    /// Opens a file for reading from `offset` on.
+    /// Opens a file for reading at `offset`.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] if its header is damaged or names a key that is not in the keyring.
+    /// [`io::ErrorKind::InvalidData`] if its header is corrupt or names a key that is not in the keyring.
     pub fn open(&self, path: &Path, offset: u64) -> io::Result<OpenFile> {
         OpenFile::open(path, offset, self.keyring())
     }
 
-    /// All that a file holds.
+    /// Reads a whole file.
     pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.open(path, 0)?.read_all()
     }
 
-    /// Has a database write all its tables anew if any of them, or of its logs, is encrypted with an older data key than new files are.
-    /// `compact` does this for the keys between two of `cuts`, or for those before or after all; the work ends early when `goes_on` says so.
+    /// Rewrites all tables of a database if any table or WAL uses an old data key. Calls `compact` for each key range delimited
+    /// by `cuts`, including both open ends, and stops early if `goes_on` returns false.
     pub(crate) fn renew_tables(
         &self,
         database: &Path,
@@ -107,8 +107,7 @@ impl Encryption {
         };
         for entry in fs::read_dir(directory).map_err(Error::file("list directory", directory))? {
             let path = entry.map_err(Error::file("list directory", directory))?.path();
-            // The others are written anew whenever the database is opened, or hold nothing of users. A log goes with the tables that are
-            // made of it.
+            // Other files are rewritten on open or hold no user data. A WAL is deleted once it is flushed to tables.
             if !path
                 .extension()
                 .is_some_and(|ending| ending == "sst" || ending == "log")
@@ -125,13 +124,13 @@ impl Encryption {
         Ok(false)
     }
 
-    /// Has a database write its files in this way.
+    /// Configures a database to use this encryption.
     pub(crate) fn apply_to(&self, options: &mut Options) {
         let Some(on) = &self.0 else { return };
         options.set_env(&on.env);
-        // A log file that is written again would hold two texts under one key.
+        // A recycled WAL would encrypt two plaintexts with the same key.
         options.set_recycle_log_file_num(0);
-        // RocksDB's own log is not encrypted, and names keys when ranges are compacted.
+        // RocksDB's info log is not encrypted, and range compactions write keys to it.
         options.set_log_level(LogLevel::Fatal);
     }
 }

@@ -1,4 +1,4 @@
-//! The one error of this crate: which operation failed, on what, and whether stored bytes are damaged.
+//! The crate's error type, which records the failed operation and its target and distinguishes corruption.
 
 use std::fmt;
 use std::io;
@@ -9,41 +9,41 @@ use covey_state::{Digest, Fault, GroupId};
 
 use crate::encryption::KeyId;
 
-/// Why an operation of a store has failed.
+/// A storage error.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// RocksDB refused an operation.
+    /// A RocksDB operation failed.
     #[error("cannot {action}")]
     Database {
-        /// What was tried.
+        /// The attempted operation.
         action: &'static str,
-        /// The error of RocksDB.
+        /// The RocksDB error.
         #[source]
         source: rocksdb::Error,
     },
-    /// The file system refused an operation.
+    /// A file system operation failed.
     #[error("cannot {action} `{path}`")]
     File {
-        /// What was tried.
+        /// The attempted operation.
         action: &'static str,
-        /// On which file or directory.
+        /// The affected file or directory.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The OS error.
         #[source]
         source: Arc<io::Error>,
     },
-    /// Stored bytes are not what was written. They are never served.
+    /// Stored data is corrupt. It is never served.
     #[error("{place} is corrupt: {reason}")]
     Corrupt {
-        /// What is damaged.
+        /// Location of the corruption.
         place: Place,
-        /// How the damage was detected.
+        /// How the corruption was detected.
         reason: String,
     },
-    /// Stored bytes are sound, but only a newer binary understands them. They are left as they are.
-    #[error("{place} was written by a newer release, which has to be started here: {reason}")]
+    /// Stored data is intact but requires a newer binary. It is left untouched.
+    #[error("{place} was written by a newer release; run that release on this node: {reason}")]
     Newer {
-        /// What was written.
+        /// Location of the data.
         place: Place,
         /// How this was detected.
         reason: String,
@@ -59,34 +59,34 @@ pub enum Error {
         given: Vec<KeyId>,
     },
     /// Files cannot be encrypted with the linked RocksDB.
-    #[error("this binary is linked with another RocksDB than it was written for, which cannot encrypt")]
+    #[error("cannot encrypt: this binary is linked against an unsupported RocksDB version")]
     ForeignRocksDb,
-    /// No key could be made.
-    #[error("the operating system gives no random numbers")]
+    /// Key generation failed.
+    #[error("cannot get random bytes from the operating system")]
     NoRandomness,
-    /// The queue of the committer is full. Nothing was changed; the job's callback is not called.
+    /// The committer queue is full. Nothing was changed; the job's callback is not called.
     #[error("log queue holds {queued_bytes} bytes, its limit is {limit_bytes} bytes")]
     Busy {
-        /// Bytes that wait for the committer.
+        /// Bytes queued for the committer.
         queued_bytes: usize,
         /// The configured bound.
         limit_bytes: usize,
     },
-    /// The log database failed before; nothing is written to it until the process starts again.
+    /// The log database failed earlier and accepts no writes until the process restarts.
     #[error("log database stopped after an earlier failure")]
     Stopped {
         /// The failure.
         #[source]
         cause: Arc<Error>,
     },
-    /// An append does not continue the log.
+    /// An append is not contiguous with the log.
     #[error("log of group {group} continues at index {expected}, append has index {found}")]
     Gap {
         /// The group.
         group: GroupId,
-        /// The index that has to come next.
+        /// The expected index.
         expected: u64,
-        /// The index that came.
+        /// The actual index.
         found: u64,
     },
     /// A requested entry has been purged from the log: the state or a snapshot covers it.
@@ -94,19 +94,18 @@ pub enum Error {
     Purged {
         /// The group.
         group: GroupId,
-        /// The index that was asked for.
+        /// The requested index.
         index: u64,
         /// The index at which the log begins.
         first: u64,
     },
-    /// A snapshot is being installed, which takes moments. If an install has failed half-way, the next snapshot or the next start
-    /// completes the group.
+    /// A snapshot install is briefly in progress. If it fails midway, the next snapshot or restart completes it.
     #[error("state of group {group} is being replaced by a snapshot")]
     InstallUnfinished {
         /// The group.
         group: GroupId,
     },
-    /// The group was erased while the batch was made.
+    /// The group was erased while the batch was being built.
     #[error("state of group {group} was erased before the changes were written")]
     Erased {
         /// The group.
@@ -117,23 +116,23 @@ pub enum Error {
     WrongGroup {
         /// The group it was offered to.
         expected: GroupId,
-        /// The group it was taken of.
+        /// The group it belongs to.
         found: GroupId,
     },
-    /// There is no artifact of that digest.
+    /// No artifact has this digest.
     #[error("artifact {digest} is not stored here")]
     ArtifactMissing {
-        /// The digest asked for.
+        /// The requested digest.
         digest: Digest,
     },
     /// A metric could not be registered.
     #[error("cannot register the storage metrics")]
     Metrics {
-        /// The error of the registry.
+        /// The registry error.
         #[source]
         source: Arc<prometheus::Error>,
     },
-    /// A test made this point fail.
+    /// A test triggered this fail point.
     #[error("injected failure at {0}")]
     Injected(&'static str),
 }
@@ -152,10 +151,10 @@ impl fmt::Display for Given<'_> {
     }
 }
 
-/// What was found damaged.
+/// The location of corrupt or unreadable data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Place {
-    /// A database as a whole, by its directory.
+    /// An entire database.
     Database {
         /// The directory.
         path: PathBuf,
@@ -164,10 +163,10 @@ pub enum Place {
     WriteAheadLog {
         /// The file.
         path: PathBuf,
-        /// Where in it the damaged record begins.
+        /// Offset of the corrupt record.
         offset: u64,
     },
-    /// A log as a whole: its end cannot be read, or it was left out when the database was rewritten.
+    /// An entire log: its tail is unreadable, or a database rewrite dropped it.
     Log {
         /// The group.
         group: GroupId,
@@ -179,7 +178,7 @@ pub enum Place {
         /// The index of the entry.
         index: u64,
     },
-    /// A marker beside the log: vote, purged or committed.
+    /// A log marker: vote, purged or committed.
     LogMarker {
         /// The group.
         group: GroupId,
@@ -192,10 +191,10 @@ pub enum Place {
         group: GroupId,
         /// The column family.
         table: &'static str,
-        /// The key as it prints, or its bytes in hexadecimal digits when they are no key.
+        /// The formatted key, or its bytes in hex if it cannot be decoded.
         key: String,
     },
-    /// A file of a snapshot.
+    /// A snapshot file.
     SnapshotFile {
         /// The group.
         group: GroupId,
@@ -254,7 +253,7 @@ impl Error {
         }
     }
 
-    /// A RocksDB failure while reading `place`, as damage or as another error.
+    /// Classifies a RocksDB error from reading `place` as corruption or a generic failure.
     pub(crate) fn reading(place: impl FnOnce() -> Place, source: rocksdb::Error) -> Self {
         match source.kind() {
             rocksdb::ErrorKind::Corruption => Self::Corrupt {
@@ -268,7 +267,7 @@ impl Error {
         }
     }
 
-    /// Whether stored bytes were found damaged, here or in the failure that stopped the store.
+    /// Whether this error, or the one that stopped the store, indicates corruption.
     pub fn is_corruption(&self) -> bool {
         match self {
             Self::Corrupt { .. } => true,

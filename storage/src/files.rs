@@ -1,4 +1,4 @@
-//! Durable operations on plain files: when a function has returned, its effect survives a power loss.
+//! Durable file operations: once a function returns, its effect survives power loss.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -12,27 +12,27 @@ use crate::error::Error;
 
 const COPY_BUFFER_BYTES: usize = 256 << 10;
 
-/// RocksDB writes a table to the disk in steps of so many bytes. A whole table at once would delay the syncs of the log.
+/// RocksDB syncs tables in increments of this size. Syncing a whole table at once would delay log syncs.
 const STEADY_BYTES: u64 = 1 << 20;
 
-/// Makes a database write its tables to the disk in steps while it creates them.
+/// Configures a database to sync tables incrementally as it writes them.
 pub(crate) fn write_steadily(options: &mut rocksdb::Options) {
     options.set_bytes_per_sync(STEADY_BYTES);
 }
 
-/// Makes a database compress its tables from the first compaction on. What is in the newest ones is soon deleted or written again.
+/// Compresses tables from the first compaction onward. Data in the newest tables is soon deleted or rewritten.
 pub(crate) fn compress_settled(options: &mut rocksdb::Options) {
     use rocksdb::DBCompressionType::{Lz4, None};
-    // The last entry counts for all further levels, and for files that are made to be ingested.
+    // The last entry applies to all deeper levels and to files built for ingestion.
     options.set_compression_per_level(&[None, Lz4]);
 }
 
-/// How a range of a database is rewritten so that nothing deleted is left in its files.
+/// Compaction options that physically remove all deleted data in a range.
 pub(crate) fn rewriting() -> rocksdb::CompactOptions {
     let mut options = rocksdb::CompactOptions::default();
-    // Other compactions go on, so that writers of other groups do not wait.
+    // Let other compactions run so that other groups' writes do not stall.
     options.set_exclusive_manual_compaction(false);
-    // Otherwise a file at the bottom that no other overlaps would stay as it is.
+    // Otherwise a bottommost file with no overlap would be skipped.
     options.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::ForceOptimized);
     options
 }
@@ -48,14 +48,14 @@ pub(crate) fn create_dir(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Makes the names in a directory durable.
+/// Makes a directory's entries durable.
 pub(crate) fn sync_dir(path: &Path) -> Result<(), Error> {
     File::open(path)
         .and_then(|dir| dir.sync_all())
         .map_err(Error::file("sync directory", path))
 }
 
-/// Removes a directory with everything in it. It is no error if there is none.
+/// Removes a directory recursively. A missing directory is not an error.
 pub(crate) fn remove_dir(path: &Path) -> Result<(), Error> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
@@ -65,7 +65,7 @@ pub(crate) fn remove_dir(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Replaces a file as a whole: after a crash there is either the old or the new one.
+/// Replaces a file atomically: a crash leaves either the old or the new contents.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     let unfinished = path.with_extension("unfinished");
     let written = File::create(&unfinished).and_then(|mut file| {
@@ -77,13 +77,13 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     path.parent().map_or(Ok(()), sync_dir)
 }
 
-/// The length and digest of what a file holds.
+/// The length and digest of a file's contents.
 pub(crate) fn digest_file(path: &Path, encryption: &Encryption) -> Result<(u64, Digest), Error> {
     let source = encryption.open(path, 0).map_err(Error::file("open", path))?;
     pump(source, std::io::sink()).map_err(Error::file("read", path))
 }
 
-/// Gives a file a second name by a hard link, or by a durable copy if the file system has no hard links.
+/// Hard-links a file, falling back to a durable copy if hard links are not supported.
 pub(crate) fn link(from: &Path, to: &Path) -> Result<(), Error> {
     if fs::hard_link(from, to).is_ok() {
         return Ok(());
@@ -93,7 +93,7 @@ pub(crate) fn link(from: &Path, to: &Path) -> Result<(), Error> {
     copied.map_err(Error::file("sync", to))
 }
 
-/// Like [`link`], and makes the file durable under both names. Returns the length and digest of what it holds.
+/// Like [`link`], and makes the file durable under both names. Returns the length and digest of its contents.
 pub(crate) fn link_synced(from: &Path, to: &Path, encryption: &Encryption) -> Result<(u64, Digest), Error> {
     link(from, to)?;
     let synced = File::open(to).and_then(|file| file.sync_all());

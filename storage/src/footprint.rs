@@ -1,15 +1,15 @@
-//! The memory that a RocksDB database uses, as RocksDB reports it, and the number of files that it may keep open.
+//! Memory usage, as reported by RocksDB, and open file limits.
 
 use rocksdb::{ColumnFamily, DB};
 
 /// Bytes that a database holds in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct StoreMemory {
-    /// Blocks of data, indexes and filters in the cache.
+    /// Cached data, index and filter blocks.
     pub block_cache: u64,
-    /// Memtables, those that are being written out among them.
+    /// Memtables, including those being flushed.
     pub memtables: u64,
-    /// Single records that are read often.
+    /// The cache of frequently read records.
     pub hot: u64,
 }
 
@@ -37,8 +37,7 @@ pub(crate) fn of_tables<'a>(db: &DB, tables: impl Iterator<Item = &'a ColumnFami
     found
 }
 
-/// The limit as RocksDB takes it, at least 32: with fewer files than a compaction reads at once, it would reopen the same files
-/// again and again.
+/// The open file limit for RocksDB, at least 32. Below the number of files a compaction reads, RocksDB would keep reopening them.
 pub(crate) fn open_files(wanted: u32) -> i32 {
     i32::try_from(wanted.max(32)).unwrap_or(i32::MAX)
 }

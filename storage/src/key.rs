@@ -1,4 +1,4 @@
-//! Keys of the replicated map as bytes whose order is the order of the keys.
+//! Order-preserving byte encoding of the replicated map's keys.
 //!
 //! `[variant u8]` and then the fields, each in the memcomparable form of [`memcomparable`]. Variant numbers are on disk
 //! and never change; new variants get new numbers, in the order in which [`covey_state::Key`] declares them.
@@ -14,7 +14,7 @@ pub use decode::decode;
 pub use encode::encode;
 pub(crate) use encode::history_start;
 
-/// The time at the end of a stored key whose last field is one.
+/// Extracts the timestamp from an encoded key that ends with one.
 pub(crate) fn last_time(stored: &[u8]) -> Option<Timestamp> {
     let (_, last) = stored.split_last_chunk::<8>()?;
     memcomparable::Reader::new(last)
@@ -23,7 +23,7 @@ pub(crate) fn last_time(stored: &[u8]) -> Option<Timestamp> {
         .map(Timestamp::from_micros)
 }
 
-/// The numbers of the variants of [`covey_state::Key`], and of what its fields are made of.
+/// Tags for the variants of [`covey_state::Key`] and its field types.
 mod tag {
     pub(super) const CLOCK: u8 = 0;
     pub(super) const REQUEST: u8 = 1;

@@ -1,17 +1,17 @@
-//! What a node keeps on disk: the logs of its groups, their replicated state, and artifacts.
+//! A node's on-disk storage: Raft logs, replicated state and artifacts.
 //!
-//! Three stores, which know nothing of each other, of Raft or of the network:
+//! The three stores are independent of each other, of Raft and of the network:
 //!
 //! * [`raftdb`]: one RocksDB for the logs of all groups, written by one committer with one fsync per batch;
 //! * [`statedb`]: one RocksDB for the state of all groups, which implements [`covey_state::StateReader`];
 //! * [`artifacts`]: a directory of chunks named by their SHA-256.
 //!
-//! Their files are encrypted if the operator has given a key (`encryption.rs`).
+//! Their files are encrypted if the operator supplies a key (`encryption.rs`).
 //!
-//! Invariants: nothing is acknowledged before it is synced where the caller asked for that; every stored value carries
-//! a checksum that is verified when it is read, and a value that fails it is [`Error::Corrupt`], never served.
+//! Invariants: a write that requests a sync is acknowledged only after it. Every stored value has a checksum that is verified on
+//! read; a mismatch returns [`Error::Corrupt`].
 
-/// Fails the enclosing function with [`Error::Injected`] when a test has switched the point on.
+/// Fails the enclosing function with [`Error::Injected`] when a test has enabled the fail point.
 macro_rules! fault {
     ($point:literal) => {
         fail::fail_point!($point, |_| Err($crate::Error::Injected($point)))

@@ -1,4 +1,4 @@
-//! Every metric of this crate: names, units and help.
+//! Metric definitions for this crate.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use prometheus::{Histogram, HistogramOpts, IntCounter, Registry, exponential_buc
 
 use crate::error::Error;
 
-/// What the committer of the log database measures. Each open database has its own.
+/// Committer metrics. Each open log database has its own.
 #[derive(Debug, Clone)]
 pub struct RaftDbMetrics {
     /// Jobs per batch.
@@ -27,7 +27,7 @@ pub struct RaftDbMetrics {
     pub entries: IntCounter,
     /// Fsyncs.
     pub syncs: IntCounter,
-    /// Jobs refused because the queue was full.
+    /// Jobs rejected because the queue was full.
     pub refused: IntCounter,
 }
 

@@ -1,31 +1,31 @@
-//! Deliberate bugs that can be switched on, one at a time, to check that the simulation and the tests find them.
+//! Deliberate bugs that can be enabled, one at a time, to check that the simulation and the tests find them.
 //!
-//! Only a build with the feature `planted-bugs` has them; in every other one [`is_planted`] is false and compiled away.
+//! They require the `planted-bugs` feature. Without it, [`is_planted`] is false and compiled away.
 
 #[cfg(all(feature = "planted-bugs", not(debug_assertions)))]
-compile_error!("`planted-bugs` is for tests: a release must not have it");
+compile_error!("`planted-bugs` is for tests and must not be enabled in release builds");
 
 use std::fmt;
 use std::str::FromStr;
 #[cfg(feature = "planted-bugs")]
 use std::sync::OnceLock;
 
-/// A bug that can be switched on.
+/// A bug that can be enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
     /// The committer reports jobs as durable before it has synced them.
     AckBeforeFsync,
-    /// A vote is given and not stored.
+    /// A vote is granted but not persisted.
     ForgetVote,
-    /// A replica that starts again applies the last entry of its state a second time.
+    /// A restarted replica reapplies its last applied entry.
     ApplyTwiceAfterRestart,
-    /// A node that starts again votes at once, although a leader may still rely on its lease.
+    /// A restarted node votes immediately, although a leader may still rely on its lease.
     LeaseAfterRestart,
     /// A batch of changes is stored without the applied index.
     DropAppliedIndex,
-    /// A snapshot lacks the answers that were given to requests.
+    /// Snapshots omit the responses stored for deduplication.
     SnapshotWithoutDedup,
-    /// A leader answers linearizable reads without confirming with a quorum that it still leads.
+    /// A leader serves linearizable reads without confirming with a quorum that it still leads.
     SkipReadIndex,
 }
 
@@ -58,7 +58,7 @@ impl fmt::Display for Bug {
 
 /// The name of an unknown bug.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no bug that can be planted")]
+#[error("unknown planted bug `{0}`")]
 pub struct UnknownBug(String);
 
 impl FromStr for Bug {
@@ -70,23 +70,23 @@ impl FromStr for Bug {
     }
 }
 
-/// The bug that is switched on in this process.
+/// The bug that is enabled in this process.
 #[cfg(feature = "planted-bugs")]
 static PLANTED: OnceLock<Bug> = OnceLock::new();
 
-/// Switches a bug on for as long as the process runs; only the first call has an effect.
+/// Enables a bug for the life of the process. Only the first call has an effect.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(bug: Bug) {
     PLANTED.get_or_init(|| bug);
 }
 
-/// Whether a bug is switched on.
+/// Whether a bug is enabled.
 #[cfg(feature = "planted-bugs")]
 pub fn is_planted(bug: Bug) -> bool {
     PLANTED.get() == Some(&bug)
 }
 
-/// Whether a bug is switched on: never in this build.
+/// Whether a bug is enabled. Always false in this build.
 #[cfg(not(feature = "planted-bugs"))]
 pub const fn is_planted(_: Bug) -> bool {
     false

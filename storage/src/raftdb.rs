@@ -3,8 +3,8 @@
 //! It stores opaque bytes and knows nothing of terms or votes. Jobs of a group reach the disk in the order in which
 //! they were submitted, and a callback runs only when its job, and every earlier one, is synced.
 //!
-//! Invariants: the log of a group has no hole; an entry is readable once `append` has returned; after a failed write
-//! or sync nothing is written again until the process starts anew, because what the disk holds is then unknown.
+//! Invariants: a group's log has no gaps; an entry is readable once `append` returns; after a failed write or sync, the disk
+//! contents are unknown, so nothing is written until the process restarts.
 
 mod committer;
 mod group;
@@ -45,9 +45,9 @@ pub type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
 /// One entry of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Its index; indexes of a log follow each other without a hole.
+    /// The entry's index. Indexes are contiguous.
     pub index: u64,
-    /// Its content.
+    /// The payload.
     pub bytes: Bytes,
 }
 
@@ -62,18 +62,18 @@ pub struct LogBounds {
     pub last: Option<LogEntry>,
 }
 
-/// The jobs that still have to be written to disk, over all groups.
+/// Pending writes across all groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backlog {
-    /// Bytes that wait for the committer.
+    /// Bytes queued for the committer.
     pub queued_bytes: usize,
-    /// The limit of these bytes, beyond which jobs are refused.
+    /// Queue size above which jobs are rejected.
     pub limit_bytes: usize,
 }
 
 impl Backlog {
-    /// Whether more than an eighth of the queue is used. New work should then be refused before it begins, so that work in
-    /// progress, here and for other nodes, still finds room and is on disk before its callers time out.
+    /// Whether the queue is more than one-eighth full. Callers should then shed new work, so that in-flight work from this and
+    /// other nodes still fits and is persisted before it times out.
     pub fn is_long(self) -> bool {
         self.queued_bytes > self.limit_bytes / 8
     }
@@ -82,22 +82,21 @@ impl Backlog {
 /// The limits of a log database.
 #[derive(Debug, Clone)]
 pub struct RaftDbConfig {
-    /// Bytes that may wait for the committer; beyond them jobs are refused as [`Error::Busy`].
+    /// Maximum queued bytes. Further jobs are rejected with [`Error::Busy`].
     pub queue_bytes_max: usize,
-    /// Bytes that the committer takes into one batch; a larger job gets a batch of its own. 16 MiB: a disk that takes
-    /// 100 ms for a sync still takes 160 MiB a second.
+    /// Maximum batch size; a larger job gets its own batch. At 16 MiB, a disk with 100 ms syncs still sustains 160 MiB/s.
     pub batch_bytes_max: usize,
     /// Bytes of recent entries kept in memory per group for readers, beyond those not yet written.
     pub tail_bytes_max: usize,
-    /// The same over all groups: with many groups each keeps an equal part of this.
+    /// Total limit on cached entries, divided equally among groups.
     pub tails_bytes_max: usize,
-    /// Bytes of a memtable.
+    /// Memtable size in bytes.
     pub memtable_bytes: usize,
-    /// Bytes of blocks kept in memory, those of indexes and filters among them: a log is read back once, if at all.
+    /// Block cache size in bytes, including index and filter blocks. A log is read back once, if at all.
     pub block_cache_bytes: usize,
-    /// Files that are open at one time.
+    /// Maximum number of open files.
     pub open_files_max: u32,
-    /// How the files are written.
+    /// Encryption at rest.
     pub encryption: Encryption,
 }
 
@@ -120,7 +119,7 @@ impl Default for RaftDbConfig {
 #[derive(Clone)]
 pub struct RaftDb(Arc<Handle>);
 
-/// What the handles and the committer share.
+/// State shared by the handles and the committer.
 struct Shared {
     db: DB,
     config: RaftDbConfig,
@@ -153,8 +152,7 @@ impl Shared {
         }))
     }
 
-    /// The error of a failed write or sync. A damaged block that RocksDB has met in a compaction stops the database for all
-    /// groups.
+    /// Converts a write or sync error. A corrupt block found during compaction stops the database for all groups.
     fn write_failed(&self, action: &'static str, source: rocksdb::Error) -> Error {
         if source.kind() != rocksdb::ErrorKind::Corruption {
             return Error::Database { action, source };
@@ -177,15 +175,15 @@ impl Shared {
     }
 }
 
-/// The shared part of all handles: dropping it ends the committer.
+/// The shared part of all handles: dropping it stops the committer.
 struct Handle {
     shared: Arc<Shared>,
     committer: Option<JoinHandle<()>>,
 }
 
 impl RaftDb {
-    /// Opens or makes the database at `path` and verifies where each log in it begins and ends; see [`GroupLog::check`] for
-    /// the rest. A group whose log is found damaged answers every call with that damage, the others work.
+    /// Opens or creates the database at `path` and verifies each log's bounds; [`GroupLog::check`] verifies the rest. Every call
+    /// on a corrupt log returns the corruption error, and other groups are unaffected.
     pub fn open(path: &Path, config: RaftDbConfig) -> Result<Self, Error> {
         let shared = Shared::open(path, config)?;
         let theirs = Arc::clone(&shared);
@@ -211,7 +209,7 @@ impl RaftDb {
         Ok((Self(Arc::new(handle)), committer))
     }
 
-    /// Removes the database at `path`, which must not be open, with all that a rewrite may have left beside it.
+    /// Removes the database at `path`, which must be closed, and any leftovers from a rewrite.
     pub fn remove(path: &Path) -> Result<(), Error> {
         Rewrite::of(path).remove_all()
     }
@@ -225,7 +223,7 @@ impl RaftDb {
         GroupLog::new(Arc::clone(&self.0), Arc::clone(cell))
     }
 
-    /// The groups that have anything stored, damaged ones too, in ascending order.
+    /// The groups with stored data, including corrupt ones, in ascending order.
     pub fn groups(&self) -> Result<Vec<GroupId>, Error> {
         let groups = lock(&self.0.shared.groups);
         Ok(groups
@@ -235,29 +233,29 @@ impl RaftDb {
             .collect())
     }
 
-    /// The approximate size of the entries of each group, in ascending order of the groups.
+    /// The approximate log size of each group, ordered by group.
     pub fn sizes(&self) -> Vec<(GroupId, u64)> {
         let groups = lock(&self.0.shared.groups);
         groups.values().map(|cell| (cell.group, cell.bytes())).collect()
     }
 
-    /// Bytes written since the database was opened: while this stands still, no log grows.
+    /// Bytes written since the database was opened. If this is unchanged, no log has grown.
     pub fn written_bytes(&self) -> u64 {
         self.0.shared.written_bytes.load(Ordering::Relaxed)
     }
 
-    /// Deletes a group: log, vote and markers. It may be written to again at once.
+    /// Deletes a group: log, vote and markers. It may be written to again immediately.
     pub fn drop_group(&self, group: GroupId, done: Done) {
         self.group(group).forget(done);
     }
 
-    /// Requests a rewrite of the database at the next start. Call it after deleting a damaged group: its damaged block is not
-    /// visible then, but still in a file.
+    /// Schedules a database rewrite for the next start. Call this after deleting a corrupt group, whose corrupt block is hidden
+    /// but still on disk.
     pub fn rewrite_at_next_start(&self) -> Result<(), Error> {
         Rewrite::of(self.0.shared.db.path()).request()
     }
 
-    /// Writes all files anew that are encrypted with an older data key than new ones are, as long as `goes_on` says so.
+    /// Rewrites all files encrypted with an old data key, until `goes_on` returns false.
     pub fn renew_keys(&self, goes_on: &dyn Fn() -> bool) -> Result<(), Error> {
         let shared = &self.0.shared;
         let groups = self.groups()?.into_iter();
@@ -269,19 +267,19 @@ impl RaftDb {
         encryption.renew_tables(shared.db.path(), &cuts, compact, goes_on)
     }
 
-    /// The failure that has stopped the database, if there is one: a write or a sync has failed, and what the disk holds is
-    /// unknown until the next start. If a damaged block was the reason, that start rewrites the database; damaged groups then
-    /// answer every call with their damage.
+    /// The write or sync failure that stopped the database, if any. The disk contents are unknown until the next start. If the
+    /// cause was a corrupt block, that start rewrites the database, and every call on an affected group returns the corruption
+    /// error.
     pub fn failure(&self) -> Option<Error> {
         self.0.shared.queue.failure()
     }
 
-    /// What the database holds in memory now, without the entries that wait or are kept for readers.
+    /// Current memory usage, excluding queued and cached entries.
     pub fn memory(&self) -> StoreMemory {
         footprint::of_database(&self.0.shared.db)
     }
 
-    /// What the committer measures.
+    /// Committer metrics.
     pub fn metrics(&self) -> &RaftDbMetrics {
         &self.0.shared.metrics
     }
@@ -293,14 +291,14 @@ impl Drop for Handle {
         let Some(committer) = self.committer.take() else {
             return;
         };
-        // A callback may hold the last handle; the committer cannot wait for itself and ends on its own.
+        // A callback may hold the last handle; the committer cannot join itself and exits on its own.
         if committer.thread().id() != thread::current().id() && committer.join().is_err() {
             tracing::error!("the log committer panicked");
         }
     }
 }
 
-/// Locks, also after a panic elsewhere: everything behind these locks is consistent between statements.
+/// Locks and ignores poisoning: the protected data is consistent between statements.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -314,11 +312,10 @@ fn open_options(config: &RaftDbConfig) -> Options {
     options.set_block_based_table_factory(&blocks);
     options.set_max_open_files(footprint::open_files(config.open_files_max));
     options.create_if_missing(true);
-    // The committer alone decides when the WAL goes to the file and to the disk.
+    // Only the committer flushes and syncs the WAL.
     options.set_manual_wal_flush(true);
-    // An unfinished record at the very end is the effect of a crash; with any other damage the database does not open. Synced
-    // entries were acknowledged, so a node that has lost some of them must not vote. `wal` has already checked for damage that
-    // RocksDB would mistake for an unfinished record.
+    // A crash can leave a torn final record; any other corruption fails the open. Synced entries were acknowledged, so a node
+    // that lost some must not vote. `wal` has already checked for corruption that RocksDB would mistake for a torn record.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_paranoid_checks(true);
@@ -327,8 +324,8 @@ fn open_options(config: &RaftDbConfig) -> Options {
     options.set_max_total_wal_size(4 * config.memtable_bytes as u64);
     files::compress_settled(&mut options);
     options.set_max_background_jobs(2);
-    // Each table of a log begins with its markers and ends with its newest entries, so a compaction writes all of that log anew.
-    // Twice as many tables at once halve what is written, and a reader of a range finds it in one or two of them.
+    // Each table spans from a log's markers to its newest entries, so a compaction rewrites the whole log. Doubling the trigger
+    // halves write amplification, and a range read still touches only one or two tables.
     options.set_level_zero_file_num_compaction_trigger(8);
     files::write_steadily(&mut options);
     options.set_keep_log_file_num(4);

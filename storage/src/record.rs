@@ -1,8 +1,8 @@
-//! Values of the replicated map as bytes: a format byte, a body, and the checksum of both and the key.
+//! Value encoding for the replicated map: a format byte, a body, and a checksum over both and the key.
 //!
-//! Rows, of which there are many, are packed so that the place of a column can be computed. Small records with a long life have
-//! numbered fields (CBOR), so that an older record reads as one without the newer fields. Counters and marks have their fields by
-//! position (postcard), as everything else does at cluster version 1. A format number is on disk and never changes its meaning.
+//! Rows are numerous, and are packed so that column offsets can be computed. Small, long-lived records use numbered fields
+//! (CBOR), so older records decode without the newer fields. Counters and markers use positional fields (postcard), as does
+//! everything else at cluster version 1. Format numbers are persisted and never change meaning.
 
 mod in_place;
 mod packed_row;
@@ -15,30 +15,30 @@ use covey_state::{ClusterVersion, Record, Timestamp};
 
 use crate::checksum;
 
-/// A record whose fields follow each other, in postcard.
+/// A record with positional fields, in postcard.
 const FORMAT_POSITIONAL: u8 = 1;
 /// A row in the layout of [`PackedRow`].
 const FORMAT_ROW: u8 = 2;
-/// The bytes of a plain record, as they are.
+/// The raw bytes of a plain record.
 const FORMAT_PLAIN: u8 = 3;
 /// A record with numbered fields, in CBOR.
 const FORMAT_NUMBERED: u8 = 4;
 /// A tile: when its rows were known (i64, little-endian), then its other fields in postcard.
 const FORMAT_TILE: u8 = 5;
-/// The same, followed by the tile's details in postcard.
+/// A tile followed by its details, in postcard.
 const FORMAT_DETAILED_TILE: u8 = 6;
-/// The same, followed by what functions need that yield lists, in postcard.
+/// A tile and its details followed by the state of list aggregates, in postcard.
 const FORMAT_LISTED_TILE: u8 = 7;
 
-/// The room for a tile that one of a single column does not outgrow.
+/// Initial buffer capacity, enough for a single-column tile.
 const TILE_BYTES_USUAL: usize = 128;
 
 /// Why a stored value cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Unreadable {
-    /// It is not what was written.
+    /// The value is corrupt.
     Damaged(String),
-    /// A newer binary has written it.
+    /// The value was written by a newer binary.
     Newer(String),
 }
 
@@ -48,7 +48,7 @@ impl From<String> for Unreadable {
     }
 }
 
-/// The value stored under `key` for `record` in a group at a cluster version.
+/// Encodes `record` for storage under `key` at the given cluster version.
 pub(crate) fn encode(key: &[u8], record: &Record, version: ClusterVersion) -> Vec<u8> {
     let payload = match record {
         Record::Row(row) => packed_row::pack(&[FORMAT_ROW], row),
@@ -60,7 +60,7 @@ pub(crate) fn encode(key: &[u8], record: &Record, version: ClusterVersion) -> Ve
         ) => pack_tile(tile, *known),
         small if version >= ClusterVersion::V2 && grows(small) => {
             let mut payload = vec![FORMAT_NUMBERED];
-            minicbor::encode(small, &mut payload).expect("a vector takes all bytes");
+            minicbor::encode(small, &mut payload).expect("writing to a Vec cannot fail");
             payload
         }
         other => postcard::to_extend(other, vec![FORMAT_POSITIONAL])
@@ -88,7 +88,7 @@ fn pack_tile(tile: &Tile, known: Timestamp) -> Vec<u8> {
 }
 
 fn unpack_tile(body: &[u8], format: u8) -> Result<Tile, String> {
-    let (known, rest) = body.split_first_chunk().ok_or("its tile ends too early")?;
+    let (known, rest) = body.split_first_chunk().ok_or("its tile is truncated")?;
     let unpacked = match format {
         FORMAT_LISTED_TILE => {
             postcard::from_bytes(rest).map(|(tile, details, lists)| (tile, Details { lists, ..details }))
@@ -105,7 +105,7 @@ fn unpack_tile(body: &[u8], format: u8) -> Result<Tile, String> {
     })
 }
 
-/// Whether a record of this kind may get more fields.
+/// Whether this kind of record can gain fields.
 const fn grows(record: &Record) -> bool {
     !matches!(
         record,
@@ -119,7 +119,7 @@ const fn grows(record: &Record) -> bool {
     )
 }
 
-/// The record in the value stored under `key`, or why it cannot be read.
+/// Decodes the value stored under `key`.
 pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, Unreadable> {
     let payload = checksum::unseal(key, value)?;
     match payload.split_first() {
@@ -140,9 +140,9 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, Unreadable> {
                 false => Unreadable::Damaged(reason),
             }
         }),
-        // The checksum has shown that it is as it was written.
+        // The checksum matched, so this is not corruption.
         Some((format, _)) => Err(Unreadable::Newer(format!(
-            "its format is {format}, this binary understands {FORMAT_POSITIONAL} to {FORMAT_LISTED_TILE}"
+            "its format is {format}, this binary supports {FORMAT_POSITIONAL} to {FORMAT_LISTED_TILE}"
         ))),
         None => Err("it is empty".to_owned().into()),
     }
@@ -159,7 +159,7 @@ mod tests {
 
     use super::*;
 
-    /// Values with parts.
+    /// Variable-length values.
     fn long() -> impl Strategy<Value = Value> {
         let texts = Element::new(DataType::String).unwrap();
         let list = move |texts_of: Vec<String>| {
@@ -180,7 +180,7 @@ mod tests {
             any::<bool>().prop_map(Value::Bool),
             any::<i64>().prop_map(Value::Int64),
             any::<f64>()
-                .prop_filter("NaN is refused on entry", |number| !number.is_nan())
+                .prop_filter("NaN is rejected at ingestion", |number| !number.is_nan())
                 .prop_map(Value::Float64),
             any::<String>().prop_map(Value::String),
             any::<i64>().prop_map(|micros| Value::Timestamp(Timestamp::from_micros(micros))),
@@ -284,7 +284,7 @@ mod tests {
         assert_eq!(
             decode(b"key", &value),
             Err(Unreadable::Newer(
-                "its format is 9, this binary understands 1 to 7".to_owned()
+                "its format is 9, this binary supports 1 to 7".to_owned()
             ))
         );
     }

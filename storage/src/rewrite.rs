@@ -1,16 +1,16 @@
-//! Rewriting a database around a damaged block.
+//! Rewrites a database to get rid of a corrupt block.
 //!
-//! Erasing a group hides its data, but a damaged block stays in its file until a compaction reads it, and then RocksDB stops
-//! writing for all groups. So a rewrite is requested when a damaged group was erased, and when a damaged block has stopped the
-//! database. The next start carries it out: everything sound in the old database goes into a new one, which takes its place.
+//! Erasing a group hides its data, but a corrupt block stays in its file until a compaction reads it, and RocksDB then stops
+//! writes for all groups. A rewrite is therefore requested when a corrupt group is erased or a corrupt block stops the database.
+//! The next start copies all intact data into a new database, which replaces the old one.
 //!
-//! 1. Make the new database beside the old one.
+//! 1. Build the new database next to the old one.
 //! 2. Move the old one aside.
 //! 3. Move the new one into its place.
 //! 4. Remove the old one, then the request.
 //!
-//! A crash before step 2 leaves the old database, and a half-made new one that is removed; after it, the new database is
-//! whole, and the next start goes on with step 3.
+//! A crash before step 2 leaves the old database and a partial new one, which is removed. After step 2, the new database is
+//! complete and the next start resumes at step 3.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -20,16 +20,16 @@ use std::path::{Path, PathBuf};
 use crate::error::Error;
 use crate::files;
 
-/// The paths of a rewrite, side by side.
+/// The sibling paths used by a rewrite.
 pub(crate) struct Rewrite {
     directory: PathBuf,
     request: PathBuf,
     old: PathBuf,
-    /// The database that is rewritten.
+    /// The database being rewritten.
     pub(crate) current: PathBuf,
-    /// The database that takes its place.
+    /// Its replacement.
     pub(crate) new: PathBuf,
-    /// Where files may be put while the new database is made.
+    /// Scratch directory for building the new database.
     pub(crate) work: PathBuf,
 }
 
@@ -59,21 +59,21 @@ impl Rewrite {
         files::sync_dir(&self.directory)
     }
 
-    /// Whether the next start is to rewrite the database.
+    /// Whether the next start will rewrite the database.
     pub(crate) fn is_requested(&self) -> bool {
         self.request.exists()
     }
 
-    /// Requests the rewrite because a damaged block has stopped the database, and logs it.
+    /// Logs that a corrupt block stopped the database, and requests a rewrite.
     pub(crate) fn stopped(&self, damage: &str) {
         let path = self.current.display();
-        tracing::error!(%path, damage, "the database is stopped by a damaged block; the next start writes it anew");
+        tracing::error!(%path, damage, "a corrupt block stopped the database; it will be rewritten at the next start");
         if let Err(error) = self.request() {
-            tracing::error!(%error, "that could not be written down");
+            tracing::error!(%error, "failed to persist the rewrite request");
         }
     }
 
-    /// Finishes an interrupted rewrite, and carries out a requested one: `make` makes the new database, durably.
+    /// Finishes an interrupted rewrite and runs a requested one. `make` must build the new database durably.
     pub(crate) fn finish(&self, make: impl FnOnce(&Self) -> Result<(), Error>) -> Result<(), Error> {
         if !self.current.exists() && self.new.exists() {
             rename(&self.new, &self.current)?;
@@ -86,7 +86,7 @@ impl Rewrite {
             return Ok(());
         }
         if self.current.exists() {
-            tracing::warn!(path = %self.current.display(), "rewriting the database, because damage was found in it");
+            tracing::warn!(path = %self.current.display(), "rewriting the database because corruption was detected");
             make(self)?;
             files::remove_dir(&self.work)?;
             fault!("rewrite::made");
@@ -101,7 +101,7 @@ impl Rewrite {
         files::sync_dir(&self.directory)
     }
 
-    /// Removes the database with all that a rewrite may have left beside it.
+    /// Removes the database and any leftovers from a rewrite.
     pub(crate) fn remove_all(&self) -> Result<(), Error> {
         for part in [&self.new, &self.old, &self.work, &self.current] {
             files::remove_dir(part)?;

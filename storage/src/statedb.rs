@@ -4,7 +4,7 @@
 //! always agree. Batches are not synced: the log is durable, and entries whose changes are lost in a power failure are applied
 //! again. Before a log is purged, [`StateDb::flush`] makes the changes of its entries durable.
 //!
-//! Invariants: groups share files, never keys; a view sees one moment; a group is never seen half-installed.
+//! Invariants: groups share files, never keys; a view sees a single point in time; a group is never seen half-installed.
 
 mod batch;
 mod export;
@@ -61,17 +61,17 @@ pub use weights::Weights;
 /// The limits of a state database.
 #[derive(Debug, Clone)]
 pub struct StateDbConfig {
-    /// Bytes of blocks kept in memory, over all tables, those of indexes and filters among them.
+    /// Block cache size in bytes across all tables, including index and filter blocks.
     pub block_cache_bytes: usize,
-    /// Bytes of single records that are kept in memory besides: those that reads of features look up most.
+    /// Size in bytes of the separate cache for records that feature reads look up most.
     pub hot_bytes: usize,
-    /// Bytes of a memtable; all of them together are written out at four times as many.
+    /// Memtable size in bytes. A flush also starts when all memtables total four times this.
     pub memtable_bytes: usize,
-    /// Bytes after which an export begins the next file of a table.
+    /// File size at which an export starts a new file.
     pub export_file_bytes: u64,
-    /// Files of tables that are open at one time; the others are opened when they are read.
+    /// Maximum number of open table files. Others are opened on demand.
     pub open_files_max: u32,
-    /// How the files are written.
+    /// Encryption at rest.
     pub encryption: Encryption,
 }
 
@@ -95,7 +95,7 @@ pub struct StateDb(Arc<Shared>);
 struct Shared {
     db: Arc<DB>,
     config: StateDbConfig,
-    /// Where files of a snapshot wait while they are installed.
+    /// Staging directory for snapshot installs.
     staging: PathBuf,
     gate: RwLock<Gate>,
     turns: Turns,
@@ -104,14 +104,14 @@ struct Shared {
     /// The rows that compactions drop.
     expired: Arc<Expired>,
     hot: Arc<Hot>,
-    /// Per group, where scans of its writer can begin.
+    /// Scan hints for each group's writer.
     starts: Mutex<BTreeMap<GroupId, Arc<Mutex<Starts>>>>,
-    /// Whether a write has failed. What the disk holds is then unknown until the database is opened again.
+    /// Whether a write has failed. The disk contents are then unknown until the database is reopened.
     stopped: AtomicBool,
 }
 
 impl StateDb {
-    /// Opens or makes the database at `path` and finishes installs that a crash has interrupted.
+    /// Opens or creates the database at `path` and finishes installs interrupted by a crash.
     pub fn open(path: &Path, config: StateDbConfig) -> Result<Self, Error> {
         let (database, staging) = (path.join("db"), path.join("installing"));
         Rewrite::of(&database).finish(|rewrite| rewrite::make(rewrite, &config, &staging))?;
@@ -121,8 +121,7 @@ impl StateDb {
         files::sync_dir(path)?;
         let shared = Shared::new(db, expired, config, staging);
         install::finish_interrupted(&shared)?;
-        // Callers read these markers when they open the groups. Damage in them counts as damage of the database, so it has to be
-        // found here.
+        // Callers read these markers when opening groups. A corrupt marker means a corrupt database, so detect it here.
         layout::markers(&shared.db, Marker::Applied)?;
         Ok(Self(Arc::new(shared)))
     }
@@ -144,29 +143,29 @@ impl StateDb {
         Ok(applied.into_iter().map(|(group, _)| group).collect())
     }
 
-    /// How often everything applied has been made durable since the database was opened.
+    /// The number of syncs since the database was opened.
     pub fn syncs(&self) -> u64 {
         self.0.syncs.load(Ordering::Relaxed)
     }
 
-    /// Requests a rewrite of the database at the next start. Call it after erasing a damaged group: its damaged block is not
-    /// visible then, but still in a file.
+    /// Schedules a database rewrite for the next start. Call this after erasing a corrupt group, whose corrupt block is hidden
+    /// but still on disk.
     pub fn rewrite_at_next_start(&self) -> Result<(), Error> {
         self.0.rewrite().request()
     }
 
-    /// Stops the database, because reads still meet a damaged block. The next start rewrites it.
+    /// Stops the database because reads keep hitting a corrupt block. The next start rewrites it.
     pub fn stop_for_rewrite(&self, damage: &str) {
         self.0.rewrite().stopped(damage);
         self.0.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// How the files of the database are written, and those of snapshots that are made of it or become part of it.
+    /// The encryption of database files and of exported and installed snapshots.
     pub fn encryption(&self) -> &Encryption {
         &self.0.config.encryption
     }
 
-    /// What the database holds in memory now.
+    /// Current memory usage.
     pub fn memory(&self) -> StoreMemory {
         let tables = TABLES.iter().map(|table| family(&self.0.db, *table));
         StoreMemory {
@@ -175,8 +174,7 @@ impl StateDb {
         }
     }
 
-    /// Lets compactions drop rows whose retention has ended. Call it from time to time: the clocks of the groups decide what has
-    /// expired.
+    /// Lets compactions drop expired rows. Call this periodically, since expiry follows each group's clock.
     pub fn let_expire(&self) -> Result<(), Error> {
         for group in self.groups()? {
             let kept = self.0.view(group).kept_since()?;
@@ -185,8 +183,8 @@ impl StateDb {
         Ok(())
     }
 
-    /// Whether a write has failed, because of a damaged block or of the disk. No group can then be written to until the database
-    /// is opened again. If it was a damaged block, the next start rewrites the database without the damaged groups.
+    /// Whether a corrupt block or disk error has failed a write. All writes then fail until the database is reopened. After a
+    /// corrupt block, the next start rewrites the database without the corrupt groups.
     pub fn is_stopped(&self) -> bool {
         self.0.stopped.load(Ordering::Relaxed)
     }
@@ -205,7 +203,7 @@ impl StateDb {
 }
 
 impl Shared {
-    /// An open database without any install that is known to be unfinished.
+    /// Wraps an open database, with no installs marked as unfinished.
     fn new(db: DB, expired: Arc<Expired>, config: StateDbConfig, staging: PathBuf) -> Self {
         Self {
             db: Arc::new(db),
@@ -221,19 +219,19 @@ impl Shared {
         }
     }
 
-    /// Where scans of a group's writer can begin.
+    /// The scan hints for a group's writer.
     fn starts(&self, group: GroupId) -> Arc<Mutex<Starts>> {
         let mut starts = self.starts.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(starts.entry(group).or_default())
     }
 
-    /// Notes that the data of a group was replaced or erased.
+    /// Clears a group's scan hints after its data is replaced or erased.
     fn replaced(&self, group: GroupId) {
         let starts = self.starts(group);
         starts.lock().unwrap_or_else(PoisonError::into_inner).forget();
     }
 
-    /// Notes that everything written so far is durable.
+    /// Records that everything written so far is durable.
     fn synced(&self) {
         self.syncs.fetch_add(1, Ordering::Relaxed);
     }
@@ -243,8 +241,8 @@ impl Shared {
         Rewrite::of(self.db.path())
     }
 
-    /// The error of a failed write, which stops the database. A damaged block that RocksDB has met in a compaction does so for
-    /// all groups, whichever group it belongs to.
+    /// Converts a write error and stops the database. A corrupt block found during compaction stops all groups, not just its
+    /// owner.
     fn write_failed(&self, source: rocksdb::Error) -> Error {
         if source.kind() != rocksdb::ErrorKind::Corruption {
             let action = "write to the state";
@@ -260,10 +258,10 @@ impl Shared {
         })
     }
 
-    /// Notes that the database has stopped, and logs the reason once.
+    /// Marks the database as stopped and logs the reason once.
     fn stop(&self, error: Error) -> Error {
         if !self.stopped.swap(true, Ordering::Relaxed) {
-            tracing::error!(%error, "the state cannot be written any more");
+            tracing::error!(%error, "the state database is no longer writable");
         }
         error
     }
@@ -287,37 +285,37 @@ impl Shared {
         sizes.sum()
     }
 
-    /// One group as it is now.
+    /// A view of a group's current state.
     fn view(&self, group: GroupId) -> GroupView {
         let gate = self.read_gate();
         GroupView::new(self.now(), group, gate.unfinished.contains(&group))
     }
 
-    /// The database as it is now, with the hot records that are as old as it or older.
+    /// Takes a database snapshot, with a view of the hot records that are no newer.
     fn now(&self) -> (Arc<OwnedSnapshot>, Seen) {
         let seen = self.hot.seen();
         (Arc::new(OwnedSnapshot::take(&self.db)), seen)
     }
 
-    /// How often a group was erased so far.
+    /// The number of times a group has been erased.
     fn erasures(&self, group: GroupId) -> u64 {
         self.read_gate().erasures.get(&group).copied().unwrap_or(0)
     }
 }
 
-/// The lock that keeps views consistent while data of a group is replaced. An install takes it for writing when it begins and
-/// when it ends, and so does an erasure; a new view and the write of a batch take it for reading. So a view sees a group as a
-/// whole or is refused. All groups share the lock, so no thread waits for a disk while it holds it.
+/// Keeps views consistent while a group's data is replaced. Installs and erasures write-lock it when they start and end; new
+/// views and batch writes read-lock it. A view therefore sees a complete group or fails. All groups share the lock, so it is
+/// never held while waiting for the disk.
 #[derive(Default)]
 struct Gate {
-    /// The groups whose install has begun and not ended.
+    /// Groups with an unfinished install.
     unfinished: BTreeSet<GroupId>,
-    /// How often groups were erased: a batch that was begun before must not be written after.
+    /// Erasure count per group. A batch started before an erasure must not be written after it.
     erasures: BTreeMap<GroupId, u64>,
 }
 
 impl Gate {
-    /// Refuses a group whose install has not ended, or that was erased since the caller has read `erasures`.
+    /// Fails if the group has an unfinished install or was erased since the caller read `erasures`.
     fn check(&self, group: GroupId, erasures: u64) -> Result<(), Error> {
         if self.unfinished.contains(&group) {
             return Err(Error::InstallUnfinished { group });
@@ -325,7 +323,7 @@ impl Gate {
         self.check_life(group, erasures)
     }
 
-    /// Refuses a group that was erased since the caller has read `erasures`.
+    /// Fails if the group was erased since the caller read `erasures`.
     fn check_life(&self, group: GroupId, erasures: u64) -> Result<(), Error> {
         if self.erasures.get(&group).copied().unwrap_or(0) != erasures {
             return Err(Error::Erased { group });
@@ -334,7 +332,7 @@ impl Gate {
     }
 }
 
-/// Opens or makes the database with all its tables.
+/// Opens or creates the database with all its tables.
 fn open_database(database: &Path, config: &StateDbConfig, expired: &Arc<Expired>) -> Result<DB, Error> {
     files::create_dir(database)?;
     wal::check(database, &config.encryption, Unwritten::Header)?;
@@ -355,5 +353,5 @@ fn open_database(database: &Path, config: &StateDbConfig, expired: &Arc<Expired>
 /// The column family of a table.
 fn family(db: &DB, table: covey_state::key::Table) -> &ColumnFamily {
     db.cf_handle(table_name(table))
-        .expect("open has opened every table")
+        .expect("every table is open")
 }

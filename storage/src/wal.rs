@@ -1,9 +1,9 @@
-//! Checks of the write-ahead logs of RocksDB, before a database is opened, for damage that RocksDB does not report.
+//! Checks write-ahead logs before opening a database, for corruption that RocksDB does not report.
 //!
-//! RocksDB takes a record whose length reaches beyond the end of the file for torn by a crash, and silently drops it and what
-//! follows. A flipped bit in a length looks the same, but then the checksum still fits the original length. A node that has
-//! acknowledged such a record must not go on without it. And a flipped bit in the type of a record can make it look like one of a
-//! recycled file, which RocksDB 11.8 tries to read again for ever; no file here is recycled.
+//! RocksDB treats a record that extends past the end of the file as a torn write, and silently drops it and everything after it.
+//! A bit flip in the length looks the same, but the checksum still matches the original length. A node that acknowledged such a
+//! record must not continue without it. A bit flip in the type can make a record look like it is from a recycled file, which
+//! RocksDB 11.8 rereads indefinitely. Covey never recycles files.
 //!
 //! The check needs no extra data on disk: the files are read once more when a node starts.
 
@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use crate::encryption::{self, Encryption, OpenFile};
 use crate::error::{Error, Place};
 
-/// The records of a file are cut into blocks of this size.
+/// WAL block size.
 const BLOCK_BYTES: usize = 32 << 10;
 /// Checksum, length and type of a record.
 const HEADER_BYTES: usize = 7;
@@ -23,8 +23,8 @@ const RECYCLED: [u8; 6] = [5, 6, 7, 8, 11, 131];
 /// RocksDB rotates its checksums and adds this, so that checksums of checksums do not become trivial.
 const MASK_DELTA: u32 = 0xa282_ead8;
 
-/// How much of a log is zero if a power loss came before its header was on the disk. Plain logs have no header, and RocksDB by itself
-/// ignores what was not written of them.
+/// How much of a WAL is zero if power was lost before its encryption header reached the disk. Plaintext WALs have no header, and
+/// RocksDB ignores their unwritten parts.
 #[derive(Clone, Copy)]
 pub(crate) enum Unwritten {
     /// All of it: the log was never synced, or its header would be there.
@@ -33,9 +33,9 @@ pub(crate) enum Unwritten {
     Header,
 }
 
-/// Checks every write-ahead log in the directory of a database, and empties those whose header a power loss has taken.
+/// Checks every WAL of a database, and truncates those that lost their header in a power failure.
 pub(crate) fn check(directory: &Path, encryption: &Encryption, unwritten: Unwritten) -> Result<(), Error> {
-    // RocksDB takes a damaged header of this file for options that do not fit the file system.
+    // RocksDB misreports a corrupt header in this file as options incompatible with the file system.
     let current = directory.join("CURRENT");
     if current.exists() {
         open(&current, encryption, |path| Place::Database { path })?;
@@ -43,15 +43,15 @@ pub(crate) fn check(directory: &Path, encryption: &Encryption, unwritten: Unwrit
     for path in logs(directory)? {
         if encryption.is_on() && is_unwritten(&path, unwritten).map_err(Error::file("read", &path))? {
             let emptied = File::create(&path).and_then(|file| file.sync_all());
-            emptied.map_err(Error::file("empty", &path))?;
+            emptied.map_err(Error::file("truncate", &path))?;
         }
         check_file(&path, encryption, check_block)?;
     }
     Ok(())
 }
 
-/// Whether a database exists and has no write-ahead log, as after a crash while it was made. RocksDB refuses to open such a database
-/// if it is to verify that its logs follow each other.
+/// Whether a database exists without a WAL, as after a crash during creation. RocksDB cannot open such a database with WAL chain
+/// verification enabled.
 pub(crate) fn has_none(directory: &Path) -> Result<bool, Error> {
     Ok(directory.join("CURRENT").exists() && logs(directory)?.is_empty())
 }
@@ -83,8 +83,8 @@ fn logs(directory: &Path) -> Result<Vec<PathBuf>, Error> {
         .collect()
 }
 
-/// The damaged place in a database that refused to open: in one of its write-ahead logs, or else the database as a whole. RocksDB
-/// names no file.
+/// Locates the corruption in a database that failed to open, since RocksDB names no file. Returns a WAL position, or else the
+/// whole database.
 pub(crate) fn damaged_place(directory: &Path, encryption: &Encryption) -> Place {
     let logs = logs(directory).unwrap_or_default().into_iter();
     let found = logs.filter_map(|path| match check_file(&path, encryption, check_sums) {
@@ -97,7 +97,7 @@ pub(crate) fn damaged_place(directory: &Path, encryption: &Encryption) -> Place 
     found.min_by_key(Place::to_string).unwrap_or_else(database)
 }
 
-/// What is wrong in a block, and where.
+/// Checks a block. The error holds the offset and reason.
 type Check = fn(&[u8]) -> Result<(), (usize, String)>;
 
 fn check_file(path: &Path, encryption: &Encryption, check: Check) -> Result<(), Error> {
@@ -119,7 +119,7 @@ fn check_file(path: &Path, encryption: &Encryption, check: Check) -> Result<(), 
     }
 }
 
-/// Opens a file. If its header is damaged, `place` names it.
+/// Opens a file, using `place` to report a corrupt header.
 fn open(
     path: &Path,
     encryption: &Encryption,
@@ -138,7 +138,7 @@ fn take_block(file: &mut impl Read, block: &mut Vec<u8>) -> io::Result<usize> {
     file.take(BLOCK_BYTES as u64).read_to_end(block)
 }
 
-/// Checks a block for damage that RocksDB would ignore. The error has the offset and the reason.
+/// Checks a block for corruption that RocksDB would ignore. The error has the offset and the reason.
 fn check_block(block: &[u8]) -> Result<(), (usize, String)> {
     let mut at = 0;
     while let Some((header, rest)) = block[at..].split_first_chunk::<HEADER_BYTES>() {
@@ -156,7 +156,7 @@ fn check_block(block: &[u8]) -> Result<(), (usize, String)> {
             let last = block.len() < BLOCK_BYTES;
             let written = unmask(u32::from_le_bytes([c0, c1, c2, c3]));
             return match unflipped(&block[at + 6..], length, written).filter(|_| last) {
-                Some(fits) => Err((at, format!("a record is {fits} bytes long and says {length}"))),
+                Some(fits) => Err((at, format!("a record is {fits} bytes long but its header says {length}"))),
                 None => Ok(()),
             };
         }
@@ -165,7 +165,7 @@ fn check_block(block: &[u8]) -> Result<(), (usize, String)> {
     Ok(())
 }
 
-/// Checks that the checksum of every whole record in a block fits.
+/// Verifies the checksum of every complete record in a block.
 fn check_sums(block: &[u8]) -> Result<(), (usize, String)> {
     let mut at = 0;
     while let Some((header, rest)) = block[at..].split_first_chunk::<HEADER_BYTES>() {
@@ -174,7 +174,7 @@ fn check_sums(block: &[u8]) -> Result<(), (usize, String)> {
         if kind == 0 && length == 0 {
             return Ok(());
         }
-        // Records end with their block; only at the end of the file may one be cut short.
+        // Records never cross a block boundary, and only the last one in the file may be truncated.
         if length > rest.len() && block.len() < BLOCK_BYTES {
             return Ok(());
         }
@@ -184,14 +184,14 @@ fn check_sums(block: &[u8]) -> Result<(), (usize, String)> {
             .get(at + 6..end)
             .is_some_and(|from_type| crc32c::crc32c(from_type) == written);
         if !fits {
-            return Err((at, "the checksum of a record does not fit".to_owned()));
+            return Err((at, "record checksum mismatch".to_owned()));
         }
         at = end;
     }
     Ok(())
 }
 
-/// The length with one bit flipped back, if the checksum over the type and so many bytes fits then.
+/// Finds a length that differs by one bit and makes the checksum match.
 fn unflipped(from_type: &[u8], length: u16, checksum: u32) -> Option<u16> {
     let candidates = (0..u16::BITS).map(|bit| length ^ (1 << bit));
     candidates

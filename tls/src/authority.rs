@@ -1,4 +1,4 @@
-//! The authority of a cluster: signs the certificates of its nodes and users.
+//! The cluster's certificate authority (CA), which signs node and user certificates.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::pem_file::{self, PRIVATE, PUBLIC};
 use crate::subject::{Holder, Subject, check_name, uri};
 
-/// How far the clock of another machine may be behind this one when it sees a new certificate.
+/// How far certificates are backdated to tolerate clock skew.
 const BACKDATED: Duration = Duration::from_secs(3_600);
 
 /// A certificate and its key, in PEM.
@@ -29,7 +29,7 @@ pub struct Signed {
 }
 
 impl Signed {
-    /// Writes both files, the key first: where the certificate is, its key is, too.
+    /// Writes the key and then the certificate, so that a certificate never exists without its key.
     ///
     /// # Errors
     /// When one cannot be written.
@@ -39,23 +39,23 @@ impl Signed {
     }
 }
 
-/// The certificate and the key that sign others.
+/// A CA certificate and its signing key.
 pub struct Authority {
     cluster: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// Makes the authority of a cluster.
+    /// Creates a cluster CA.
     ///
     /// # Errors
-    /// When the cluster's name cannot be in a certificate.
+    /// When the cluster's name is not valid in a certificate.
     pub fn create(cluster: &str, life: Duration) -> Result<Signed, Error> {
         check_name(cluster)?;
         let mut wanted = params(&format!("Covey cluster {cluster}"), life);
         wanted.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         wanted.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
-        // The authority is the holder of its own name, so that whoever signs with it knows the cluster.
+        // The CA has its own SAN, from which signers learn the cluster name.
         wanted.subject_alt_names = vec![san_uri(&uri(cluster, "user", "authority"))?];
         let key = KeyPair::generate()?;
         Ok(Signed {
@@ -64,13 +64,13 @@ impl Authority {
         })
     }
 
-    /// The authority with this certificate and key, in PEM.
+    /// Loads a CA from a PEM certificate and key.
     ///
     /// # Errors
-    /// When they are damaged, or of something else.
+    /// When they are malformed or do not belong to a Covey CA.
     pub fn open(certificate: &str, key: &str) -> Result<Self, Error> {
         let der = CertificateDer::from_pem_slice(certificate.as_bytes())
-            .map_err(|_| Error::Foreign("it is not in PEM".to_owned()))?;
+            .map_err(|_| Error::Foreign("it is not in PEM format".to_owned()))?;
         let issuer = Issuer::from_ca_cert_pem(certificate, KeyPair::from_pem(key)?)?;
         Ok(Self {
             cluster: Subject::of(&der)?.cluster,
@@ -81,7 +81,7 @@ impl Authority {
     /// Signs a certificate for a node that is reached at these hosts, or for a user.
     ///
     /// # Errors
-    /// When a name or an address cannot be in a certificate.
+    /// When a name or an address is not valid in a certificate.
     pub fn sign(&self, holder: &Holder, hosts: &[String], life: Duration) -> Result<Signed, Error> {
         let (kind, name, groups) = match holder {
             Holder::Node(name) => ("node", name, &[][..]),
@@ -100,7 +100,7 @@ impl Authority {
             wanted.subject_alt_names.push(san_host(host)?);
         }
         wanted.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        // Nodes call each other; a user cannot pass for a node that answers.
+        // Nodes are both clients and servers. A user certificate cannot impersonate a server.
         wanted.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         if kind == "node" {
             wanted

@@ -1,4 +1,4 @@
-//! Dials servers with a certificate.
+//! TLS client connector.
 
 use std::error::Error as StdError;
 use std::future::Future;
@@ -20,10 +20,10 @@ use crate::subject::Subject;
 
 type BoxError = Box<dyn StdError + Send + Sync>;
 type Connected = TokioIo<TlsStream<TcpStream>>;
-/// Says what is wrong with whom the server's certificate is for.
+/// Validates the subject of the server certificate.
 type Check = Arc<dyn Fn(&Subject) -> Result<(), BoxError> + Send + Sync>;
 
-/// Connects by TCP, then checks that the server is the one that was dialled and belongs to the cluster, and shows who dials.
+/// Connects over TCP, verifies the server's host name and cluster, and presents the client certificate.
 #[derive(Clone)]
 pub struct Connector {
     tcp: HttpConnector,
@@ -32,9 +32,9 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// A connector over this one for TCP.
+    /// Wraps a TCP connector.
     pub fn new(mut tcp: HttpConnector, identity: Identity) -> Self {
-        // Otherwise the second part of a small request waits until the first one is acknowledged, up to 40 ms.
+        // Nagle's algorithm would delay the second part of a small request by up to 40 ms.
         tcp.set_nodelay(true);
         Self {
             tcp,
@@ -43,7 +43,7 @@ impl Connector {
         }
     }
 
-    /// The same connector, which ends a connection before anything is sent if `check` refuses whom the server's certificate is for.
+    /// Adds a check of the server certificate's subject. If it fails, the connection is closed before any data is sent.
     #[must_use]
     pub fn checking(self, check: impl Fn(&Subject) -> Result<(), BoxError> + Send + Sync + 'static) -> Self {
         Self {
@@ -73,19 +73,19 @@ impl Service<Uri> for Connector {
             let stream = TlsConnector::from(config).connect(name, stream).await?;
             if let Some(check) = check {
                 let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                check(&Subject::of(shown.ok_or("the server has shown no certificate")?)?)?;
+                check(&Subject::of(shown.ok_or("the server presented no certificate")?)?)?;
             }
             Ok(TokioIo::new(stream))
         })
     }
 }
 
-/// The host that the server's certificate has to name.
+/// The host name that the server certificate must match.
 fn server_name(address: &Uri) -> Result<ServerName<'static>, BoxError> {
     named(address.host().unwrap_or_default())
 }
 
-/// A host as certificates name it. An address of IPv6 may stand in brackets.
+/// Parses a host name or IP address. IPv6 addresses may be bracketed.
 pub(crate) fn named(host: &str) -> Result<ServerName<'static>, BoxError> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Ok(ServerName::try_from(host.to_owned())?)
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
     use crate::{Authority, Callers, Files, Holder, accept};
 
-    /// A node of a new cluster, with its files in this folder.
+    /// A node of a new cluster, with its files in this directory.
     fn node(folder: &Path) -> Identity {
         let life = Duration::from_secs(3_600);
         let ca = Authority::create("ours", life).unwrap();

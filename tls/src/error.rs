@@ -1,8 +1,8 @@
-//! Everything that can be wrong with certificates.
+//! Certificate and TLS errors.
 
 use std::path::PathBuf;
 
-/// Why a certificate cannot be made or used.
+/// Why a certificate cannot be created or used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file cannot be read.
@@ -10,7 +10,7 @@ pub enum Error {
     File {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
@@ -19,54 +19,54 @@ pub enum Error {
     Unwritten {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// A text that begins like an invitation is none.
-    #[error("the token is not whole: copy all of it, as `covey node add` has printed it")]
+    /// A join token is malformed.
+    #[error("the token is incomplete: copy all of it, as printed by `covey node add`")]
     Invitation,
-    /// A parcel cannot be sealed, or is not that of an invitation.
+    /// A certificate bundle cannot be sealed, or does not match the join token.
     #[error("the sealed certificate does not belong to this token")]
     Parcel,
     /// A file holds no certificate or key.
-    #[error("`{}` has no {what} in PEM", path.display())]
+    #[error("`{}` has no {what} in PEM format", path.display())]
     Pem {
         /// The file.
         path: PathBuf,
-        /// What it should have.
+        /// The expected content.
         what: &'static str,
     },
-    /// The certificate is none of a Covey cluster.
-    #[error("the certificate is not of a Covey cluster: {0}")]
+    /// The certificate does not belong to a Covey cluster.
+    #[error("the certificate does not belong to a Covey cluster: {0}")]
     Foreign(String),
-    /// A name cannot be in a certificate.
-    #[error("`{0}` is no name for a certificate: it has 1 to 63 letters, digits, `.`, `_`, `@` and `-`")]
+    /// A name is not valid in a certificate.
+    #[error("`{0}` is not a valid certificate name: use 1 to 63 letters, digits, `.`, `_`, `@` and `-`")]
     Name(String),
-    /// An address cannot be in a certificate.
-    #[error("`{0}` is neither the name nor the IP address of a host")]
+    /// An address is not valid in a certificate.
+    #[error("`{0}` is not a valid host name or IP address")]
     Address(String),
-    /// The certificate cannot be made.
-    #[error("the certificate cannot be made")]
+    /// Certificate generation failed.
+    #[error("cannot generate the certificate")]
     Made(#[from] rcgen::Error),
-    /// The certificate is of another authority than the one that is believed.
-    #[error("`{}` is not signed by the authority in `{}`", certificate.display(), ca.display())]
+    /// The certificate is not signed by the trusted CA.
+    #[error("`{}` is not signed by the CA in `{}`", certificate.display(), ca.display())]
     Unsigned {
-        /// The file with the certificate.
+        /// The certificate file.
         certificate: PathBuf,
-        /// The file with the authority.
+        /// The CA file.
         ca: PathBuf,
     },
-    /// A document cannot be read from its address.
+    /// A document cannot be fetched.
     #[error("`{address}` cannot be read: {reason}")]
     Website {
         /// The address.
         address: String,
-        /// Why not.
+        /// The cause.
         reason: String,
     },
-    /// Certificate, key and authority do not fit together.
-    #[error("certificate, key and authority do not fit together")]
+    /// The certificate, key and CA do not match.
+    #[error("certificate, key and CA do not match")]
     Unfit(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 

@@ -1,6 +1,6 @@
-//! What somebody shows on a connection, and whom they believe: an authority, and a certificate with its key, from files.
+//! A TLS identity loaded from files: the trusted CA, a certificate and its key.
 //!
-//! The files are looked at once a second at the most, when a connection begins, so a new certificate needs no restart.
+//! New connections check the files for changes at most once per second, so certificates rotate without a restart.
 
 use std::fmt;
 use std::fs;
@@ -20,39 +20,39 @@ use crate::connector::named;
 use crate::error::Error;
 use crate::subject::Subject;
 
-/// How often the files are looked at.
+/// Minimum interval between checks for changed files.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// What both sides speak on a connection.
+/// ALPN protocols.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// Where the authority, the certificate and the key are.
+/// Paths of the CA, certificate and key files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Files {
-    /// The certificate of the authority that is believed.
+    /// The trusted CA certificate.
     pub ca: PathBuf,
-    /// Certificate and key. A client that proves itself otherwise has none.
+    /// Certificate and key, or `None` for a client that authenticates another way.
     pub own: Option<(PathBuf, PathBuf)>,
 }
 
-/// The oldest version of TLS by which clients may connect. Nodes connect to each other by 1.3.
+/// The minimum TLS version for clients. Connections between nodes always use 1.3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Oldest {
-    /// TLS 1.2, for programs that know no later one.
+    /// TLS 1.2, for legacy clients.
     Tls12,
     /// TLS 1.3.
     Tls13,
 }
 
-/// What was read from the files.
+/// The TLS configurations built from the files.
 pub(crate) struct Loaded {
     pub(crate) subject: Option<Subject>,
     certificate: Option<CertificateDer<'static>>,
     pub(crate) client: Arc<ClientConfig>,
-    /// Of a server whose clients may show a certificate, and of one whose clients have to; `None` without a certificate.
+    /// Server configurations with optional and required client certificates; `None` without a certificate.
     pub(crate) servers: Option<(Arc<ServerConfig>, Arc<ServerConfig>)>,
 }
 
-/// When each file was changed, and its length.
+/// Each file's modification time and length.
 type Marks = Vec<Option<(SystemTime, u64)>>;
 
 struct State {
@@ -61,7 +61,7 @@ struct State {
     looked_at: Instant,
 }
 
-/// What somebody shows on a connection, and whom they believe. Clones share it.
+/// A certificate and its trusted CAs. Clones share it.
 #[derive(Clone)]
 pub struct Identity {
     files: Files,
@@ -75,7 +75,7 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// Two are equal if they have the same files.
+/// Identities are equal if they use the same files.
 impl PartialEq for Identity {
     fn eq(&self, other: &Self) -> bool {
         self.files == other.files
@@ -88,12 +88,12 @@ impl Identity {
     /// Reads the files.
     ///
     /// # Errors
-    /// When one cannot be read, or they do not fit together.
+    /// When one cannot be read, or they do not match.
     pub fn open(files: Files) -> Result<Self, Error> {
         Self::open_for(files, Oldest::Tls13)
     }
 
-    /// The same for a port whose clients may speak older versions.
+    /// Like [`Identity::open`], with a minimum TLS version for clients.
     ///
     /// # Errors
     /// As [`Identity::open`].
@@ -111,12 +111,12 @@ impl Identity {
         })
     }
 
-    /// Whom the certificate is for; `None` if there is only an authority.
+    /// The certificate's subject, or `None` if only a CA is configured.
     pub fn subject(&self) -> Option<Subject> {
         self.current().subject.clone()
     }
 
-    /// Whether the certificate names this host, so that whoever dials it there believes it.
+    /// Whether the certificate is valid for `host`.
     pub fn names(&self, host: &str) -> bool {
         let loaded = self.current();
         let certificate = loaded.certificate.as_ref();
@@ -125,17 +125,17 @@ impl Identity {
         both.is_some_and(|(certificate, host)| verify_server_name(&certificate, &host).is_ok())
     }
 
-    /// The oldest version of TLS by which clients may connect.
+    /// The minimum TLS version for clients.
     pub fn oldest(&self) -> Oldest {
         self.oldest
     }
 
-    /// Where it was read from.
+    /// The source files.
     pub fn files(&self) -> &Files {
         &self.files
     }
 
-    /// What the files say now, or what they said last if they do not fit together.
+    /// The current configuration, or the last valid one if the files do not match.
     pub(crate) fn current(&self) -> Arc<Loaded> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.looked_at.elapsed() >= LOOK_EVERY {
@@ -147,10 +147,10 @@ impl Identity {
                         tracing::info!(files = ?self.files, "new certificates are in use");
                         (state.loaded, state.marks) = (Arc::new(loaded), marks);
                     }
-                    // Half of the files may be new: the next look finds the others.
+                    // The files may be partly updated. The next check picks up the rest.
                     Err(error) => {
                         let source = std::error::Error::source(&error).map(ToString::to_string);
-                        tracing::warn!(%error, source, "changed certificates cannot be used; the former ones stay");
+                        tracing::warn!(%error, source, "changed certificates cannot be used; keeping the previous ones");
                     }
                 }
             }
@@ -191,7 +191,7 @@ impl Loaded {
         };
         let (chain, key) = (certificates(certificate)?, private_key(key)?);
         let subject = Subject::of(&chain[0])?;
-        // `covey cert` reads the files of an authority, too.
+        // `covey cert` also loads the CA's own files.
         if !authorities.contains(&chain[0]) && !is_signed(&roots, &chain)? {
             return Err(Error::Unsigned {
                 certificate: certificate.clone(),
@@ -209,7 +209,7 @@ impl Loaded {
     }
 }
 
-/// Whether one of these authorities has signed a certificate. It may have ended: a node that runs with it reads the next one.
+/// Whether one of these CAs signed the certificate. Expiry is ignored, since a running node reloads a renewed one.
 fn is_signed(roots: &Arc<RootCertStore>, chain: &[CertificateDer<'static>]) -> Result<bool, Error> {
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider());
     let verifier = verifier.build().map_err(Error::unfit)?;
@@ -227,22 +227,22 @@ fn is_signed(roots: &Arc<RootCertStore>, chain: &[CertificateDer<'static>]) -> R
     })
 }
 
-/// The algorithms of a connection.
+/// The crypto provider for all connections.
 #[allow(
     deprecated,
-    reason = "`ring` knows no keys that outlast quantum computers; the library that does needs further tools to build (ADR 0024)"
+    reason = "`ring` has no post-quantum key exchange; the provider that does needs extra build tools (ADR 0024)"
 )]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
 fn client_config(mut config: ClientConfig) -> Arc<ClientConfig> {
-    // Whoever dials speaks HTTP/2.
+    // Outgoing connections always use HTTP/2.
     config.alpn_protocols = vec![PROTOCOLS[0].to_vec()];
     Arc::new(config)
 }
 
-/// For clients, which may show a certificate and speak this version of TLS; `None`: for nodes, which have to show one.
+/// `clients` sets the minimum TLS version and makes client certificates optional. `None` requires mTLS, for nodes.
 fn server_config(
     roots: &Arc<RootCertStore>,
     chain: &[CertificateDer<'static>],
@@ -269,7 +269,7 @@ fn server_config(
     Ok(Arc::new(config))
 }
 
-/// The certificates of a file, at least one.
+/// Reads one or more certificates from a PEM file.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let text = read(path)?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();

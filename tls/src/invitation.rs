@@ -1,8 +1,8 @@
-//! The token with which a new node gets its certificate from the cluster.
+//! Join tokens, which a new node uses to get its certificate from the cluster.
 //!
-//! Whoever has the authority signs the certificate, seals it with its key into a parcel, and leaves that with the cluster. The invitation
-//! tells the node whom to believe, what to show to be given the parcel, and how to open it (ChaCha20-Poly1305, RFC 8439).
-//! Invariants: the cluster never learns what opens a parcel; an invitation whose parcel is not given out any more is worth nothing.
+//! The CA holder signs the certificate, seals it with its private key into a bundle, and stores that in the cluster. The token
+//! holds the CAs to trust, the secret for fetching the bundle, and the key that decrypts it (ChaCha20-Poly1305, RFC 8439).
+//! Invariants: the cluster never learns the decryption key; a token is useless once its bundle is no longer served.
 
 use std::fmt;
 use std::path::Path;
@@ -18,28 +18,28 @@ use crate::error::Error;
 use crate::identity::certificates;
 use crate::pem_file::{self, PUBLIC};
 
-/// What its text begins with.
+/// The token prefix.
 const START: &str = "covey_join_";
-/// What stands between the parts of the text.
+/// Separates the parts of a token.
 const BETWEEN: &str = ".";
-/// What stands between certificate and key in a parcel; PEM has no such character.
+/// Separates the certificate and key in a bundle. It never occurs in PEM.
 const APART: char = '\0';
-/// Each key seals one parcel, so all can have the same nonce.
+/// Each key seals only one bundle, so a fixed nonce is safe.
 const NONCE: [u8; NONCE_LEN] = [0; NONCE_LEN];
-/// The bytes in a line of PEM.
+/// Input bytes per PEM line.
 const PEM_LINE_BYTES: usize = 48;
 
-/// What a new node needs to get its certificate. Only [`Invitation::reveal`] prints it.
+/// A join token. Only [`Invitation::reveal`] prints it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Invitation {
     secret: [u8; 32],
     key: [u8; 32],
-    /// The certificates of the authorities that the cluster believes, in DER.
+    /// The cluster's trusted CA certificates, in DER.
     authorities: Vec<Vec<u8>>,
 }
 
 impl Invitation {
-    /// A new invitation to the cluster that believes the authorities in the file `ca`, and the parcel with the node's certificate.
+    /// Creates a token for the cluster that trusts the CAs in `ca`, and the sealed bundle with the node's certificate.
     ///
     /// # Errors
     /// When the file has no certificate.
@@ -63,12 +63,12 @@ impl Invitation {
         Ok((invitation, parcel))
     }
 
-    /// Whether a token is meant to be an invitation.
+    /// Whether a token has the join token prefix.
     pub fn is_one(token: &str) -> bool {
         token.starts_with(START)
     }
 
-    /// The text that the node is started with.
+    /// The token string to start the node with.
     pub fn reveal(&self) -> String {
         let parts = [&self.secret[..], &self.key[..]].into_iter();
         let parts = parts.chain(self.authorities.iter().map(Vec::as_slice));
@@ -76,12 +76,12 @@ impl Invitation {
         format!("{START}{}", parts.join(BETWEEN))
     }
 
-    /// The secret of the API token for which the cluster gives out the parcel.
+    /// The secret of the API token that fetches the bundle.
     pub fn secret(&self) -> [u8; 32] {
         self.secret
     }
 
-    /// Writes the certificates of the authorities into a file.
+    /// Writes the CA certificates to a file.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -98,10 +98,10 @@ impl Invitation {
         pem_file::write(ca, &text, PUBLIC)
     }
 
-    /// The certificate and the key in a parcel.
+    /// Decrypts the certificate and key in a bundle.
     ///
     /// # Errors
-    /// When it was sealed for another invitation, or changed since.
+    /// When it was sealed for another token or has been modified.
     pub fn open(&self, mut parcel: Vec<u8>) -> Result<Signed, Error> {
         let nonce = Nonce::assume_unique_for_key(NONCE);
         let opened = self.cipher().open_in_place(nonce, Aad::empty(), &mut parcel);
@@ -117,7 +117,7 @@ impl Invitation {
 
     fn cipher(&self) -> LessSafeKey {
         let key = UnboundKey::new(&CHACHA20_POLY1305, &self.key);
-        LessSafeKey::new(key.expect("the cipher takes keys of 32 bytes"))
+        LessSafeKey::new(key.expect("the key is 32 bytes long"))
     }
 }
 
@@ -130,7 +130,7 @@ impl fmt::Debug for Invitation {
 impl FromStr for Invitation {
     type Err = Error;
 
-    /// Reads what [`Self::reveal`] has printed. The error does not repeat the text.
+    /// Parses the output of [`Self::reveal`]. The error never includes the token.
     fn from_str(text: &str) -> Result<Self, Error> {
         let read = || {
             let parts = text.strip_prefix(START)?.split(BETWEEN);
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
     use crate::{Authority, Files, Holder, Identity};
 
-    /// An invitation for the node `n2`, with its parcel.
+    /// A join token and bundle for node `n2`.
     fn invite(folder: &Path) -> (Invitation, Vec<u8>) {
         let life = Duration::from_secs(60);
         let ca = Authority::create("test", life).unwrap();

@@ -1,9 +1,8 @@
-//! Certificates: makes them, reads whom they are for, and encrypts connections with them, by TLS 1.3, or also by 1.2 for clients where
-//! somebody asks for that.
+//! Certificate issuance, subject parsing and TLS connections. Uses TLS 1.3, and optionally 1.2 for clients.
 //!
-//! Every cluster has an authority of its own, so a certificate that it has signed belongs to the cluster. It names a node or a user.
-//! Invariants: certificates are read again when their files change, without a restart, and a connection that is open stays open; files
-//! that do not fit together are never used, the ones before them are.
+//! Each cluster has its own CA, so any certificate it signs belongs to the cluster and identifies a node or a user.
+//! Invariants: certificates are reloaded when their files change, without a restart or closing connections; mismatched files are
+//! ignored, and the previous ones stay in use.
 
 mod authority;
 mod connector;

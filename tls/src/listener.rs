@@ -1,5 +1,4 @@
-//! Takes connections from a port: many handshakes at one time, and none for longer than a moment, so that nobody holds up the others
-//! by saying nothing.
+//! TLS listener. Handshakes run concurrently and time out, so a stalled client cannot block others.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,11 +16,11 @@ pub use tokio_rustls::server::TlsStream;
 use crate::identity::Identity;
 use crate::subject::Subject;
 
-/// Handshakes at one time; other connections wait in the system's queue.
+/// Maximum concurrent handshakes. Further connections wait in the listen backlog.
 const HANDSHAKES_MAX: usize = 256;
-/// How long one may take.
+/// Timeout for one handshake.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
-/// Pause after the system gives no connection, above all because too many files are open.
+/// Delay after a failed accept, usually caused by the open file limit.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// A connection after its handshake.
@@ -29,29 +28,29 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub struct Accepted {
     /// The encrypted stream.
     pub stream: TlsStream<TcpStream>,
-    /// Who is at its other end.
+    /// The remote address and identity.
     pub arrived: Arrived,
 }
 
-/// Where a connection comes from, and whose it is. Every request of the connection carries it.
+/// A connection's remote address and identity, attached to each of its requests.
 #[derive(Debug, Clone)]
 pub struct Arrived {
-    /// Where it comes from.
+    /// The remote address.
     pub from: SocketAddr,
-    /// Whom the certificate of the other side is for, if it has shown one.
+    /// The subject of the client certificate, if one was presented.
     pub subject: Option<Arc<Subject>>,
 }
 
 /// Who may connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Callers {
-    /// Everybody; who shows a certificate is known by it.
+    /// Any client. A certificate, if presented, identifies it.
     All,
     /// Nodes of the cluster.
     Nodes,
 }
 
-/// The connections of a port, until the stream is dropped.
+/// Accepts connections until the returned stream is dropped.
 pub fn accept(
     listener: TcpListener,
     identity: Identity,
@@ -63,7 +62,7 @@ pub fn accept(
         loop {
             let next = async {
                 let place = Arc::clone(&room).acquire_owned().await;
-                (place.expect("nobody closes it"), listener.accept().await)
+                (place.expect("the semaphore is never closed"), listener.accept().await)
             };
             let (place, connection) = tokio::select! {
                 next = next => next,
@@ -80,8 +79,8 @@ pub fn accept(
                     });
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "no connection can be taken");
-                    // sleep: no event tells when the system has room again.
+                    tracing::warn!(%error, "failed to accept a connection");
+                    // sleep: there is no notification when resources become available.
                     sleep(PAUSE).await;
                 }
             }
@@ -90,14 +89,14 @@ pub fn accept(
     ReceiverStream::new(accepted)
 }
 
-/// `None` if the other side is refused; it learns why by an alert.
+/// Returns `None` if the client is rejected. A TLS alert gives it the reason.
 async fn handshake(
     stream: TcpStream,
     from: SocketAddr,
     (identity, callers): (&Identity, Callers),
     _place: OwnedSemaphorePermit,
 ) -> Option<Accepted> {
-    // A small answer must not wait for more to send. A connection that is gone fails in the handshake.
+    // Do not delay small responses. A closed connection fails in the handshake.
     let _ = stream.set_nodelay(true);
     let loaded = identity.current();
     let (open, closed) = loaded.servers.as_ref()?;
@@ -113,7 +112,7 @@ async fn handshake(
     let stream = match shaken {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
-            tracing::debug!(%from, %error, "refused a connection");
+            tracing::debug!(%from, %error, "rejected a connection");
             return None;
         }
         Err(_) => return None,
@@ -122,13 +121,13 @@ async fn handshake(
     let subject = match shown.map(Subject::of).transpose() {
         Ok(subject) => subject,
         Err(error) => {
-            tracing::warn!(%from, %error, "refused a certificate");
+            tracing::warn!(%from, %error, "rejected a certificate");
             return None;
         }
     };
     let is_node = subject.as_ref().and_then(Subject::node).is_some();
     if callers == Callers::Nodes && !is_node {
-        tracing::warn!(%from, "refused a connection that is not of a node");
+        tracing::warn!(%from, "rejected a connection without a node certificate");
         return None;
     }
     let subject = subject.map(Arc::new);

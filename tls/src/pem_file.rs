@@ -1,6 +1,6 @@
 //! Writes certificates and keys.
 //!
-//! Invariants: a file is replaced in one durable step, so a node never reads half of it; nobody but its owner can ever read a key.
+//! Invariants: files are replaced atomically and durably; a key is only ever readable by its owner.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -14,7 +14,7 @@ pub(crate) const PUBLIC: u32 = 0o644;
 /// The permissions of a key.
 pub(crate) const PRIVATE: u32 = 0o600;
 
-/// Writes a file with these permissions, and its folder if that is not there.
+/// Writes a file with these permissions, creating its directory if needed.
 pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
     replace(path, text, mode).map_err(|source| Error::Unwritten {
         path: path.to_owned(),

@@ -1,4 +1,4 @@
-//! Whom a certificate is for. It stands in the alternative names, as `covey://CLUSTER/node/NAME` or `covey://CLUSTER/user/NAME`, and
+//! Certificate subjects, encoded in SAN URIs as `covey://CLUSTER/node/NAME` or `covey://CLUSTER/user/NAME`, and
 //! `covey://CLUSTER/group/NAME` for each group of a user.
 
 use std::fmt;
@@ -14,12 +14,12 @@ const SCHEME: &str = "covey://";
 /// The longest name of a cluster, a node, a user or a group.
 const NAME_MAX: usize = 63;
 
-/// Who shows a certificate.
+/// The owner of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Holder {
     /// A node of the cluster, by its name.
     Node(String),
-    /// A user or a program.
+    /// A user or a service.
     User {
         /// Its name.
         name: String,
@@ -28,14 +28,14 @@ pub enum Holder {
     },
 }
 
-/// Whom a certificate is for.
+/// The identity in a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subject {
-    /// The name of the cluster whose authority has signed it.
+    /// The name of the cluster whose CA signed it.
     pub cluster: String,
-    /// Who shows it.
+    /// Its owner.
     pub holder: Holder,
-    /// When it ends, in seconds since 1970.
+    /// Expiry, in seconds since the Unix epoch.
     pub ends_at: i64,
 }
 
@@ -49,7 +49,7 @@ impl fmt::Display for Subject {
 }
 
 impl Subject {
-    /// The name of the node that it is for; `None` if it is for a user.
+    /// The node name, or `None` for a user certificate.
     pub fn node(&self) -> Option<&str> {
         match &self.holder {
             Holder::Node(name) => Some(name),
@@ -57,13 +57,13 @@ impl Subject {
         }
     }
 
-    /// Reads whom a certificate is for.
+    /// Parses a certificate's subject.
     ///
     /// # Errors
-    /// When it names nobody, or more than one.
+    /// When it does not name exactly one holder.
     pub fn of(certificate: &CertificateDer<'_>) -> Result<Self, Error> {
         let foreign = |reason: &str| Error::Foreign(reason.to_owned());
-        let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| foreign("it is damaged"))?;
+        let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| foreign("it is malformed"))?;
         let names = parsed.subject_alternative_name().ok().flatten();
         let names = names.iter().flat_map(|names| &names.value.general_names);
         let uris = names.filter_map(|name| match name {
@@ -81,7 +81,7 @@ impl Subject {
                 _ => return Err(foreign("it names more than one holder, or an unknown kind")),
             }
         }
-        let (cluster, is_node, name) = found.ok_or_else(|| foreign("it names no node and no user"))?;
+        let (cluster, is_node, name) = found.ok_or_else(|| foreign("it names neither a node nor a user"))?;
         Ok(Self {
             cluster,
             holder: match is_node {
@@ -93,12 +93,12 @@ impl Subject {
     }
 }
 
-/// The alternative name for a kind and a name in a cluster.
+/// The SAN URI for a kind and a name in a cluster.
 pub(crate) fn uri(cluster: &str, kind: &str, name: &str) -> String {
     format!("{SCHEME}{cluster}/{kind}/{name}")
 }
 
-/// Refuses names that could be read as something else in an alternative name.
+/// Rejects names that would be ambiguous in a SAN URI.
 pub(crate) fn check_name(name: &str) -> Result<(), Error> {
     let fits = |c: char| c.is_ascii_alphanumeric() || "._@-".contains(c);
     match !name.is_empty() && name.len() <= NAME_MAX && name.chars().all(fits) {

@@ -1,8 +1,8 @@
-//! Real connections on loopback: both sides check each other, and new certificates are used without a restart.
+//! Mutual authentication and certificate reloading over loopback connections.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "tests fail by panicking"
 )]
 
 use std::fs;
@@ -29,7 +29,7 @@ use tower_service::Service as _;
 
 const LIFE: Duration = Duration::from_secs(3_600);
 
-/// The authority of a cluster, and the certificates that it has signed.
+/// A cluster CA and the certificates it has signed.
 struct Cluster {
     folder: TempDir,
     authority: Authority,
@@ -88,7 +88,7 @@ async fn listen(identity: Identity, callers: Callers) -> (Uri, ReceiverStream<st
     (address.parse().unwrap(), accept(listener, identity, callers))
 }
 
-/// Whether somebody can connect, as the dialling side sees it after its part of the handshake.
+/// Whether the handshake succeeds from the client's point of view.
 async fn dials(identity: Identity, address: &Uri) -> bool {
     Connector::new(HttpConnector::new(), identity)
         .call(address.clone())
@@ -103,9 +103,9 @@ async fn nodes_know_each_other_and_a_port_for_nodes_takes_nobody_else() {
     let own = Cluster::new("theirs");
     assert!(
         !dials(own.identity(&node("n-2")), &address).await,
-        "it does not believe the server"
+        "it does not trust the server"
     );
-    // With TLS 1.3 the dialling side is done before the server has judged its certificate.
+    // In TLS 1.3, the client finishes before the server validates its certificate.
     dials(ours.identity(&user("ada")), &address).await;
     dials(open(&ours.path("ca.crt"), None), &address).await;
     assert!(dials(ours.identity(&node("n-2")), &address).await);
@@ -125,10 +125,10 @@ async fn a_port_for_all_knows_users_by_their_certificates() {
     assert!(accepted.next().await.unwrap().unwrap().arrived.subject.is_none());
 }
 
-/// Whether a program that knows no later version than TLS 1.2 can connect.
+/// Whether a client limited to TLS 1.2 can connect.
 #[allow(
     deprecated,
-    reason = "such a program does not know the algorithms of today either"
+    reason = "a legacy client does not support current algorithms either"
 )]
 async fn old_client_connects(ca: &Path, address: &Uri) -> bool {
     let mut roots = RootCertStore::empty();
@@ -183,7 +183,7 @@ async fn changed_files_are_used_once_they_fit_together() {
     let mut ticks = tokio::time::interval(Duration::from_millis(200));
     for _ in 0..10 {
         ticks.tick().await;
-        assert_eq!(name(), node("n-1"), "the former certificate stays");
+        assert_eq!(name(), node("n-1"), "the previous certificate stays in use");
     }
     ours.sign(&node("renamed"));
     while name() != node("renamed") {

@@ -1,8 +1,8 @@
-//! Documents of a server on loopback, and all that it can do wrong.
+//! Fetches documents from a loopback HTTPS server, including failure cases.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "tests fail by panicking"
 )]
 
 use std::fs;
@@ -18,7 +18,7 @@ use tokio_stream::StreamExt as _;
 const LIFE: Duration = Duration::from_secs(3_600);
 const BYTES_MAX: usize = 1_000;
 
-/// A server that answers every request with the same bytes, and keeps the connection open behind them.
+/// A server that returns a fixed response and keeps the connection open.
 struct Server {
     folder: TempDir,
     port: u16,

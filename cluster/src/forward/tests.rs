@@ -1,5 +1,4 @@
-//! Tests what a search does with each outcome, using a call with scripted answers. Finding a leader among real nodes is tested in
-//! `cluster/tests`.
+//! Tests the leader search with scripted responses. `cluster/tests` covers it with real nodes.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -26,8 +25,7 @@ impl StateMachine for NothingToDo {
     }
 }
 
-/// A call to which the other node gives these answers in order. After the last one, it answers that it has no replica of the
-/// group.
+/// A call that returns these outcomes in order, and `NotHosted` after that.
 struct Answers(Mutex<VecDeque<Outcome<u64>>>);
 
 impl Answers {
@@ -101,7 +99,7 @@ async fn a_full_queue_is_the_answer_when_nothing_was_tried_before() {
         matches!(answer, Err(Error::Overloaded { limit: 1, .. })),
         "{answer:?}"
     );
-    assert!(call.next().is_some(), "nobody was asked again");
+    assert!(call.next().is_some(), "the call was not retried");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! Opening and closing of replicas.
+//! Opens and closes replicas.
 //!
 //! Invariant: the log of a group is erased before its state, so a state without a log is left over from an interrupted erasure,
 //! and the next start removes it.
@@ -23,7 +23,7 @@ use crate::replica::{Replica, save_probation};
 use crate::snapshot::SnapshotStore;
 use crate::status::{GroupStatus, Role};
 
-/// What becomes of a replica's data when it is closed.
+/// What happens to a replica's data when it is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wipe {
     /// It stays on disk, and the next start opens it again.
@@ -34,20 +34,20 @@ pub enum Wipe {
 
 /// A group on this node.
 pub(super) enum Slot {
-    /// The replica runs, or has stopped after a fault that its metrics name.
+    /// The replica is running, or has stopped after a fault reported in its metrics.
     Running(Arc<Replica>),
     /// The replica could not be opened, for this reason.
     Failed(String),
-    /// The store of the replica is damaged, and is not used any more.
+    /// The replica's store is corrupt and no longer in use.
     Damaged(String),
 }
 
-/// What has happened to a group on this node since the start.
+/// Why a group's replica was marked for a rebuild since startup.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Past {
-    /// A replica was erased because of damage, which may still be in a file.
+    /// A replica was erased because of corruption, which may still be on disk.
     Damaged,
-    /// The replica is to be erased because it differs from the others; its files are sound.
+    /// The replica will be erased because it differs from the others. Its files are intact.
     Condemned,
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn reopen(inner: &Arc<Inner>) -> Result<(), Error> {
         .into_iter()
         .filter(|group| logged.binary_search(group).is_err())
     {
-        tracing::warn!(%group, "sweeping the rest of an erased group");
+        tracing::warn!(%group, "removing leftover state of an erased group");
         erase_state(inner, group).await?;
     }
     futures::stream::iter(logged)
@@ -103,7 +103,7 @@ fn sweep_snapshots(directory: &Path, logged: &[GroupId]) -> Result<(), Error> {
     for entry in found {
         let path = entry.map_err(Error::file("list directory", directory))?.path();
         if !known.contains(&path) {
-            tracing::warn!(path = %path.display(), "sweeping the snapshots of a group that is not here");
+            tracing::warn!(path = %path.display(), "removing snapshots of a group that is not hosted here");
             fs::remove_dir_all(&path).map_err(Error::file("remove directory", &path))?;
         }
     }
@@ -186,7 +186,7 @@ pub(super) async fn begin_prepared(
     if !replica.is_prepared() {
         return Ok(());
     }
-    // In this order: after a crash in between, the group is still prepared, and the repeated call finds that it has members.
+    // Order matters: after a crash in between, the group is still prepared, and the repeated call finds that it has members.
     bootstrap(inner, group, members).await?;
     replica.told().await
 }
@@ -210,13 +210,13 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
         Wipe::Erase => {
             let damage = slot.and_then(|slot| slot.status(group).damaged);
             if damage.is_some() {
-                // Until that rewrite, the damaged bytes stay in a file. It is asked for first, because nobody may rewrite the files of
-                // the erased group before.
+                // Corrupt bytes stay on disk until the rewrite. Request it first, so that nothing compacts the erased group's
+                // files before then.
                 let Stores { raftdb, statedb, .. } = &inner.stores;
                 let asked = raftdb
                     .rewrite_at_next_start()
                     .and_then(|()| statedb.rewrite_at_next_start());
-                asked.map_err(Error::storage("ask for a rewrite", group))?;
+                asked.map_err(Error::storage("request a rewrite", group))?;
             }
             erase_log(inner, group).await?;
             erase_state(inner, group).await?;
@@ -228,8 +228,8 @@ pub(super) async fn close(inner: &Arc<Inner>, group: GroupId, wipe: Wipe) -> Res
     }
 }
 
-/// Stops the stores if the replica before this one was damaged, too. A read may look into a block before it learns that all of it is
-/// deleted, so a replica can meet the damage of the one before, and so would every one after it.
+/// Stops the stores if the previous replica was also corrupt. A read may touch a block before learning that it is entirely
+/// deleted, so every later replica could hit its predecessor's corruption.
 fn note_damaged(inner: &Inner, group: GroupId, damage: &str) {
     let mut pasts = pasts(inner);
     match pasts.remove(&group) {
@@ -261,7 +261,7 @@ async fn erase_log(inner: &Inner, group: GroupId) -> Result<(), Error> {
         Ok(outcome) => outcome.map_err(Error::storage("erase the log", group)),
         Err(_) => Err(Error::Stopped {
             group,
-            reason: "the log committer is gone".to_owned(),
+            reason: "the log committer has stopped".to_owned(),
         }),
     }
 }
@@ -324,7 +324,7 @@ impl Slot {
     }
 }
 
-/// A replica that does nothing, and why.
+/// The status of a stopped replica.
 fn stopped(group: GroupId, reason: &str) -> GroupStatus {
     GroupStatus {
         group,

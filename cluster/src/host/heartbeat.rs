@@ -1,8 +1,8 @@
 //! One timer for the heartbeats of all groups that this node leads.
 //!
-//! The consensus library's own heartbeats, one timer per group, are switched off. On every beat, each led group creates its
-//! heartbeats, the links hold them back until all are there, and each peer gets its heartbeats in one frame. The beat also checks
-//! which groups a fault has stopped, and which replicas may vote from this moment on, so that no group needs a task for this.
+//! The consensus library's per-group heartbeat timers are disabled. On each tick, every locally led group queues its heartbeats,
+//! and the links coalesce them into one frame per peer. The tick also detects faulted groups and replicas that may now vote, so
+//! that no group needs its own task for this.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::Inner;
 use crate::error::chain;
 
-/// The heartbeats of all groups have to be there within this fraction of the time between two beats, given as a divisor.
+/// Heartbeats are coalesced for at most the heartbeat interval divided by this.
 const GATHER_PART: u32 = 10;
 
 /// Starts the timer, which ends when the host shuts down or is dropped.

@@ -1,4 +1,4 @@
-//! The state that the parts of a host share: its groups, its transport, and what is known about leaders.
+//! Shared host state: groups, transport and cached leaders.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -23,10 +23,10 @@ use crate::replica::Replica;
 use crate::round_scheduler::RoundScheduler;
 use crate::transport::{Gate, Transport};
 
-/// Number of requests for checksums of a state that a node works on at one time; each reads as fast as the disk allows.
+/// Maximum concurrent checksum requests per node. Each reads as fast as the disk allows.
 const SUMS_MAX: usize = 2;
 
-/// The state that the parts of a host share.
+/// Shared host state.
 pub(crate) struct Inner {
     pub(crate) identity: Identity,
     pub(crate) config: Arc<HostConfig>,
@@ -40,18 +40,18 @@ pub(crate) struct Inner {
     pub(crate) rounds: Arc<RoundScheduler>,
     /// Flushes of the state, shared by all groups.
     pub(crate) flush: StateFlush,
-    /// From when on replicas on this node may vote: one lease after the start, or at once if the node had no groups before.
+    /// When local replicas may start voting: one lease after startup, or immediately if the node had no groups.
     pub(crate) votes_from: Instant,
     pub(crate) snapshot_receives: Semaphore,
     /// Views of the groups at the last marks that they applied.
     pub(crate) pinned: Arc<PinnedViews>,
-    /// Limits the requests for checksums that are worked on at one time.
+    /// Limits concurrent checksum requests.
     pub(crate) sums: Semaphore,
     pub(super) slots: RwLock<BTreeMap<GroupId, Slot>>,
     pub(super) pasts: Mutex<BTreeMap<GroupId, Past>>,
-    /// Held while a group is opened or closed, so that only one is at a time.
+    /// Serializes opening and closing groups.
     pub(super) turn: tokio::sync::Mutex<()>,
-    /// The node on which the leader of a group was found last.
+    /// The last known leader of each group.
     leaders: Mutex<BTreeMap<GroupId, NodeId>>,
     pub(super) closing: watch::Sender<bool>,
 }
@@ -162,7 +162,7 @@ impl Inner {
         })
     }
 
-    /// Records the node on which the leader of a group was found.
+    /// Caches a group's leader.
     pub(crate) fn note_leader(&self, group: GroupId, node: NodeId) {
         self.leaders
             .lock()
@@ -170,7 +170,7 @@ impl Inner {
             .insert(group, node);
     }
 
-    /// Forgets the node on which the leader of a group was found.
+    /// Evicts a group's cached leader.
     pub(crate) fn forget_leader(&self, group: GroupId) {
         self.leaders
             .lock()
@@ -198,7 +198,7 @@ impl Inner {
         self.closing.subscribe()
     }
 
-    /// Whether the host shuts down.
+    /// Whether the host is shutting down.
     pub(crate) fn is_closing(&self) -> bool {
         *self.closing.borrow()
     }

@@ -1,4 +1,4 @@
-//! A proposal on its way to the leader of its group, on this node or another one.
+//! Routes a proposal to its group's local or remote leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +16,8 @@ use crate::replica::Replica;
 use crate::service;
 use crate::transport::{Priority, Transport};
 
-/// The speed in bytes per second that is expected even of a slow link. A large entry gets the time that its transfer takes at
-/// this speed before the leader counts as silent and the entry is sent again.
+/// Assumed minimum link throughput. A large entry gets its transfer time at this rate before the leader is considered
+/// unresponsive and the entry is resent.
 const SLOW_WAY: f64 = (2 << 20) as f64;
 
 /// An entry on its way to the leader.

@@ -1,7 +1,6 @@
-//! Making the state of a group durable, and removing what the files of a node still hold of deleted records.
+//! Makes a group's state durable and physically removes deleted records.
 //!
-//! A deleted record stays in the entry that brought it until the log is purged, and in files of the state until a compaction comes by.
-//! For records that have to be gone, both are done at once here.
+//! A deleted record stays in the log until it is purged, and in state files until they are compacted. This module forces both.
 
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use crate::blocking::blocking;
 use crate::error::Error;
 use crate::retention::Needed;
 
-/// How often it is checked whether a log has been purged or a view was dropped: that is a matter of some milliseconds.
+/// Poll interval while waiting for a log purge or for views to be dropped, which takes milliseconds.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl Host {
@@ -31,12 +30,12 @@ impl Host {
         })
     }
 
-    /// Removes the entries up to `through` from this node's log of a group, and rewrites the files of the group without anything that was
-    /// deleted until then. A member that still needs the entries gets a snapshot. It takes as long as writing the group.
+    /// Purges the local log up to `through` and compacts the group's files to remove all data deleted by then. A member that
+    /// still needs those entries gets a snapshot. Takes as long as rewriting the group.
     ///
     /// # Errors
-    /// [`Error::NotHosted`] when there is no replica here, [`Error::Deadline`] when the log cannot be purged in time, or somebody reads the
-    /// state as it was before for too long.
+    /// [`Error::NotHosted`] when there is no local replica, [`Error::Deadline`] when the purge times out or an older view stays
+    /// open too long.
     pub async fn scour(
         &self,
         group: GroupId,
@@ -57,7 +56,7 @@ impl Host {
                 });
             }
         }
-        // What was received of a snapshot whose transfer broke is of an earlier moment, too.
+        // A partially received snapshot also holds old data.
         if let Ok(mut partial) = replica.snapshots.partial.try_lock() {
             *partial = None;
         }
@@ -70,10 +69,10 @@ impl Host {
         .await
     }
 
-    /// Rewrites the files that still hold data of groups that have left this node: nobody may find it, and its room on the disk is needed.
+    /// Compacts away the data of groups that have left this node, to make it unreadable and reclaim disk space.
     ///
     /// # Errors
-    /// [`Error::Deadline`] when somebody reads the state as it was before for too long, others when the files cannot be written.
+    /// [`Error::Deadline`] when an older view stays open too long, others when the files cannot be written.
     pub async fn scour_remains(&self, deadline: impl Into<Instant> + Send) -> Result<(), Error> {
         let (deadline, statedb) = (deadline.into(), self.inner.stores.statedb.clone());
         for group in rewritten(GroupId::CONTROL, move || statedb.remains()).await? {
@@ -85,13 +84,12 @@ impl Host {
                 statedb.scour_remains(group)
             })
             .await?;
-            tracing::info!(%group, "the files hold nothing of a group that has left this node");
+            tracing::info!(%group, "removed all on-disk data of a group that has left this node");
         }
         Ok(())
     }
 
-    /// Writes the files of the databases anew that are encrypted with an older data key than new ones are. It ends early when the host
-    /// shuts down.
+    /// Rewrites database files that are encrypted with an old data key. Stops early on shutdown.
     ///
     /// # Errors
     /// When the files cannot be written.
@@ -109,8 +107,8 @@ impl Host {
         .await
     }
 
-    /// Waits until nobody sees the state as it was before this call, because what a view shows stays in the files. Those that are only kept
-    /// in case that somebody goes on with them are dropped; a comparison of replicas that reads one has to begin again.
+    /// Waits until all older views are dropped, since they pin data on disk. Views retained only for reuse are dropped here; a
+    /// replica comparison that uses one must restart.
     async fn earlier_views_end(&self, group: GroupId, deadline: Instant) -> Result<(), Error> {
         self.inner.pinned.clear();
         self.inner.transport.unsent.clear();
@@ -122,7 +120,7 @@ impl Host {
                 return Err(Error::Deadline {
                     group,
                     operation: "rewriting the files",
-                    obstacle: "somebody still reads the state as it was before".to_owned(),
+                    obstacle: "an older view of the state is still open".to_owned(),
                 });
             }
         }
@@ -130,7 +128,7 @@ impl Host {
     }
 }
 
-/// Rewrites files on a thread that may wait for the disk.
+/// Runs a file rewrite on a blocking thread.
 async fn rewritten<T: Send + 'static>(
     group: GroupId,
     work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,

@@ -1,9 +1,9 @@
-//! Making new groups. The control group chooses one node for each; that node prepares a replica, has itself recorded as the
-//! group's maker, and only then begins the group with itself as the only voter.
+//! Bootstraps new groups. The control group assigns each to one node, which prepares a replica, registers as the group's creator,
+//! and only then starts the group as its sole voter.
 //!
-//! Invariant: a group has one maker, and only the replica that the maker has prepared is ever begun. The control group may choose
-//! another node until a maker is recorded. The node that was chosen before learns of this when it asks to be recorded, and erases
-//! its prepared replica, which no other node has seen.
+//! Invariant: a group has one creator, and only that node's prepared replica is ever started. The control group may reassign the
+//! group until a creator is registered. The previous assignee learns this when it tries to register, and erases its prepared
+//! replica, which no other node has seen.
 
 use std::collections::BTreeSet;
 
@@ -16,11 +16,11 @@ use crate::host::Wipe;
 use crate::probation::Probation;
 
 impl<C: PeerCalls> Membership<C> {
-    /// Makes the new groups for which this node was chosen.
+    /// Creates the new groups assigned to this node.
     pub async fn found(&self) {
         let here = BTreeSet::from([self.node()]);
         let is_named = |placement: &Placement| !placement.is_made() && placement.voters == here;
-        // The control group began with the cluster. A prepared replica of it waits until its leader admits it.
+        // The control group was created with the cluster. A prepared replica of it waits until its leader admits it.
         let groups = self.calls.placed_groups().into_iter();
         for group in groups.filter(|group| *group != GroupId::CONTROL) {
             let Some(placement) = self.calls.placement(group) else {
@@ -28,7 +28,7 @@ impl<C: PeerCalls> Membership<C> {
             };
             let concerned = is_named(&placement) || (placement.is_made() && self.host.is_prepared(group));
             if concerned && let Err(obstacle) = self.make(group).await {
-                tracing::warn!(%group, reason = chain(&obstacle), "the group could not be made yet");
+                tracing::warn!(%group, reason = chain(&obstacle), "the group could not be created yet");
             }
         }
     }
@@ -44,13 +44,13 @@ impl<C: PeerCalls> Membership<C> {
             crash_point!("found::noted");
             self.calls.note(group, &Act::Begin([here].into()));
             self.host.begin_prepared_group(group, vec![peer]).await?;
-            tracing::info!(%group, "a new group has been made");
+            tracing::info!(%group, "created a new group");
             return Ok(());
         }
         let _held = self.shared.replicas.lock().await;
         // If the other node has admitted this one in the meantime, the replica is needed.
         if self.host.is_prepared(group) {
-            tracing::info!(%group, "another node makes the group; what was prepared here is erased");
+            tracing::info!(%group, "another node is creating the group; erasing the prepared replica");
             self.host.close_group(group, Wipe::Erase).await?;
             self.calls.note(group, &Act::Erased);
         }

@@ -1,4 +1,4 @@
-//! A node hands over all groups that it leads: when it stops, and when its clock may be wrong.
+//! Transfers all of a node's leaderships, on shutdown or when its clock may be wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,8 +14,7 @@ use crate::status::{GroupStatus, Role};
 const REPORT_LIMIT: Duration = Duration::from_millis(300);
 
 impl<C: PeerCalls> Membership<C> {
-    /// Hands each group that this node leads to another voter: of those that answer and may lead, the one that has most of the
-    /// log.
+    /// Transfers each locally led group to the responsive, eligible voter with the longest log.
     pub async fn hand_over(&self, limit: Duration) {
         let groups = self.host.groups();
         let led: Vec<&GroupStatus> = groups

@@ -1,4 +1,4 @@
-//! A group's leader carries out the group's placement.
+//! The leader's reconciliation of a group with its placement.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use crate::read::Consistency;
 use crate::status::{GroupStatus, Role};
 use crate::steps::{Members, Step, next_steps};
 
-/// Voters that leave stay as learners until they are dismissed.
+/// Demoted voters remain learners until they are removed.
 const RETAIN: bool = true;
 
 impl<C: PeerCalls> Membership<C> {
-    /// Starts the next steps in every group that this node leads and whose members differ from its placement, as far as there are
-    /// free slots. The steps go on after this returns.
+    /// Starts the next steps for each locally led group whose members differ from its placement, while slots are free. The steps
+    /// continue in the background.
     pub fn change_led(&self) {
         let groups = self.host.groups();
         let wanted = groups.iter().map(|status| (status, self.steps(status)));
@@ -31,7 +31,7 @@ impl<C: PeerCalls> Membership<C> {
         self.start(&self.shared.hand_overs, hand_overs);
     }
 
-    /// Starts the steps of groups, which are in ascending order, as far as there are free slots.
+    /// Starts each group's steps while slots are free. Groups must be in ascending order.
     fn start(&self, turns: &Turns, wanted: Vec<(&GroupStatus, Vec<Step>)>) {
         for (status, steps) in turns.in_turn(wanted, |(status, _)| status.group) {
             let (group, term) = (status.group, status.term);
@@ -59,15 +59,15 @@ impl<C: PeerCalls> Membership<C> {
 
     async fn carry_out(&self, group: GroupId, term: u64, step: Step) {
         match self.take(group, term, &step).await {
-            Ok(()) => tracing::info!(%group, ?step, "the group has changed"),
+            Ok(()) => tracing::info!(%group, ?step, "group membership changed"),
             // The next pass tries again; it may have to wait for a node to come back.
             Err(obstacle) => {
-                tracing::debug!(%group, ?step, reason = chain(&obstacle), "the group's change has to wait");
+                tracing::debug!(%group, ?step, reason = chain(&obstacle), "membership change deferred");
             }
         }
     }
 
-    /// Takes a step that this node decided on as the leader of `term`, unless it has lost that leadership.
+    /// Executes a step planned as the leader of `term`, unless that leadership has been lost.
     async fn take(&self, group: GroupId, term: u64, step: &Step) -> Result<(), Obstacle> {
         self.prepare(group, step).await?;
         let deadline = Instant::now() + self.host.inner.config.member_step_timeout;
@@ -90,8 +90,8 @@ impl<C: PeerCalls> Membership<C> {
                 crash_point!("move::dismissed");
             }
             Step::HandOver(node) => {
-                // A leader that hands over to a dead node takes no entries until a new leader is elected. A node whose replica is
-                // damaged or whose clock may be wrong would hand leadership back at once, again and again.
+                // Transferring to a dead node blocks writes until the next election. A node with a corrupt replica or a suspect
+                // clock would keep transferring leadership back.
                 let report = self.report_of(*node, self.ask_limit()).await;
                 if !report.is_some_and(|report| report.may_lead && report.is_sound(group)) {
                     return Err(Obstacle::Waits(format!("node {node}")));
@@ -143,7 +143,7 @@ impl<C: PeerCalls> Membership<C> {
         crash_point!("move::admitting");
         self.calls.note(group, &Act::Take(Step::Admit(node)));
         let admitted = timeout_at(deadline, self.host.admit_learner(group, peer, probation)).await;
-        admitted.map_err(|_| Obstacle::Waits(format!("node {node}, which joins group {group},")))??;
+        admitted.map_err(|_| Obstacle::Waits(format!("node {node}, which is joining group {group},")))??;
         crash_point!("move::admitted");
         Ok(())
     }

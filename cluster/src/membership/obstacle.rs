@@ -1,4 +1,4 @@
-//! Why a group's members could not be changed.
+//! Membership change errors.
 
 use covey_state::GroupId;
 
@@ -13,15 +13,15 @@ pub enum Obstacle {
     /// Something is not available yet, for instance a leader; no action is needed.
     #[error("{0} is not available now")]
     Waits(String),
-    /// Another node refused.
+    /// Another node rejected the request.
     #[error("{0}")]
     Refused(String),
-    /// A damaged replica is needed, because too few others are intact.
-    #[error("group {group} is left with {intact} intact voters of {voters}, which is no majority")]
+    /// A corrupt replica is needed, because too few others are intact.
+    #[error("group {group} is left with {intact} intact voters of {voters}, which is not a majority")]
     NoMajority {
         /// The group.
         group: GroupId,
-        /// Voters that are intact without the damaged one.
+        /// Intact voters, excluding the corrupt one.
         intact: usize,
         /// All voters.
         voters: usize,
@@ -29,7 +29,7 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    /// Returns the more informative of two answers: what a leader says of its group, rather than that a node does not lead it.
+    /// Returns the more informative error: a leader's rejection takes precedence over a not-leader error.
     pub(super) fn or(self, earlier: Self) -> Self {
         let says_little = |obstacle: &Self| matches!(obstacle, Self::Waits(_) | Self::Host(_));
         if says_little(&self) && !says_little(&earlier) {

@@ -1,5 +1,4 @@
-//! What membership needs from outside this node's host: the placements that the control group has decided, and calls to other
-//! nodes.
+//! External dependencies of membership: the control group's placements, and peer RPCs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -26,13 +25,13 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
     /// The addresses of a node.
     fn peer(&self, node: NodeId) -> Option<Peer>;
 
-    /// Has the control group record this node as the maker of a new group. False if another node makes it.
+    /// Registers this node with the control group as a new group's creator. Returns false if another node is the creator.
     fn claim(&self, group: GroupId) -> impl Future<Output = Result<bool, Obstacle>> + Send;
 
-    /// The report of another node; `None` if it does not answer within `limit`.
+    /// The report of another node; `None` if it does not respond within `limit`.
     fn report(&self, node: NodeId, limit: Duration) -> impl Future<Output = Option<PeerReport>> + Send;
 
-    /// Has another node open a replica; see [`super::Membership::open_replica`].
+    /// Requests that another node open a replica; see [`super::Membership::open_replica`].
     fn open_replica(
         &self,
         node: NodeId,
@@ -49,7 +48,7 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         voters: &BTreeSet<NodeId>,
     ) -> impl Future<Output = Result<(), Obstacle>> + Send;
 
-    /// Asks another node whether this one takes part in a group; see [`super::Membership::part_of`].
+    /// Asks another node whether this one belongs to a group; see [`super::Membership::part_of`].
     fn part_here(
         &self,
         leader: NodeId,
@@ -57,7 +56,7 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Part> + Send;
 
-    /// Asks another node to remove this node's damaged replica from a group; see [`super::Membership::dismiss`].
+    /// Asks another node to remove this node's corrupt replica from a group; see [`super::Membership::dismiss`].
     fn dismiss(
         &self,
         leader: NodeId,
@@ -65,35 +64,35 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<(), Obstacle>> + Send;
 
-    /// Called for everything that this node does to the members of a group: beforehand, except for [`Act::Erased`].
+    /// Called before each membership action by this node, or after it for [`Act::Erased`].
     fn note(&self, group: GroupId, act: &Act);
 }
 
 /// A change that a node makes to the members of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Act {
-    /// This node begins the group, with these voters.
+    /// This node bootstraps the group with these voters.
     Begin(BTreeSet<NodeId>),
     /// Its leader takes a step towards the placement.
     Take(Step),
-    /// Its leader removes a voter whose replica is damaged; these voters stay.
+    /// Its leader removes a voter whose replica is corrupt; these voters stay.
     LetGo(NodeId, BTreeSet<NodeId>),
     /// This node has erased its replica.
     Erased,
 }
 
-/// Whether a node takes part in a group, according to the group's leader.
+/// Whether a node belongs to a group, according to the group's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part {
-    /// It is a member or is to become one.
+    /// A current or planned member.
     Member,
-    /// It is not.
+    /// Not a member.
     Stranger,
-    /// The asked node cannot tell now.
+    /// The queried node cannot currently determine this.
     Unknown,
 }
 
-/// The report of a node about itself.
+/// A node's report on its own health.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerReport {
     /// The groups that it has a replica of, and whether the replica is intact.

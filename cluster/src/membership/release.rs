@@ -1,4 +1,4 @@
-//! A node erases the replicas that its groups do not need any more, once the group's leader has confirmed this.
+//! Erases replicas that are no longer needed, once the group's leader confirms it.
 
 use covey_state::GroupId;
 use tokio::time::Instant;
@@ -8,13 +8,13 @@ use crate::error::chain;
 use crate::host::Wipe;
 
 impl<C: PeerCalls> Membership<C> {
-    /// Erases this node's replicas of groups of which it is not a member and is not to become one. The replica of the control
-    /// group stays, because a node cannot run without it.
+    /// Erases local replicas of groups in which this node is neither a current nor a planned member. The control group's replica
+    /// is kept, because a node cannot run without it.
     pub async fn release(&self) {
         let groups = self.host.groups().into_iter().map(|status| status.group);
         for group in groups.filter(|group| *group != GroupId::CONTROL) {
             if let Err(obstacle) = self.release_one(group).await {
-                tracing::warn!(%group, reason = chain(&obstacle), "a replica that is not needed could not be erased");
+                tracing::warn!(%group, reason = chain(&obstacle), "failed to erase an unneeded replica");
             }
         }
     }
@@ -23,7 +23,7 @@ impl<C: PeerCalls> Membership<C> {
         if !self.is_placed_elsewhere(group) {
             return Ok(());
         }
-        // Held from the question until the replica is erased, so that a leader can admit this node again only afterwards.
+        // Held from the query until the replica is erased, so that a leader can admit this node again only afterwards.
         let _held = self.shared.replicas.lock().await;
         if self.part_here(group).await == Part::Stranger {
             tracing::info!(%group, "the group has moved away; erasing the replica");
@@ -41,7 +41,7 @@ impl<C: PeerCalls> Membership<C> {
         placement.is_some_and(|placement| !placement.holds(self.node()))
     }
 
-    /// Whether this node takes part in a group, according to the group's leader. Asks every node that may be the leader.
+    /// This node's membership status according to the group's leader. Queries every possible leader.
     pub async fn part_here(&self, group: GroupId) -> Part {
         let placement = self.calls.placement(group);
         for candidate in self.candidates(group, placement.as_ref()) {

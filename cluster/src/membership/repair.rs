@@ -1,5 +1,5 @@
-//! Rebuilds a damaged replica from the others: the group removes it from its members, the node erases it, and the leader admits
-//! the node again as a learner, as it does for every missing replica that the placement asks for.
+//! Rebuilds a corrupt replica from the others: the group removes it from its members, the node erases it, and the leader admits
+//! the node again as a learner, as it does for every missing replica that the placement requires.
 //!
 //! Invariants: a node erases nothing before its group has committed a membership without it, because until then its vote and the
 //! entries that it has acknowledged count; a group removes a replica only if a majority of the voters is intact and alive without
@@ -22,7 +22,7 @@ use crate::status::{GroupStatus, Role};
 const RETAIN: bool = false;
 
 impl<C: PeerCalls> Membership<C> {
-    /// Has the damaged replicas of this node rebuilt, if their groups can do without them at the moment.
+    /// Rebuilds this node's corrupt replicas, if their groups can currently spare them.
     pub async fn repair(&self) {
         let statuses = self.host.groups();
         let damaged = statuses.iter().filter(|status| status.damaged.is_some());
@@ -36,7 +36,7 @@ impl<C: PeerCalls> Membership<C> {
             let told = locked(&self.shared.unrepaired).insert(group, reason.clone());
             if told.as_ref() != Some(&reason) {
                 let damage = status.damaged.as_deref();
-                tracing::error!(%group, damage, reason, "a damaged replica cannot be rebuilt yet");
+                tracing::error!(%group, damage, reason, "a corrupt replica cannot be rebuilt yet");
             }
         }
     }
@@ -56,7 +56,7 @@ impl<C: PeerCalls> Membership<C> {
         .await?;
         crash_point!("repair::dismissed");
         let damage = status.damaged.as_deref();
-        tracing::warn!(%group, damage, "the damaged replica is erased, and waits to be filled anew");
+        tracing::warn!(%group, damage, "erasing the corrupt replica to rebuild it from peers");
         self.host.close_group(group, Wipe::Erase).await?;
         self.calls.note(group, &Act::Erased);
         crash_point!("repair::erased");
@@ -79,7 +79,7 @@ impl<C: PeerCalls> Membership<C> {
         Ok(leader_term.transfer_leader(*heir, deadline).await?)
     }
 
-    /// Removes the damaged replica of another node from the group, if this node leads the group and a majority is intact without
+    /// Removes the corrupt replica of another node from the group, if this node leads the group and a majority is intact without
     /// it. `Ok` means that a membership without it is committed.
     ///
     /// # Errors
@@ -90,18 +90,18 @@ impl<C: PeerCalls> Membership<C> {
         if !self.leads(group) {
             return Err(no_leader());
         }
-        // A leader that was replaced without knowing it must not answer.
+        // A deposed leader must not respond.
         self.host.read(group, Consistency::Linearizable, deadline).await?;
         let _change = self.begin_change(group).ok_or_else(no_leader)?;
         let status = self.host.group(group).ok_or_else(no_leader)?;
-        // An uncommitted membership may be lost with its leader; then this node's answer would be wrong.
+        // An uncommitted membership may be lost with its leader; then this node's response would be wrong.
         if status.joint || status.members_index > status.committed_index {
             return Err(no_leader());
         }
         if !status.has_member(node) {
             return Ok(());
         }
-        // Under a later leader, other replicas may be damaged, so the change is bound to this term.
+        // Under a later leader, other replicas may be corrupt, so the change is bound to this term.
         let leader_term = self.host.leader_term(group, status.term);
         if !status.voters.contains(&node) {
             return Ok(leader_term.remove_learner(node, deadline).await?);
@@ -110,7 +110,7 @@ impl<C: PeerCalls> Membership<C> {
         if intact.len() * 2 <= status.voters.len() {
             return Err(no_majority(&status, &intact));
         }
-        tracing::warn!(%group, %node, "a damaged replica is let go, to be rebuilt from the others");
+        tracing::warn!(%group, %node, "removing a corrupt replica so that it can be rebuilt from peers");
         let others = status.voters.iter().copied().filter(|voter| *voter != node);
         let others: BTreeSet<NodeId> = others.collect();
         crash_point!("repair::dismissing");
@@ -118,7 +118,7 @@ impl<C: PeerCalls> Membership<C> {
         Ok(leader_term.change_voters(others, RETAIN, deadline).await?)
     }
 
-    /// The voters other than `except` that answer and whose replicas are intact.
+    /// The voters other than `except` that respond and whose replicas are intact.
     async fn intact_voters(&self, status: &GroupStatus, except: NodeId) -> BTreeSet<NodeId> {
         let asked = status.voters.iter().filter(|voter| **voter != except);
         let asked = asked.map(async |voter| Some((*voter, self.report_of(*voter, self.ask_limit()).await?)));
@@ -127,7 +127,7 @@ impl<C: PeerCalls> Membership<C> {
     }
 }
 
-/// Sends the same request to each node that may lead a group, until one accepts it. If none does, returns the last answer, or an
+/// Sends the same request to each node that may lead a group, until one accepts it. If none does, returns the last error, or an
 /// earlier one that is more informative.
 ///
 /// # Errors

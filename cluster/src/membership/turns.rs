@@ -1,6 +1,6 @@
-//! How many changes one node makes at one time, and whose turn it is.
+//! Limits a node's concurrent membership changes and schedules them round-robin.
 //!
-//! Invariant: groups whose changes fail again and again do not keep the slots from others.
+//! Invariant: groups that fail repeatedly do not starve the others.
 
 use std::sync::{Arc, Mutex};
 
@@ -24,7 +24,7 @@ impl Turns {
         }
     }
 
-    /// What is wanted for groups in ascending order, beginning after the group that got a slot last.
+    /// Rotates items sorted by group to start after the group that last got a slot.
     pub(super) fn in_turn<T>(&self, mut wanted: Vec<T>, group: impl Fn(&T) -> GroupId) -> Vec<T> {
         let last = *locked(&self.last);
         let served = wanted.partition_point(|wish| group(wish) <= last);
@@ -32,7 +32,7 @@ impl Turns {
         wanted
     }
 
-    /// A slot for a group, which is free again when it is dropped; `None` if all are taken.
+    /// Acquires a slot that is released on drop, or returns `None` if none is free.
     pub(super) fn take(&self, group: GroupId) -> Option<OwnedSemaphorePermit> {
         let slot = Arc::clone(&self.free).try_acquire_owned().ok()?;
         *locked(&self.last) = group;

@@ -1,4 +1,4 @@
-//! Access to the log of a replica, for the tasks that verify and shorten it.
+//! Access to the log of a replica, for the tasks that verify and purge it.
 
 use std::sync::atomic::Ordering;
 
@@ -14,22 +14,21 @@ impl Replica {
         self.log.clone()
     }
 
-    /// Takes the next step towards a shorter log.
+    /// Takes the next step towards a purge target.
     pub(crate) fn shorten(&self, cut: Cut) {
         if let Some(through) = self.log.cut(cut.keep) {
             self.purge(through, cut.needed);
         }
     }
 
-    /// Whether the log has no entry up to `through` any more.
+    /// Whether the log is purged up to `through`.
     pub(crate) fn is_purged(&self, through: u64) -> Result<bool, Error> {
         let bounds = self.log.bounds();
         let bounds = bounds.map_err(Error::storage("read the bounds of the log", self.group))?;
         Ok(bounds.first_index > through)
     }
 
-    /// Takes the next step towards a log without the entries up to `through`: first it makes the state durable up to there, and in a
-    /// later call it purges the log. Repeated calls do no harm.
+    /// Advances a purge up to `through`: the first call makes the state durable, and a later one purges the log. Safe to repeat.
     pub(crate) fn purge(&self, through: u64, needed: Needed) {
         let mut through = through.min(self.applied_index());
         if needed == Needed::Stays {
@@ -38,8 +37,8 @@ impl Replica {
         }
         let snapshot = self.status().snapshot_index;
         let trigger = self.raft.trigger();
-        // If the group is too busy to accept the request at once, the next pass repeats it. Unconstrained, because otherwise a
-        // used-up tokio budget would look like a busy group.
+        // If the group is too busy to accept the request, the next pass retries. Unconstrained, because an exhausted tokio budget
+        // would look like a busy group.
         let asked = if snapshot.is_some_and(|snapshot| snapshot >= through) {
             tokio::task::unconstrained(trigger.purge_log(through)).now_or_never()
         } else {
@@ -47,8 +46,8 @@ impl Replica {
             return;
         };
         if asked.is_some() && needed == Needed::Goes {
-            // The library does not purge entries that it is sending to a member, so a slow member could hold the purge up for
-            // ever. From now on, a member that lacks these entries gets a snapshot instead.
+            // The library does not purge entries that it is replicating, so a slow member could block the purge indefinitely.
+            // From now on, a member that lacks these entries gets a snapshot.
             self.cut_off.fetch_max(through, Ordering::Relaxed);
         }
     }

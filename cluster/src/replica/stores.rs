@@ -1,4 +1,4 @@
-//! Opening the stores of a replica: the state, the snapshots, and whether they fit the log.
+//! Opens a replica's state and snapshots, and checks them against the log.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::host::Inner;
 use crate::snapshot::SnapshotStore;
 use crate::state_store::{StateParts, StateStore};
 
-/// Refuses a state that ends before the log begins: the entries in between would be missing from it.
+/// Rejects a state that ends before the log begins: the entries in between would be missing from it.
 pub(super) fn check_no_hole(log: &GroupLog, applied: Option<LogId>, damage: &Damage) -> Result<(), Error> {
     let group = log.id();
     let bounds = log
@@ -35,7 +35,7 @@ pub(super) fn check_no_hole(log: &GroupLog, applied: Option<LogId>, damage: &Dam
     Err(Error::Damaged { group, reason })
 }
 
-/// Opens the state and the snapshots, on a thread that may wait for the disk.
+/// Opens the state and the snapshots on a blocking thread.
 pub(super) async fn open_state(
     inner: &Inner,
     group: GroupId,

@@ -35,7 +35,7 @@ impl Replica {
         probation.is_some_and(|probation| probation.lasts(membership))
     }
 
-    /// Takes over the probation of a leader that admits this replica, unless one from a later term applies.
+    /// Adopts the probation of a leader that admits this replica, unless one from a later term applies.
     pub(crate) async fn admitted(&self, again: Probation) -> Result<(), Error> {
         let earlier = *self.probation.lock().unwrap_or_else(PoisonError::into_inner);
         let believed = match earlier {
@@ -54,13 +54,13 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether it is prepared: it waits until its group is begun, or until a leader admits it.
+    /// Whether it is prepared: it waits until its group is bootstrapped, or until a leader admits it.
     pub(crate) fn is_prepared(&self) -> bool {
         let probation = *self.probation.lock().unwrap_or_else(PoisonError::into_inner);
         probation == Some(Probation::UNTIL_TOLD)
     }
 
-    /// Ends the probation of a prepared replica, because its group has begun.
+    /// Ends the probation of a prepared replica, because its group has been bootstrapped.
     pub(crate) async fn told(&self) -> Result<(), Error> {
         save_probation(&self.log, Probation::OVER).await?;
         *self.probation.lock().unwrap_or_else(PoisonError::into_inner) = Some(Probation::OVER);
@@ -104,7 +104,7 @@ pub(crate) async fn save_probation(log: &GroupLog, probation: Probation) -> Resu
         Ok(outcome) => outcome.map_err(Error::storage("write the probation", group)),
         Err(_) => Err(Error::Stopped {
             group,
-            reason: "the log committer is gone".to_owned(),
+            reason: "the log committer has stopped".to_owned(),
         }),
     }
 }

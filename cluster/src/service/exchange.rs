@@ -1,8 +1,7 @@
-//! The receiving end of a peer's stream: hands each message to its group and sends the answers back.
+//! Server side of a peer's stream: dispatches each message to its group and returns the responses.
 //!
-//! Messages enter the queues of their groups in the order in which they came; each answer waits for the disk separately, so a
-//! slow group delays no other. Only the answers to heartbeats, which need no disk, wait a moment for each other: those of all
-//! groups leave in one frame, as the heartbeats came in one.
+//! Messages are queued in arrival order. Each response waits for the disk independently, so a slow group delays no other.
+//! Heartbeat responses need no disk, and are briefly coalesced so that they leave in one frame, as they arrived.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -31,19 +30,19 @@ use crate::forward::Outcome;
 use crate::host::Inner;
 use crate::replica::Replica;
 
-/// Batches of answers in one frame.
+/// Maximum response batches per frame.
 const FRAME_BATCHES_MAX: usize = 256;
 
-/// How long the answers to the heartbeats of one frame wait for each other. Short, because a reader may wait for one of them.
+/// How long heartbeat responses are coalesced. Kept short, because a reader may be waiting for one.
 const GATHER: Duration = Duration::from_millis(5);
 
-/// Serves the stream in a task; the returned stream yields the answers.
+/// Serves the stream in a task; the returned stream yields the responses.
 pub(super) fn start(
     inner: Arc<Inner>,
     from: NodeId,
     incoming: Streaming<Frame>,
 ) -> impl Stream<Item = Result<Frame, Status>> + Send {
-    // As many answers can wait as requests are open, so an answer never waits for room.
+    // One slot per in-flight request, so a response never waits for capacity.
     let requests_max = inner.config.peer_requests_max;
     let (answers, outgoing) = mpsc::channel(requests_max);
     let requests = Arc::new(Semaphore::new(requests_max));
@@ -76,18 +75,18 @@ pub(super) fn start(
         })
 }
 
-/// What the task of a stream owns.
+/// Per-stream state.
 struct Door {
     inner: Arc<Inner>,
     from: NodeId,
-    /// When the stream was opened; its time stamps count from here.
+    /// When the stream was opened; its timestamps are relative to this.
     opened: Instant,
     answers: mpsc::Sender<Vec<Envelope>>,
     requests: Arc<Semaphore>,
     forwarded: Arc<Semaphore>,
 }
 
-/// An answer that is not ready yet, and the permit of its request.
+/// A pending response and its request's permit.
 type Waiting = BoxFuture<'static, (Envelope, OwnedSemaphorePermit)>;
 
 async fn serve(door: Door, mut incoming: Streaming<Frame>) {
@@ -105,7 +104,7 @@ async fn serve(door: Door, mut incoming: Streaming<Frame>) {
                 let sent_after = frame.echo.map(|echo| door.moment(echo));
                 for envelope in frame.envelopes {
                     if door.requests.available_permits() == 0 {
-                        // The heartbeats hold permits until they are answered, and other requests need these.
+                        // Pending heartbeats hold permits that other requests need.
                         door.answer_together(&mut heartbeats);
                     }
                     heartbeats.extend(door.take(envelope, sent_after).await);
@@ -114,7 +113,7 @@ async fn serve(door: Door, mut incoming: Streaming<Frame>) {
             }
             Ok(None) => return,
             Err(status) => {
-                tracing::debug!(peer = %door.from, reason = status.message(), "the stream of a peer broke");
+                tracing::debug!(peer = %door.from, reason = status.message(), "peer stream failed");
                 return;
             }
         }
@@ -122,14 +121,14 @@ async fn serve(door: Door, mut incoming: Streaming<Frame>) {
 }
 
 impl Door {
-    /// The earliest moment at which the frame with this echo can have been sent.
+    /// The earliest time at which the frame with this echo can have been sent.
     fn moment(&self, echo: Echo) -> Instant {
         let since = Duration::from_millis(echo.stamp_ms.saturating_add(echo.held_ms));
         // A peer whose clock runs faster than ours must not make it seem that the frame comes from the future.
         Instant::now().min(self.opened + since.min(TIMEOUT_MAX * 365))
     }
 
-    /// Answers a proposal when it is committed, in a separate task. The group limits the number of waiting proposals, and the
+    /// Responds to a proposal when it is committed, in a separate task. The group limits the number of waiting proposals, and the
     /// node their bytes. They take no permits from the consensus messages, because a proposal may be waiting for one of these.
     fn propose(&self, group: u64, correlation: u64, request: ProposeRequest) {
         let admitted = self.inner.admission.admit(request.entry.len());
@@ -143,13 +142,13 @@ impl Door {
                 }
                 (Ok(_), None) => Outcome::NotHosted,
             };
-            tracing::debug!("proposal of a peer answered");
+            tracing::debug!("forwarded proposal completed");
             Body::ProposeReply(propose_reply(outcome))
         };
         self.answer_later(group, correlation, proposed.instrument(span));
     }
 
-    /// Answers a request for a read index when the leader is confirmed, in a separate task. The group limits the number of
+    /// Responds to a read index request when the leader is confirmed, in a separate task. The group limits the number of
     /// waiting reads.
     fn read_index(&self, group: u64, correlation: u64, request: ReadIndexRequest) {
         let replica = self.inner.replica(GroupId::new(group));
@@ -162,8 +161,8 @@ impl Door {
         });
     }
 
-    /// Answers a forwarded request when its work is done. If too many forwarded requests of the peer wait already, the request is
-    /// refused, provided that the peer still reads answers.
+    /// Responds to a forwarded request when `work` completes. If the peer has too many in flight, rejects it instead, provided
+    /// that the peer is still reading responses.
     fn answer_later(&self, group: u64, correlation: u64, work: impl Future<Output = Body> + Send + 'static) {
         let answers = self.answers.clone();
         let answer = move |body| {
@@ -180,8 +179,8 @@ impl Door {
                 .forwarded_refused
                 .with_label_values(&[&from])
                 .inc();
-            let reason = "too many forwarded requests of this peer wait".to_owned();
-            // A full channel means that the peer reads no answers.
+            let reason = "too many in-flight forwarded requests from this peer".to_owned();
+            // A full channel means that the peer is not reading responses.
             let _ = answers.try_send(answer(Body::Refusal(Refusal { reason })));
             return;
         };
@@ -191,15 +190,15 @@ impl Door {
         });
     }
 
-    /// Starts a task that answers the heartbeats collected so far.
+    /// Starts a task that responds to the heartbeats collected so far.
     fn answer_together(&self, heartbeats: &mut FuturesUnordered<Waiting>) {
         if !heartbeats.is_empty() {
             tokio::spawn(gather(self.answers.clone(), std::mem::take(heartbeats)));
         }
     }
 
-    /// Hands a request to its group. The answer is sent when it is ready. Only the answer to a heartbeat is returned instead, so
-    /// that the caller can collect it with others.
+    /// Dispatches a request to its group and sends the response when ready. A heartbeat's response is returned instead, so that
+    /// the caller can coalesce it.
     async fn take(&self, envelope: Envelope, sent_after: Option<Instant>) -> Option<Waiting> {
         let Envelope {
             group,
@@ -237,7 +236,7 @@ impl Door {
         }
         .boxed();
         // The first poll puts the request into the queue of its group at once, which keeps the order of the stream.
-        // Unconstrained, because otherwise a used-up tokio budget would delay it.
+        // Unconstrained, because otherwise an exhausted tokio budget would delay it.
         let first = tokio::task::unconstrained(std::future::poll_fn(|context| {
             Poll::Ready(waiting.poll_unpin(context))
         }));
@@ -259,7 +258,7 @@ impl Door {
     }
 }
 
-/// Sends the answers that are ready within [`GATHER`] as one batch, then the next batch, until all are sent.
+/// Sends the responses that are ready within [`GATHER`] as one batch, then the next batch, until all are sent.
 async fn gather(answers: mpsc::Sender<Vec<Envelope>>, mut waiting: FuturesUnordered<Waiting>) {
     while let Some((answer, _permit)) = waiting.next().await {
         let mut ready = vec![answer];
@@ -268,7 +267,7 @@ async fn gather(answers: mpsc::Sender<Vec<Envelope>>, mut waiting: FuturesUnorde
                 ready.push(answer);
             }
         };
-        // Answers that come later belong to the next batch.
+        // Later responses go into the next batch.
         let _ = tokio::time::timeout(GATHER, others).await;
         deliver(&answers, ready).await;
     }
@@ -276,12 +275,12 @@ async fn gather(answers: mpsc::Sender<Vec<Envelope>>, mut waiting: FuturesUnorde
 
 async fn deliver(answers: &mpsc::Sender<Vec<Envelope>>, batch: Vec<Envelope>) {
     if !batch.is_empty() {
-        // An error means that the peer has closed the stream and needs no answer.
+        // An error means that the peer has closed the stream and needs no response.
         let _ = answers.send(batch).await;
     }
 }
 
-/// Answers a request.
+/// Handles a request.
 async fn handle(replica: Option<Arc<Replica>>, body: Body, sent_after: Option<Instant>) -> Body {
     let answered = match replica {
         Some(replica) => answer(&replica, body, sent_after).await,
@@ -294,8 +293,8 @@ async fn answer(replica: &Replica, body: Body, sent_after: Option<Instant>) -> R
     match body {
         Body::Append(request) => append(replica, request, sent_after).await,
         Body::Vote(request) => {
-            // A leader that hands over does not rely on its lease any more, so there is no need to wait. But a replica on
-            // probation may go by an old membership, and must not vote.
+            // A transferring leader no longer relies on its lease, so there is no need to wait. But a replica on probation may
+            // have a stale membership, and must not vote.
             match request.leadership_transfer {
                 true => knows_its_admission(replica)?,
                 false => may_vote(replica)?,
@@ -331,11 +330,11 @@ async fn answer(replica: &Replica, body: Body, sent_after: Option<Instant>) -> R
         | Body::AppendReply(_)
         | Body::VoteReply(_)
         | Body::TransferReply(_)
-        | Body::Refusal(_) => Err("this is no consensus request".to_owned()),
+        | Body::Refusal(_) => Err("not a consensus request".to_owned()),
     }
 }
 
-/// Refuses the vote for a while after a start, and during probation. If a leader hands over, voters need not wait.
+/// Withholds the vote for a while after a start, and during probation. If a leader hands over, voters need not wait.
 fn may_vote(replica: &Replica) -> Result<(), String> {
     if replica.may_vote() {
         return Ok(());
@@ -348,7 +347,7 @@ fn may_vote(replica: &Replica) -> Result<(), String> {
 
 fn knows_its_admission(replica: &Replica) -> Result<(), String> {
     match replica.on_probation() {
-        true => Err("this replica has not heard of its admission yet".to_owned()),
+        true => Err("this replica has not received its admission yet".to_owned()),
         false => Ok(()),
     }
 }

@@ -17,7 +17,7 @@ pub(crate) fn failed<T>(status: &tonic::Status) -> Outcome<T> {
 }
 
 fn missing<T>() -> Outcome<T> {
-    Outcome::Unavailable("the answer has no outcome".to_owned())
+    Outcome::Unavailable("the response has no outcome".to_owned())
 }
 
 fn unavailable(reason: String) -> wire::Unavailable {
@@ -140,7 +140,7 @@ pub(super) fn change_members_reply(outcome: Outcome<()>) -> wire::ChangeMembersR
     }
 }
 
-/// The outcome in a reply to a change of members.
+/// The outcome in a reply to a membership change.
 pub(crate) fn change_members_outcome(reply: wire::ChangeMembersReply) -> Outcome<()> {
     use wire::change_members_reply::Outcome as Reply;
     match reply.outcome {

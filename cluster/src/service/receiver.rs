@@ -27,7 +27,7 @@ use crate::replica::Replica;
 use crate::snapshot::{SnapshotData, SnapshotDir, SnapshotFiles, decode_manifest};
 use files::Files;
 
-/// How long the next part may take before the transfer counts as broken.
+/// Timeout for receiving the next part.
 const PART_WITHIN: Duration = Duration::from_secs(30);
 
 /// How long a transfer waits for an earlier one of the same group, which may not have noticed yet that its connection broke.
@@ -57,7 +57,7 @@ pub(super) fn receive(
         let end = end.map(|installed| wire::SnapshotReply {
             reply: Some(Reply::Installed(installed)),
         });
-        // An error means that the sender has given up; it will ask again.
+        // An error means that the sender has given up; it will retry.
         let _ = replies.send(end).await;
     });
     ReceiverStream::new(outgoing)
@@ -72,11 +72,11 @@ async fn run(
     let Ok(_turn) = inner.snapshot_receives.try_acquire() else {
         let limit = inner.config.snapshot_receives_max;
         return Err(Status::resource_exhausted(format!(
-            "{limit} snapshots are being received already"
+            "{limit} snapshots are already being received"
         )));
     };
     let Some(Part::Header(header)) = next(&mut parts).await? else {
-        return Err(Status::invalid_argument("a snapshot begins with its header"));
+        return Err(Status::invalid_argument("a snapshot must begin with a header"));
     };
     let group = GroupId::new(header.group);
     let replica = inner
@@ -87,7 +87,7 @@ async fn run(
     let partial = tokio::time::timeout(TURN_WITHIN, replica.snapshots.partial.lock()).await;
     let Ok(mut partial) = partial else {
         return Err(Status::resource_exhausted(format!(
-            "a snapshot of {group} is being received already"
+            "a snapshot of {group} is already being received"
         )));
     };
     let begun = partial
@@ -110,7 +110,7 @@ async fn run(
     // An error means that the sender has closed the call; then the next part is missing too.
     let _ = told.await;
     if let Err(status) = take_all(inner, &mut taken.files, &mut parts).await {
-        // Wrong data is discarded; the received part of a broken transfer is kept.
+        // Discard invalid data, but keep the progress of an interrupted transfer.
         if status.code() != tonic::Code::InvalidArgument {
             *partial = Some(taken);
         }
@@ -125,7 +125,7 @@ async fn run(
     install(&replica, promise.vote, snapshot).await
 }
 
-/// Takes chunks until every byte is there.
+/// Receives chunks until the snapshot is complete.
 async fn take_all(inner: &Inner, files: &mut Files, parts: &mut Parts) -> Result<(), Status> {
     while !files.is_whole() {
         match next(parts).await? {
@@ -134,8 +134,8 @@ async fn take_all(inner: &Inner, files: &mut Files, parts: &mut Parts) -> Result
                 files.write(chunk).await.map_err(|error| invalid(&error))?;
                 inner.metrics.snapshot_bytes_received.inc_by(bytes);
             }
-            Some(Part::Header(_)) => return Err(Status::invalid_argument("a snapshot has one header")),
-            None => return Err(Status::aborted("the snapshot ended too early")),
+            Some(Part::Header(_)) => return Err(Status::invalid_argument("duplicate snapshot header")),
+            None => return Err(Status::aborted("the snapshot is truncated")),
         }
     }
     Ok(())
@@ -148,7 +148,7 @@ async fn next(parts: &mut Parts) -> Result<Option<Part>, Status> {
             .map_err(|status| Status::aborted(status.message()))?
             .and_then(|part| part.part)),
         Err(_) => Err(Status::aborted(format!(
-            "nothing came of the snapshot within {PART_WITHIN:?}"
+            "no snapshot data received within {PART_WITHIN:?}"
         ))),
     }
 }

@@ -21,7 +21,7 @@ use crate::read::wait_applied;
 /// Ranges of keys in one request.
 const RANGES_MAX: usize = 64;
 
-/// Computes the requested checksums. If the store turns out to be damaged, the replica records that.
+/// Computes the requested checksums, marking the replica if its store is corrupt.
 pub(crate) async fn sum(inner: &Arc<Inner>, request: wire::SumRequest) -> wire::SumReply {
     let outcome = match summed(inner, request).await {
         Ok(summed) => Reply::Summed(summed),
@@ -33,7 +33,7 @@ pub(crate) async fn sum(inner: &Arc<Inner>, request: wire::SumRequest) -> wire::
     }
 }
 
-/// Why there are no checksums.
+/// Why checksums could not be computed.
 enum Refusal {
     Missed(String),
     Damaged(String),
@@ -60,7 +60,7 @@ async fn summed(inner: &Arc<Inner>, request: wire::SumRequest) -> Result<wire::S
     wait_applied(&replica, position.index, until).await?;
     let view = inner.pinned.view(position, Instant::now()).ok_or_else(|| {
         Refusal::Missed(format!(
-            "it keeps no view of entry {} any more, or it came past it with a snapshot",
+            "its view of entry {} has expired, or it skipped that entry by installing a snapshot",
             position.index
         ))
     })?;
@@ -106,7 +106,7 @@ fn split_from(split: Option<WireSplit>) -> Result<Split, String> {
         if ranges <= RANGES_MAX {
             Ok(ranges)
         } else {
-            Err(format!("{ranges} ranges are more than {RANGES_MAX}"))
+            Err(format!("{ranges} ranges exceed the limit of {RANGES_MAX}"))
         }
     };
     match split {
@@ -120,6 +120,6 @@ fn split_from(split: Option<WireSplit>) -> Result<Split, String> {
             let ends = at.ends.iter().map(|end| Position::from_bytes(end));
             Ok(Split::At(ends.collect()))
         }
-        None => Err("the request does not say which ranges".to_owned()),
+        None => Err("the request specifies no ranges".to_owned()),
     }
 }

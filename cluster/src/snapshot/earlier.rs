@@ -12,10 +12,10 @@ use super::{SnapshotData, SnapshotDir, SnapshotFiles, Taken, decode_manifest};
 use crate::codec;
 use crate::error::Error;
 
-/// The file without which a directory is no valid snapshot.
+/// The file that marks a directory as a valid snapshot.
 const RECORD: &str = "record";
 
-/// A snapshot that was found at the start.
+/// A snapshot found at startup.
 #[derive(Debug)]
 pub(super) struct Saved {
     pub(super) taken: Taken,
@@ -34,7 +34,7 @@ pub(super) fn newest(path: &Path, encryption: &Encryption) -> Result<Option<Save
         let saved = match load(&directory, encryption) {
             Ok(saved) => saved,
             Err(error) => {
-                tracing::info!(path = %directory.display(), %error, "sweeping an unfinished snapshot");
+                tracing::info!(path = %directory.display(), %error, "removing an unfinished snapshot");
                 drop(SnapshotDir::new(directory));
                 continue;
             }

@@ -22,7 +22,7 @@ pub(crate) struct SnapshotData(Arc<Source>);
 pub(crate) struct Source {
     making: Mutex<Making>,
     spoiled: AtomicBool,
-    /// Whether the state that it is made of was found damaged.
+    /// Tracks corruption in the source state.
     damage: Damage,
 }
 
@@ -65,7 +65,7 @@ impl std::fmt::Debug for Source {
 }
 
 impl SnapshotData {
-    /// A snapshot of the present state; its files will lie below `path`.
+    /// A snapshot of the current state, whose files will be written under `path`.
     pub(super) fn of_state(state: &GroupState, path: &Path, damage: &Damage) -> Self {
         let making = Making::Wanted {
             view: state.read(),
@@ -111,12 +111,12 @@ impl SnapshotData {
         }
     }
 
-    /// Records that a file is damaged, so that the snapshot is not sent again.
+    /// Records that a file is corrupt, so that the snapshot is not sent again.
     pub(crate) fn spoil(&self) {
         self.0.spoiled.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a file was found damaged.
+    /// Whether a file was found corrupt.
     pub(crate) fn is_spoiled(&self) -> bool {
         self.0.spoiled.load(Ordering::Relaxed)
     }
@@ -129,7 +129,7 @@ enum Step {
 }
 
 impl Source {
-    /// Writes the next file, or finds that all are there.
+    /// Writes the next file, or finishes the export.
     fn step(&self) -> Result<Step, Error> {
         let mut making = self.making.lock().unwrap_or_else(PoisonError::into_inner);
         let (next, step) = match std::mem::replace(&mut *making, Making::Broken) {
@@ -138,7 +138,7 @@ impl Source {
             Making::Made(files) => (Making::Made(files.clone()), Ok(Step::Made(files))),
             Making::Broken => {
                 self.spoiled.store(true, Ordering::Relaxed);
-                let panicked = Error::decode("snapshot", "its files could not be made");
+                let panicked = Error::decode("snapshot", "its files could not be written");
                 (Making::Broken, Err(panicked))
             }
         };
@@ -190,7 +190,7 @@ impl SnapshotFiles {
         self.dir.path()
     }
 
-    /// Has files that were found at the start deleted when their last holder drops them.
+    /// Marks files found at startup for deletion when their last holder drops them.
     pub(super) fn discard(&self) {
         self.dir.found.store(false, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! Append messages: writes and sends them, and interprets their answers.
+//! Encodes and sends append messages, and interprets their responses.
 
 use std::sync::atomic::Ordering;
 
@@ -16,18 +16,18 @@ use crate::consensus::{AppendReply, AppendRequest, LeaderId, LogId, TypeConfig};
 /// The outcome of an append message.
 pub(super) type Appended = CallResult<StreamAppendResult<TypeConfig>>;
 
-/// What has to be known of a message when its answer arrives.
+/// The context needed to interpret an append response.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Written {
     leader: LeaderId,
-    /// A moment before the message was sent.
+    /// A time before the message was sent.
     at: Instant,
     previous: Option<LogId>,
     last: Option<LogId>,
 }
 
 impl Network {
-    /// Writes an append message.
+    /// Encodes an append message.
     pub(super) fn write(&self, request: AppendRequest) -> (Written, Letter) {
         let previous = request.prev_log_id;
         let written = Written {
@@ -43,7 +43,7 @@ impl Network {
         (written, Letter::new(self.factory.group, body))
     }
 
-    /// Sends a message that need not stay in order with others, and waits for its answer.
+    /// Sends a message that need not stay in order with others, and waits for its response.
     pub(super) async fn append(&self, request: AppendRequest) -> Appended {
         let unsent = self.check_not_cut_off(&request);
         let (written, letter) = self.write(request);
@@ -60,9 +60,9 @@ impl Network {
         self.appended(written, lane, sent).await
     }
 
-    /// Waits for the answer to a message and interprets it.
+    /// Waits for the response to a message and interprets it.
     ///
-    /// Invariant: the moment that is recorded for a member's acceptance is before the sending of the message.
+    /// Invariant: the time recorded for a member's ack precedes the send.
     pub(super) async fn appended(&self, written: Written, lane: Lane, sent: CallResult<Answer>) -> Appended {
         let within = lane.answer_within(&self.transport().config);
         let patience = self.patience(RPCTypes::AppendEntries, within);

@@ -1,9 +1,9 @@
-//! Which certificate belongs to which node.
+//! Maps nodes to their certificates.
 //!
-//! A certificate names a node as its operator does, and the catalog says which node has joined with it. Both sides of a connection ask
-//! here: who accepts a call, and who makes one.
+//! A certificate carries an operator-assigned name, and the catalog records which node joined with it. Both client and server
+//! check this mapping.
 //!
-//! Invariant: the certificate of one node is never taken for that of another one.
+//! Invariant: one node's certificate is never accepted for another.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -11,39 +11,39 @@ use std::sync::{Arc, PoisonError, RwLock};
 use covey_state::NodeId;
 use covey_tls::Subject;
 
-/// The certificates' names of the nodes, as far as this one knows them. Clones share them.
+/// The known certificate name of each node. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Certificates(Arc<RwLock<BTreeMap<NodeId, String>>>);
 
-/// Somebody shows a certificate that is not its own.
+/// A peer presented a certificate that is not its own.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Impostor {
-    /// The node has joined with another one.
-    #[error("node {node} has joined with the certificate of `{own}`, and this is that of `{shown}`")]
+    /// The node joined with a different certificate.
+    #[error("node {node} has joined with the certificate of `{own}`, but presented that of `{shown}`")]
     Other {
         node: NodeId,
         own: String,
         shown: String,
     },
-    /// Another node has joined with it.
+    /// Another node joined with this certificate.
     #[error("the certificate of `{shown}` belongs to node {owner}, not to {node}")]
     Taken {
         node: NodeId,
         owner: NodeId,
         shown: String,
     },
-    /// It is that of a user.
-    #[error("the certificate is that of {0}, not of a node")]
+    /// It is a user certificate.
+    #[error("the certificate belongs to {0}, not to a node")]
     User(String),
 }
 
 impl Certificates {
-    /// Uses these names from now on.
+    /// Replaces the known names.
     pub(crate) fn replace(&self, known: BTreeMap<NodeId, String>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = known;
     }
 
-    /// Refuses the certificate of somebody else. A node that is not known yet may show any that belongs to no other.
+    /// Rejects a certificate that belongs to another subject. An unknown node may present any unclaimed certificate.
     pub(crate) fn check(&self, node: NodeId, shown: &Subject) -> Result<(), Impostor> {
         let Some(name) = shown.node() else {
             return Err(Impostor::User(shown.to_string()));
@@ -98,7 +98,7 @@ mod tests {
         let told = known.check(third, &two).unwrap_err().to_string();
         assert_eq!(
             told,
-            "node n3 has joined with the certificate of `covey-3`, and this is that of `covey-2`"
+            "node n3 has joined with the certificate of `covey-3`, but presented that of `covey-2`"
         );
     }
 

@@ -1,6 +1,6 @@
-//! Connections to a peer: how much data may be in flight, and when a silent connection counts as dead.
+//! Peer connections: flow control windows and keepalives.
 //!
-//! A connection over which bytes move is never closed, however slow it is. It is closed when the peer's machine acknowledges none
+//! A connection that makes progress is never closed, however slow it is. It is closed when the peer's machine acknowledges none
 //! of the sent data, or when its process does not answer a ping. A ping waits behind the data in flight, so on connections for
 //! large messages the process gets more time. Elections do not depend on any of this, only on heartbeats.
 
@@ -15,12 +15,11 @@ use crate::config::HostConfig;
 use crate::error::Error;
 use crate::identity::Peer;
 
-/// Bytes of one stream that may be in flight between two nodes or wait to be read: what a link of 1 Gbit/s carries in 130 ms.
+/// Per-stream flow control window: the bandwidth-delay product of 1 Gbit/s and 130 ms.
 /// Both ends must allow it, so the server of the peer port has to set it too.
 pub const STREAM_WINDOW: u32 = 16 << 20;
 
-/// The same limit for all streams of a connection. Half of it is also what the HTTP/2 library allows for the overhead of small
-/// parts that wait.
+/// Per-connection flow control window. The HTTP/2 library also allows half of it for the overhead of small buffered frames.
 pub const CONNECTION_WINDOW: u32 = 2 * STREAM_WINDOW;
 
 /// What a connection carries.
@@ -32,8 +31,7 @@ pub(super) enum Traffic {
     Bulk,
 }
 
-/// A connection to a peer, which is opened on first use, and again after it broke. Whoever answers with another node's certificate is
-/// told nothing.
+/// Creates a lazy, automatically reconnecting connection. Nothing is sent to a server that presents another node's certificate.
 pub(super) fn dial(
     peer: &Peer,
     traffic: Traffic,
@@ -64,7 +62,7 @@ pub(super) fn dial(
     })
 }
 
-/// The interval of pings to a silent peer, and how long the answer may take.
+/// The keepalive interval and timeout.
 fn pings(traffic: Traffic, config: &HostConfig) -> (Duration, Duration) {
     match traffic {
         Traffic::Prompt => (config.election_min, config.silence_max),

@@ -1,4 +1,4 @@
-//! Collects the heartbeats of all groups, so that each peer gets them in one frame.
+//! Coalesces the heartbeats of all groups, so that each peer gets them in one frame.
 //!
 //! The groups create their heartbeats in separate tasks. Meanwhile the links hold heartbeats back, until the expected number of
 //! them is queued or a time limit is reached. Only the number counts, not which heartbeats they are: a late one leaves in a
@@ -51,7 +51,7 @@ impl Gathering {
         }
     }
 
-    /// Waits for the expected heartbeats, but not longer than `patience`, and then has them sent.
+    /// Waits up to `patience` for the expected heartbeats, then releases them.
     pub(crate) async fn finish(&self, patience: Duration) {
         let all = async {
             while self.missing.load(Ordering::Acquire) > 0 {

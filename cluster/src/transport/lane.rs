@@ -1,7 +1,7 @@
 //! Small and large messages use separate streams, so that no vote, heartbeat or short append waits behind megabytes.
 //!
 //! A lane is one such stream, on a separate connection. To the peer it is an ordinary `Exchange` call, of which it serves any
-//! number. So nodes of the first release take part without knowing of lanes.
+//! number. So nodes of the first release interoperate without supporting lanes.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::config::HostConfig;
 pub(crate) enum Lane {
     /// Votes, heartbeats, short appends, forwarded proposals and reads.
     Small,
-    /// Everything from [`HostConfig::large_from`] bytes on.
+    /// Messages of at least [`HostConfig::large_from`] bytes.
     Large,
 }
 
@@ -33,7 +33,7 @@ impl Lane {
         }
     }
 
-    /// How long the answer to an append message may take.
+    /// The response timeout for an append message.
     pub(super) fn answer_within(self, config: &HostConfig) -> Duration {
         match self {
             Self::Small => config.append_timeout,

@@ -1,4 +1,4 @@
-//! One stream to a peer. It connects when there is something to send, and again, with jitter, after it broke.
+//! One stream to a peer. It connects when there is something to send, and reconnects with jitter after a failure.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::config::HostConfig;
 use crate::identity::Peer;
 use crate::metrics::HostMetrics;
 
-/// Frames between the link and the connection. Few, because the priorities do not apply to them any more.
+/// Frames buffered between the link and the connection. Kept small, because priorities no longer apply there.
 const FRAMES_WAITING: usize = 2;
 
-/// Everything the task of a link owns.
+/// The state of a link's task.
 pub(super) struct LinkTask {
     pub(super) peer: Peer,
     pub(super) lane: Lane,
@@ -42,7 +42,7 @@ struct Session {
 enum Ending {
     /// The host has dropped the link.
     LinkDropped,
-    /// The stream broke; `useful` when it carried an answer before.
+    /// The stream failed. `useful` is set if it delivered a response first.
     Broken { reason: String, useful: bool },
 }
 
@@ -78,7 +78,7 @@ impl LinkTask {
     /// Logs once that the peer cannot be reached. Only the lane of small messages warns, for both lanes.
     fn tell_lost(&self, lost: &mut bool, reason: &str) {
         if !std::mem::replace(lost, true) && self.lane == Lane::Small {
-            tracing::warn!(peer = %self.peer, reason, "a node cannot be reached; it is tried again and again");
+            tracing::warn!(peer = %self.peer, reason, "a node cannot be reached; retrying");
         } else {
             tracing::debug!(peer = %self.peer, reason, "a stream to a peer is down");
         }
@@ -99,7 +99,7 @@ impl LinkTask {
                 "no connection to {} within {:?}",
                 self.peer, self.config.connect_timeout
             )),
-            Ok(Err(status)) => Err(format!("{} refused the stream: {}", self.peer, status.message())),
+            Ok(Err(status)) => Err(format!("{} rejected the stream: {}", self.peer, status.message())),
             Ok(Ok(response)) => {
                 self.metrics
                     .connections
@@ -113,7 +113,7 @@ impl LinkTask {
         }
     }
 
-    /// Sends the messages from the outbox and hands out the answers, until the outbox is dropped or the stream breaks.
+    /// Sends the messages from the outbox and dispatches the responses, until the outbox is dropped or the stream breaks.
     async fn serve(&mut self, session: Session, first: Vec<Call>) -> Ending {
         let Session { frames, mut replies } = session;
         let label = self.peer.node.to_string();
@@ -152,12 +152,12 @@ impl LinkTask {
         Ending::Broken { reason, useful }
     }
 
-    /// Answers everything with `reason` until it is time to connect again.
+    /// Fails all calls with `reason` until it is time to reconnect.
     async fn refuse_until(&mut self, until: Instant, reason: &str) {
         loop {
             tokio::select! {
                 biased;
-                // sleep: this is the pause between two tries to connect.
+                // sleep: backoff between connection attempts.
                 () = tokio::time::sleep_until(until) => return,
                 calls = self.inbox.next() => match calls {
                     Some(calls) => calls.into_iter().for_each(|call| call.fail(reason)),
@@ -168,24 +168,23 @@ impl LinkTask {
     }
 }
 
-/// Waits until the connection can take a frame, and only then takes messages out of the queues, so that the
-/// priorities count up to the last moment.
+/// Waits for connection capacity before dequeuing, so that priorities apply as late as possible.
 async fn sendable(frames: &mpsc::Sender<Frame>, inbox: &mut Inbox) -> Option<Vec<Call>> {
     // If the connection is closed, the stream of replies reports it.
     let _room = frames.reserve().await;
     inbox.next().await
 }
 
-/// Requests that have no answer yet.
+/// In-flight requests.
 #[derive(Default)]
 struct Pending {
     correlation: u64,
-    /// The newest stamp of the peer, and when it came.
+    /// The peer's latest timestamp and its arrival time.
     stamp: Option<(u64, Instant)>,
     waiting: HashMap<u64, oneshot::Sender<Result<Body, CallError>>>,
 }
 
-/// Number of requests after which those whose callers have given up are removed.
+/// Number of requests between sweeps for canceled ones.
 const SWEEP_EVERY: u64 = 1_024;
 
 impl Pending {
@@ -232,7 +231,7 @@ impl Pending {
         self.stamp = frame.stamp_ms.map(|stamp| (stamp, Instant::now())).or(self.stamp);
         for envelope in frame.envelopes {
             if let (Some(answer), Some(body)) = (self.waiting.remove(&envelope.correlation), envelope.body) {
-                // An error means that the caller's time has run out.
+                // An error means that the caller has timed out.
                 let _ = answer.send(Ok(body));
             }
         }

@@ -32,16 +32,16 @@ use crate::snapshot::SnapshotData;
 
 pub(super) type CallResult<T> = Result<T, RPCError<TypeConfig>>;
 
-/// Makes the clients of one group.
+/// Creates the clients of one group.
 #[derive(Clone)]
 pub(crate) struct NetworkFactory {
     pub(crate) transport: Arc<Transport>,
     pub(crate) group: GroupId,
     pub(crate) freshness: Arc<Freshness>,
     pub(crate) acks: Arc<QuorumAcks>,
-    /// Whether readers wait for a confirmation of leadership, which a heartbeat brings.
+    /// Whether readers are waiting for a heartbeat to confirm leadership.
     pub(crate) confirming: Arc<AtomicBool>,
-    /// The index that readers at followers wait for: the followers must be told soon that it is committed.
+    /// The index that readers at followers wait for: the followers must learn promptly that it is committed.
     pub(crate) awaited: Arc<watch::Sender<u64>>,
     /// The log is to be purged up to this entry even if a member still reads it: a member that lacks the entry gets a snapshot.
     pub(crate) cut_off: Arc<AtomicU64>,
@@ -102,7 +102,7 @@ impl Network {
         })
     }
 
-    /// Queues entries as soon as there is room for them.
+    /// Queues entries, waiting for capacity if necessary.
     pub(super) async fn push_data(&self, lane: Lane, letter: Letter) -> CallResult<Answer> {
         // The outbox is cloned because the link may be replaced in the meantime.
         let outbox = self.link()?.outbox(lane).clone();
@@ -110,14 +110,14 @@ impl Network {
         pushed.map_err(|error| unreachable(&error))
     }
 
-    /// Refuses to send entries to a member that is to get a snapshot instead. After this error, the library sends one.
+    /// Fails if the member needs a snapshot instead of entries, which makes the library send one.
     pub(super) fn check_not_cut_off(&self, request: &AppendRequest) -> CallResult<()> {
         let cut_off = self.factory.cut_off.load(Ordering::Relaxed);
         let holds = request.prev_log_id.map_or(0, |previous| previous.index);
         if request.entries.is_empty() || holds >= cut_off {
             return Ok(());
         }
-        let reason = format!("the log is cut through entry {cut_off}, and the member holds {holds}");
+        let reason = format!("the log is being purged through entry {cut_off}, and the member is at {holds}");
         Err(RPCError::Unreachable(Unreachable::from_string(reason)))
     }
 
@@ -131,7 +131,7 @@ impl Network {
         }
     }
 
-    /// Sends an urgent message and waits for its answer.
+    /// Sends an urgent message and waits for its response.
     async fn ask(&self, action: RPCTypes, body: Body, option: &RPCOption) -> CallResult<Body> {
         let letter = Letter::new(self.factory.group, body);
         let answer = self.push(Lane::Small, Priority::Urgent, letter)?;
@@ -139,7 +139,7 @@ impl Network {
     }
 }
 
-/// Waits for an answer, but not longer than `patience`.
+/// Waits up to `patience` for a response.
 pub(super) async fn receive(answer: Answer, patience: Timeout<TypeConfig>) -> CallResult<Body> {
     match answer.within(patience.timeout).await {
         None => Err(RPCError::Timeout(patience)),
@@ -161,7 +161,7 @@ pub(super) fn broken(error: &Error) -> RPCError<TypeConfig> {
 
 pub(super) fn unexpected() -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(
-        "the peer's answer does not fit the request",
+        "unexpected response from peer",
     ))
 }
 
@@ -221,7 +221,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 Err(error) => Err(StreamingError::Unreachable(Unreachable::from_string(chain(&error)))),
             },
             closed = cancel => Err(StreamingError::Closed(closed)),
-            // sleep: openraft says how long a snapshot may take.
+            // sleep: openraft sets the snapshot timeout.
             () = tokio::time::sleep(option.soft_ttl()) => {
                 Err(StreamingError::Timeout(self.patience(RPCTypes::InstallSnapshot, option.soft_ttl())))
             }

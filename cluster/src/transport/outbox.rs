@@ -1,6 +1,5 @@
-//! The messages that wait to be sent to a peer on one lane. Their number is bounded, and they have three priorities, so that
-//! votes and heartbeats overtake the data. Heartbeats are held back until those of all groups are there; no other message waits
-//! for them.
+//! Bounded send queues for one peer and lane. Three priorities let votes and heartbeats overtake data. Heartbeats are coalesced
+//! across groups without delaying other messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Lane;
 use crate::config::HostConfig;
 
-/// Messages in one frame: the heartbeats of a thousand groups.
+/// Maximum messages per frame, enough for the heartbeats of a thousand groups.
 const FRAME_MESSAGES_MAX: usize = 1_024;
 
 /// Which queue a message waits in.
@@ -27,21 +26,21 @@ pub(crate) enum Priority {
     Data,
 }
 
-/// Why a message got no answer.
+/// Why a message got no response.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum CallError {
     /// The queue is full.
-    #[error("outbox is full: {messages} messages or {bytes} bytes wait")]
+    #[error("outbox is full: {messages} messages or {bytes} bytes queued")]
     Full {
-        /// The limit of messages.
+        /// The message limit.
         messages: usize,
-        /// The bytes that wait.
+        /// Queued bytes.
         bytes: usize,
     },
     /// The peer cannot be reached, or the stream to it broke.
     #[error("peer is not reachable: {reason}")]
     Unreachable {
-        /// What happened.
+        /// The cause.
         reason: String,
     },
 }
@@ -54,12 +53,12 @@ impl CallError {
     }
 }
 
-/// A message that is written and not yet queued.
+/// A message that is ready to be queued.
 #[derive(Debug)]
 pub(crate) struct Letter {
     pub(crate) group: GroupId,
     pub(crate) body: Body,
-    /// When it was written; the ages in it refer to this moment.
+    /// Creation time. Ages in the message are relative to it.
     pub(crate) written_at: Instant,
     /// Its size on the wire.
     pub(crate) bytes: usize,
@@ -76,45 +75,45 @@ impl Letter {
     }
 }
 
-/// A message in a queue, and the channel for its answer.
+/// A queued message and its reply channel.
 pub(crate) struct Call {
     pub(crate) letter: Letter,
     pub(crate) answer: oneshot::Sender<Result<Body, CallError>>,
-    /// Its share of the bytes that may wait; votes and heartbeats need none.
+    /// Its share of the byte budget. Votes and heartbeats need none.
     _room: Option<OwnedSemaphorePermit>,
 }
 
 impl Call {
-    /// Whether the caller still waits for the answer. Data without a waiting caller is not sent: it was sent again, or given up.
+    /// Whether the caller is still waiting. If not, its data was resent or abandoned and is dropped.
     fn is_awaited(&self) -> bool {
         !self.answer.is_closed()
     }
 
-    /// Answers the caller with an error.
+    /// Returns an error to the caller.
     pub(crate) fn fail(self, reason: &str) {
-        // An error means that the caller's time has run out.
+        // An error means that the caller has timed out.
         let _ = self.answer.send(Err(CallError::Unreachable {
             reason: reason.to_owned(),
         }));
     }
 }
 
-/// The answer to one message, once it is there.
+/// The pending response to one message.
 #[derive(Debug)]
 pub(crate) struct Answer {
     answered: oneshot::Receiver<Result<Body, CallError>>,
-    /// On the lane of large messages: when anything moved there last.
+    /// On the large lane: when it last made progress.
     moved: Option<watch::Receiver<Instant>>,
 }
 
 impl Answer {
-    /// Waits for the answer without a time limit.
+    /// Waits for the response without a timeout.
     pub(crate) async fn wait(self) -> Result<Body, CallError> {
         self.answered.await.unwrap_or_else(|_| Err(CallError::closed()))
     }
 
-    /// Waits for the answer; `None` when it has not come within `patience`. On the lane of large messages, that time starts again
-    /// whenever something moves there, so a slow link is not taken for a dead peer.
+    /// Waits up to `patience` for the response, or returns `None`. On the large lane, any progress resets the timeout, so a slow
+    /// link is not mistaken for a dead peer.
     pub(crate) async fn within(mut self, patience: Duration) -> Option<Result<Body, CallError>> {
         let mut until = Instant::now() + patience;
         loop {
@@ -133,7 +132,7 @@ pub(crate) struct Outbox {
     urgent: mpsc::Sender<Call>,
     beats: mpsc::Sender<Call>,
     data: mpsc::Sender<Call>,
-    /// A permit for each byte of data that may wait.
+    /// One permit per byte of queued data.
     room: Arc<Semaphore>,
     moved: Option<watch::Receiver<Instant>>,
     messages_max: usize,
@@ -147,7 +146,7 @@ pub(crate) struct Inbox {
     data: mpsc::Receiver<Call>,
     /// True while heartbeats are held back.
     held: watch::Receiver<bool>,
-    /// A heartbeat that was taken from its queue just when heartbeats began to be held back.
+    /// A heartbeat that was dequeued just as coalescing began.
     early: Option<Call>,
     frame_bytes_max: usize,
     moved: watch::Sender<Instant>,
@@ -182,7 +181,7 @@ pub(crate) fn outbox(config: &HostConfig, lane: Lane, held: watch::Receiver<bool
 }
 
 impl Outbox {
-    /// Queues a message, or refuses it if the queue is full.
+    /// Queues a message, or rejects it if the queue is full.
     pub(crate) fn push(&self, priority: Priority, letter: Letter) -> Result<Answer, CallError> {
         let (queue, room) = match priority {
             Priority::Urgent => (&self.urgent, None),
@@ -200,7 +199,7 @@ impl Outbox {
         Ok(answer)
     }
 
-    /// Queues data as soon as there is room for it.
+    /// Queues data, waiting for capacity if necessary.
     pub(crate) async fn push_data(&self, letter: Letter) -> Result<Answer, CallError> {
         let room = Arc::clone(&self.room).acquire_many_owned(self.share(&letter));
         let room = room.await.expect("the semaphore is never closed");
@@ -220,8 +219,8 @@ impl Outbox {
         (call, Answer { answered, moved })
     }
 
-    /// The share of a message in the bytes that may wait. A message above this limit takes all of it, so that it can pass when
-    /// nothing else waits.
+    /// A message's cost against the byte budget. An oversized message takes the whole budget, so it can be sent once the queue is
+    /// empty.
     fn share(&self, letter: &Letter) -> u32 {
         u32::try_from(letter.bytes)
             .unwrap_or(u32::MAX)
@@ -251,7 +250,7 @@ impl Inbox {
         Some(calls)
     }
 
-    /// Records that the connection accepted a frame or brought an answer.
+    /// Records that the connection accepted a frame or delivered a response.
     pub(crate) fn moved(&self) {
         self.moved.send_replace(Instant::now());
     }

@@ -1,9 +1,9 @@
-//! Names caller and receiver in every call, and checks both on arrival.
+//! Identifies caller and receiver in every call, and checks both on arrival.
 //!
-//! Both sides are named in calls of consensus and in those that the application makes on the same channels.
+//! This covers both consensus and application calls on the same channels.
 //!
-//! Invariant: a call is served only by the node of the cluster it was meant for, and only for a caller of the same
-//! cluster whose data directory is not older than one already seen, and who shows no other node's certificate.
+//! Invariant: a call is served only by its intended node and cluster. The caller must be in the same cluster, must not have an
+//! older incarnation than one already seen, and must not present another node's certificate.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -31,7 +31,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// The stamp of calls from a node to another one.
+    /// Creates an interceptor for calls from this node to `to`.
     pub fn new(identity: &Identity, to: NodeId) -> Self {
         let field = |text: String| {
             MetadataValue::try_from(text).expect("digits, letters and hyphens are allowed in metadata")
@@ -56,7 +56,7 @@ impl Interceptor for Stamp {
     }
 }
 
-/// Checks the stamp of every call.
+/// Verifies the identity metadata of every call.
 #[derive(Debug)]
 pub(crate) struct Gate {
     identity: Identity,
@@ -74,7 +74,7 @@ impl Gate {
         }
     }
 
-    /// Like [`Self::admit`], for a call of the application; `None` if it names no caller, as in release 0.1.
+    /// Like [`Self::admit`], for an application call; `None` if it names no caller, as in release 0.1.
     pub(crate) fn admit_if_named<T>(&self, request: &Request<T>) -> Result<Option<NodeId>, Status> {
         let metadata = request.metadata();
         let is_named = metadata.contains_key(FROM) || metadata.contains_key(CLUSTER);
@@ -84,12 +84,12 @@ impl Gate {
     /// Returns the caller, if the call is meant for this node.
     pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<NodeId, Status> {
         let from = self.admit_named(request.metadata())?;
-        // Without TLS, and in a simulated world, there is nothing to show.
+        // There is no certificate without TLS or in the simulation.
         let arrived = request.extensions().get::<Arrived>();
         if let Some(shown) = arrived.and_then(|arrived| arrived.subject.as_ref())
             && let Err(impostor) = self.certificates.check(from, shown)
         {
-            tracing::warn!(caller = %from, reason = %impostor, "refused a call with another node's certificate");
+            tracing::warn!(caller = %from, reason = %impostor, "rejected a call with another node's certificate");
             return Err(Status::permission_denied(impostor.to_string()));
         }
         Ok(from)
@@ -105,15 +105,15 @@ impl Gate {
                 "this is {}, the call is for node {to} of cluster {cluster}",
                 self.identity
             );
-            tracing::warn!(caller = %from, %cluster, %to, "refused a call that is not for this node");
+            tracing::warn!(caller = %from, %cluster, %to, "rejected a call that is not for this node");
             return Err(Status::failed_precondition(meant));
         }
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = seen.entry(from).or_insert(incarnation);
         if incarnation < *newest {
-            tracing::warn!(caller = %from, incarnation, newest, "refused a call from an old copy of a node's data");
+            tracing::warn!(caller = %from, incarnation, newest, "rejected a call from an old copy of a node's data");
             return Err(Status::failed_precondition(format!(
-                "node {from} calls as incarnation {incarnation}, but incarnation {newest} was here before"
+                "node {from} calls as incarnation {incarnation}, but incarnation {newest} was already seen"
             )));
         }
         *newest = incarnation;

@@ -1,8 +1,7 @@
-//! Sends the entries of one group to one member: many messages at a time, small and large ones on separate lanes.
+//! Pipelines one group's appends to one member, with small and large messages on separate lanes.
 //!
-//! Invariant: the messages arrive in the order of the log. On one lane they do so anyway; the lane changes only when everything
-//! sent before has been answered. So a group that changes to large entries, or back, pauses for one round trip, and no group has
-//! to wait for the megabytes of another.
+//! Invariant: messages arrive in log order. Each lane is ordered, and the lane changes only when nothing is in flight. Switching
+//! lanes therefore costs a group one round trip, but no group waits behind another's large entries.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use super::network::Network;
 use super::outbox::Priority;
 use crate::consensus::AppendRequest;
 
-/// Small messages in a row after which a group returns to their lane even if it has to pause for that.
+/// Consecutive small messages after which a group returns to the small lane, even if it must wait to do so.
 const SMALL_IN_A_ROW: u32 = 16;
 
 /// The future outcome of a message; `None` if it was not sent because a later one replaced it.
@@ -30,12 +29,12 @@ pub(super) struct Pipeline<S> {
     lane: Lane,
     /// Small messages since the last large one.
     small_in_a_row: u32,
-    /// A permit for each byte that may be unanswered.
+    /// One permit per in-flight byte.
     window: Arc<Semaphore>,
     window_bytes: u32,
     /// The commit index in the last message that was certainly sent.
     told: Option<u64>,
-    /// Dropped to cancel the waiting message, which would only bring a newer commit index.
+    /// Dropping this cancels the delayed commit-only message.
     waiting: Option<oneshot::Sender<()>>,
 }
 
@@ -70,15 +69,15 @@ where
         })
     }
 
-    /// Sends the next message as soon as it may leave.
+    /// Sends the next message as soon as the window allows.
     async fn next(mut self) -> Option<(Outcome, Self)> {
         let request = self.requests.next().await?;
         if self.network.priority == Priority::Beat {
-            // A heartbeat need not stay in order with other messages. It is held back until those of the other groups are there.
+            // Heartbeats are unordered, and are coalesced with those of other groups.
             let network = self.network.clone();
             return Some((async move { Some(network.append(request).await) }.boxed(), self));
         }
-        // The new request replaces the waiting one. That needs no answer, because the library gets the answer to the new one.
+        // The new request supersedes the delayed one, so the library needs only the new response.
         drop(self.waiting.take());
         let outcome = match self.told {
             Some(told) if request.entries.is_empty() => {
@@ -111,9 +110,9 @@ where
         .boxed()
     }
 
-    /// Waits until a message of that size may leave, and chooses its lane.
+    /// Reserves window capacity for a message and chooses its lane.
     async fn place(&mut self, bytes: usize) -> OwnedSemaphorePermit {
-        // A message larger than the whole window is sent when all others have been answered.
+        // A message larger than the whole window is sent when all others have been acknowledged.
         let share = u32::try_from(bytes)
             .unwrap_or(u32::MAX)
             .clamp(1, self.window_bytes);
@@ -142,8 +141,8 @@ where
 }
 
 impl Network {
-    /// Sends a message that only brings a newer commit index: after a pause, or as soon as a reader at the member waits for more
-    /// than `told`. It is not sent if a later message replaces it in the meantime.
+    /// Sends a commit-only message after a delay, or as soon as a reader at the member needs an index above `told`. Sends nothing
+    /// if a later message supersedes it.
     async fn append_commit(
         self,
         lane: Lane,
@@ -156,7 +155,7 @@ impl Network {
             biased;
             _ = outdated => return None,
             _ = async { awaited.wait_for(|awaited| *awaited > told).await.map(drop) } => {}
-            // sleep: if more entries follow within this time, they bring the commit index too.
+            // sleep: if more entries follow within this time, they carry the commit index too.
             () = tokio::time::sleep(self.transport().config.commit_pause) => {}
         }
         let (written, letter) = self.write(request);

@@ -1,5 +1,5 @@
-//! Sends a snapshot: writes its files, then sends the record and, in checksummed chunks, what the receiver lacks of the files;
-//! all of it at a bounded rate.
+//! Rate-limited snapshot transfer: writes the files, then sends the record and the data that the receiver lacks, in checksummed
+//! chunks.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read as _};
@@ -25,21 +25,21 @@ use crate::error::Error;
 use crate::pace::Pace;
 use crate::snapshot::{SnapshotData, SnapshotFiles, encode_manifest};
 
-/// Chunks between the disk and the connection.
+/// Chunks buffered between the disk and the connection.
 const CHUNKS_WAITING: usize = 4;
 
-/// Why a snapshot did not arrive.
+/// Why a snapshot transfer failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SendError {
     /// It could not be read or its receiver is unknown.
     #[error(transparent)]
     Local(#[from] Error),
-    /// The receiver did not take it.
-    #[error("{to} did not take the snapshot: {reason}")]
+    /// The receiver did not accept it.
+    #[error("{to} did not accept the snapshot: {reason}")]
     Remote {
         /// The receiver.
         to: NodeId,
-        /// The reason that it gave.
+        /// The receiver's reason.
         reason: String,
     },
 }
@@ -97,7 +97,7 @@ impl Transport {
         let Some(Reply::Progress(progress)) = reply(&mut replies).await.map_err(refused)? else {
             return Err(Error::decode("snapshot reply", "it does not begin with the progress").into());
         };
-        // A reply that comes before everything is read is a refusal, and ends the reading.
+        // An early reply is a rejection and stops the read.
         let end = {
             let reading = self.read_parts(progress, snapshot, parts);
             let ending = reply(&mut replies);
@@ -127,15 +127,14 @@ impl Transport {
         let held: BTreeSet<&str> = progress.held.iter().map(String::as_str).collect();
         let files = &made.manifest.files;
         let missing = files.iter().filter(|file| !held.contains(file.name.as_str()));
-        // The partly received file comes first, because the receiver takes one file after the other.
+        // The partly received file comes first, because the receiver handles one file at a time.
         let begun = |file: &&SnapshotFile| file.name == progress.file;
         let (first, rest): (Vec<_>, Vec<_>) = missing.partition(begun);
         let mut pace = Pace::new(self.config.snapshot_bytes_per_second);
         for file in first.into_iter().chain(rest) {
             let path = made.path().join(&file.name);
             let mut offset = if begun(&file) { progress.offset } else { 0 };
-            // The hash of a file that was begun earlier cannot be computed here. The receiver checks it, and starts again if it
-            // is wrong.
+            // A resumed file cannot be hashed here. The receiver verifies it and starts over on a mismatch.
             let mut sum = (offset == 0).then(sha2::Sha256::new);
             while let Some(bytes) = self.read_chunk(&path, offset).await? {
                 let length = bytes.len() as u64;
@@ -180,7 +179,7 @@ impl Transport {
     }
 }
 
-/// Checks a file that was read as a whole, so that damage is not sent on.
+/// Verifies a fully read file, so that corruption does not spread.
 fn check(file: &SnapshotFile, path: &Path, sum: Option<sha2::Sha256>) -> Result<(), Error> {
     let Some(sum) = sum else { return Ok(()) };
     let found = Digest::new(sum.finalize().into());
@@ -194,7 +193,7 @@ fn check(file: &SnapshotFile, path: &Path, sum: Option<sha2::Sha256>) -> Result<
     );
     tracing::error!(
         damage = reason,
-        "a snapshot is damaged on this node and is taken anew"
+        "a snapshot is corrupt on this node and will be rebuilt"
     );
     Err(Error::decode("snapshot file", reason))
 }

@@ -1,5 +1,4 @@
-//! Snapshots whose transfer to a member failed. They are kept for a while, because the next attempt continues where this one
-//! ended, and needs the same files.
+//! Retains snapshots after a failed transfer, because a retry resumes with the same files.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::snapshot::SnapshotData;
 
-/// How long a snapshot is kept for the next attempt. Far longer than the library waits before it.
+/// How long a snapshot is kept for the next attempt. Far longer than the library's retry delay.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 
 /// The last snapshot of each group whose transfer failed.
@@ -34,7 +33,7 @@ impl Unsent {
         }
     }
 
-    /// Drops the snapshots for which no new attempt came in time.
+    /// Drops snapshots that were not retried in time.
     pub(crate) fn sweep(&self, now: Instant) {
         self.lock()
             .retain(|_, (_, since)| now.saturating_duration_since(*since) < KEPT_FOR);
@@ -51,7 +50,7 @@ impl Unsent {
 }
 
 impl Sending<'_> {
-    /// Records that the snapshot has arrived.
+    /// Marks the transfer as successful.
     pub(super) fn arrived(mut self) {
         self.data = None;
     }
@@ -59,7 +58,7 @@ impl Sending<'_> {
 
 impl Drop for Sending<'_> {
     fn drop(&mut self) {
-        // A damaged snapshot is of no use to the next attempt.
+        // A corrupt snapshot is of no use to the next attempt.
         if let Some(data) = self.data.take().filter(|data| !data.is_spoiled()) {
             self.unsent.lock().insert(self.group, (data, Instant::now()));
         }

@@ -7,26 +7,26 @@ use super::Comparison;
 use super::page::{Asked, Page, ask};
 use crate::machine::LogPosition;
 
-/// Into how many parts a range is cut at a time.
+/// Subranges per split.
 const PARTS: u64 = 16;
-/// Number of splits after which one key must be left, however many there were.
+/// Maximum splits, enough to narrow any range to one key.
 const CUTS_MAX: usize = 24;
 
 /// A search for the first key in which two replicas differ.
 pub(super) struct Search<'a> {
     pub(super) comparison: &'a Comparison<'a>,
     pub(super) position: LogPosition,
-    /// The replica that counts as right.
+    /// The reference replica.
     pub(super) right: NodeId,
     /// The replica that differs.
     pub(super) wrong: NodeId,
 }
 
 impl Search<'_> {
-    /// Describes for people the first key between two positions that differs between the replicas, and how it differs.
+    /// Describes the first differing key between two positions, and how it differs.
     pub(super) async fn first_difference(&self, from: &Position, end: &Position) -> String {
         let (mut from, mut end) = (from.clone(), end.clone());
-        let mut place = "in a range that could not be looked at again".to_owned();
+        let mut place = "in a range that could not be reread".to_owned();
         for _ in 0..CUTS_MAX {
             let Some((here, there)) = self.both(&from, &Split::At(vec![end.clone()])).await else {
                 return place;
@@ -80,7 +80,7 @@ impl Search<'_> {
             ranges: usize::try_from(PARTS).unwrap_or(usize::MAX),
         };
         let cut = self.page(cutter, from, &cut).await?;
-        // The split goes by numbers of keys and may pass the end of the range, so the last part is made to end there.
+        // Splitting by key count may overshoot the range, so clamp the last part to its end.
         let inner = cut.ranges.into_iter().map(|range| range.end);
         let mut ends: Vec<Position> = inner.filter(|part| part < end).collect();
         ends.push(end.clone());

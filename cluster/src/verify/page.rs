@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(super) struct Page {
     /// Its ranges.
     pub(super) ranges: Vec<RangeSum>,
-    /// The first key in it, as text for people.
+    /// The first key, formatted for display.
     pub(super) first: String,
     /// The last entry applied to the state, and the membership at that point, as the state records them.
     pub(super) applied: Bytes,
@@ -79,8 +79,8 @@ pub(super) async fn ask(
     };
     match tokio::time::timeout_at(until, client.sum(request)).await {
         Ok(Ok(reply)) => asked(reply.into_inner()),
-        Ok(Err(status)) => Asked::Missed(format!("node {node} did not answer: {}", status.message())),
-        Err(_) => Asked::Missed(format!("node {node} did not answer in time")),
+        Ok(Err(status)) => Asked::Missed(format!("node {node} did not respond: {}", status.message())),
+        Err(_) => Asked::Missed(format!("node {node} did not respond in time")),
     }
 }
 
@@ -92,11 +92,11 @@ fn asked(reply: wire::SumReply) -> Asked {
                 first: summed.first,
                 applied: summed.applied,
             }),
-            None => Asked::Missed("its sums are not of 32 bytes".to_owned()),
+            None => Asked::Missed("its checksums are not 32 bytes long".to_owned()),
         },
         Some(Reply::Missed(reason)) => Asked::Missed(reason),
         Some(Reply::Damaged(place)) => Asked::Damaged(place),
-        None => Asked::Missed("its answer has no outcome".to_owned()),
+        None => Asked::Missed("its response has no outcome".to_owned()),
     }
 }
 
@@ -125,7 +125,7 @@ fn range_from(range: wire::RangeSum) -> Option<RangeSum> {
     })
 }
 
-/// Has the leader propose a mark.
+/// Proposes a mark through the leader.
 pub(super) struct MarkCall {
     pub(super) group: GroupId,
 }

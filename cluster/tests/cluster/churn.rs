@@ -1,4 +1,4 @@
-//! Everything at once: writers that never pause, while nodes stop, start, hand over and take snapshots.
+//! Continuous writes while nodes stop, start, transfer leadership and take snapshots.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,7 @@ const SEED: u64 = 7;
 const STEPS: usize = 12;
 const WRITERS: usize = 8;
 
-/// The hosts that run at the moment.
+/// The running hosts.
 type Hosts = Arc<Mutex<Vec<Option<Host>>>>;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -55,7 +55,7 @@ async fn no_acknowledged_write_is_lost_while_nodes_come_and_go() {
     }
     assert!(
         acknowledged.len() > STEPS,
-        "seed {SEED}: only {} writes came through",
+        "seed {SEED}: only {} writes succeeded",
         acknowledged.len()
     );
     for (place, node) in cluster.nodes.iter().enumerate() {

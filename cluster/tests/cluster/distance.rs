@@ -1,5 +1,5 @@
-//! Nodes far from each other, on links of limited speed: megabytes of one group delay neither heartbeats nor small writes of
-//! another, and no connection is closed because it is busy.
+//! High-latency, low-bandwidth links: one group's bulk traffic delays neither heartbeats nor another group's small writes, and
+//! busy connections stay open.
 
 use std::future::Future;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::harness::{Cluster, GROUP, config, deadline, eventually};
 use crate::proxy::{Proxy, Way};
 use crate::snapshots::write_many;
 
-/// A second group, in which little is written.
+/// A second, lightly loaded group.
 const SMALL: GroupId = GroupId::new(2);
 
-/// A round trip of 60 ms, and a lower speed than that of the disk.
+/// A 60 ms round trip, with less bandwidth than the disk.
 const WAY: Way = Way {
     there: Duration::from_millis(30),
     back: Duration::from_millis(30),
@@ -47,7 +47,7 @@ async fn far_apart() -> Cluster {
     cluster
 }
 
-/// Has the first node found a group of the first `voters` nodes.
+/// Bootstraps a group of the first `voters` nodes from the first node.
 async fn found(cluster: &Cluster, group: GroupId, voters: usize) {
     for node in &cluster.nodes[1..voters] {
         node.host().open_group(group).await.unwrap();
@@ -110,12 +110,12 @@ async fn large_entries_delay_no_small_write_of_another_group_and_cut_no_connecti
         }
     };
     let (took, slowest) = write_until(&cluster, entries).await;
-    assert!(took > Duration::from_secs(2), "{took:?}: the way is not narrow");
+    assert!(took > Duration::from_secs(2), "{took:?}: the link is not throttled");
     assert!(slowest < took / 3, "a write waited {slowest:?} of {took:?}");
     let after = Calm::of(&cluster);
     assert_eq!(after.terms, before.terms, "a follower missed its heartbeats");
     let new = after.connections - before.connections;
-    assert_eq!(new, 1, "the stream of large messages comes up once, and nothing is cut");
+    assert_eq!(new, 1, "only the large lane opens a new connection");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,7 +123,7 @@ async fn a_snapshot_delays_no_small_write_and_cuts_no_connection() {
     let cluster = far_apart().await;
     found(&cluster, GROUP, 1).await;
     let (leader, learner) = (&cluster.nodes[0], &cluster.nodes[1]);
-    // Names of 64 KiB that do not shrink when they are compressed.
+    // Incompressible 64 KiB names.
     let mut chance = 1_u64;
     for _ in 0..MEGABYTES * 16 {
         let name: String = std::iter::repeat_with(|| {
@@ -147,12 +147,12 @@ async fn a_snapshot_delays_no_small_write_and_cuts_no_connection() {
         .await;
     };
     let (took, slowest) = write_until(&cluster, arrived).await;
-    assert!(took > Duration::from_secs(1), "{took:?}: the way is not narrow");
+    assert!(took > Duration::from_secs(1), "{took:?}: the link is not throttled");
     assert!(slowest < took / 2, "a write waited {slowest:?} of {took:?}");
     let snapshots = learner.count("covey_raft_snapshots_received_total");
-    assert!(snapshots > 0, "everything came as entries");
+    assert!(snapshots > 0, "no snapshot was sent");
     let after = Calm::of(&cluster);
     assert_eq!(after.terms, before.terms, "a follower missed its heartbeats");
     let new = after.connections - before.connections;
-    assert!(new <= 1, "besides that of large messages {new} streams came up: one was cut");
+    assert!(new <= 1, "{new} streams were opened; only the large lane should be new");
 }

@@ -1,4 +1,4 @@
-//! Leadership: handed over on purpose, and lost.
+//! Leadership transfer and leader failure.
 
 use crate::harness::{Cluster, GROUP, config, deadline, eventually};
 

@@ -1,4 +1,4 @@
-//! Faults stop the affected replica and nothing else, and a call that reaches the wrong node is refused.
+//! Faults stop the affected replica and nothing else, and a call that reaches the wrong node is rejected.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ async fn a_fault_stops_one_group_on_one_node_and_the_rest_go_on() {
 
     first.put("fault on n2", 1).await;
     let broken = &cluster.nodes[1];
-    let status = eventually("the fault shows", || {
+    let status = eventually("the fault is reported", || {
         Some(broken.status()).filter(|status| status.fault.is_some())
     })
     .await;
@@ -51,7 +51,7 @@ async fn a_fault_stops_one_group_on_one_node_and_the_rest_go_on() {
 async fn a_node_of_another_cluster_is_refused_by_name() {
     let ours = Cluster::of(1, config()).await;
     let theirs = Cluster::voting(1, config()).await;
-    // The address of node 2 has gone to a node of another cluster, which has the same group.
+    // Node 2's address now belongs to a node of another cluster with the same group ID.
     let mut peer = theirs.nodes[0].peer.clone();
     peer.node = NodeId::new(2);
     let host = ours.nodes[0].host();

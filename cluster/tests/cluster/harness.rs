@@ -29,7 +29,7 @@ const NOWHERE: &str = "127.0.0.1:1";
 /// How long anything may take before a test gives up.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The moment at which a test gives up.
+/// The deadline for a test operation.
 pub(crate) fn deadline() -> Instant {
     Instant::now() + PATIENCE
 }
@@ -47,7 +47,7 @@ pub(crate) async fn eventually<T>(what: &str, mut holds: impl FnMut() -> Option<
     };
     tokio::time::timeout(PATIENCE, waiting)
         .await
-        .unwrap_or_else(|_| panic!("never came: {what}"))
+        .unwrap_or_else(|_| panic!("timed out waiting for: {what}"))
 }
 
 /// Timers for a busy test machine, and snapshots after a few entries.
@@ -65,7 +65,7 @@ pub(crate) fn config() -> HostConfig {
     }
 }
 
-/// A node that runs.
+/// A running node.
 struct Running {
     host: Host,
     registry: prometheus::Registry,
@@ -97,7 +97,7 @@ impl TestNode {
     /// The value of a counter of this node, summed over all its labels.
     pub(crate) fn count(&self, name: &str) -> u64 {
         let families = self.running.as_ref().unwrap().registry.gather();
-        // A counter with labels is not there before it has counted anything.
+        // A labeled counter does not exist until it is first used.
         let family = families.iter().filter(|family| family.name() == name);
         let metrics = family.flat_map(|family| family.get_metric());
         metrics
@@ -105,7 +105,7 @@ impl TestNode {
             .sum::<f64>() as u64
     }
 
-    /// The number that this node's own state holds under a name, however old the state is.
+    /// Reads a number from the local state, however stale.
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
         let view = self.running.as_ref().unwrap().statedb.group(GROUP).read();
         match view.get(&Key::ProducerFloor(name.to_owned())) {
@@ -132,22 +132,22 @@ impl TestNode {
         batch.commit(applied).unwrap();
     }
 
-    /// Where the files of its state are.
+    /// The state database directory.
     pub(crate) fn state_dir(&self) -> PathBuf {
         self.dir.join("state").join("db")
     }
 
-    /// Opens the state of a node that does not run, and closes it again.
+    /// Opens and closes a stopped node's state.
     pub(crate) async fn open_and_close_state(&self) {
         drop(self.open_state().await);
     }
 
-    /// Opens the log of a node that does not run, and closes it again.
+    /// Opens and closes a stopped node's log.
     pub(crate) async fn open_and_close_log(&self) {
         drop(self.open_log().await);
     }
 
-    /// Where the files of its log are.
+    /// The log database directory.
     pub(crate) fn log_dir(&self) -> PathBuf {
         self.dir.join("raft")
     }
@@ -163,12 +163,12 @@ impl TestNode {
         self.running.as_ref().unwrap().raftdb.group(GROUP).bytes()
     }
 
-    /// Empties the state of a node that does not run, as if its files had not been written.
+    /// Empties the state of a stopped node, as if its files had not been written.
     pub(crate) async fn lose_state(&self) {
         self.open_state().await.group(GROUP).clear().unwrap();
     }
 
-    /// Where its snapshots are.
+    /// The snapshot directory.
     pub(crate) fn snapshot_dir(&self) -> PathBuf {
         self.dir.join("snapshots")
     }
@@ -235,7 +235,7 @@ impl TestNode {
         });
     }
 
-    /// Stops the node; what it has on disk stays.
+    /// Stops the node and keeps its data.
     pub(crate) async fn stop(&mut self) {
         let Running {
             host,
@@ -247,7 +247,7 @@ impl TestNode {
         } = self.running.take().unwrap();
         host.shutdown().await;
         drop((raftdb, statedb));
-        // An orderly stop waits for the streams of the peers, which must have ended with the host.
+        // Graceful shutdown waits for peer streams, which must have ended with the host.
         stop.send(()).unwrap();
         tokio::time::timeout(PATIENCE, server).await.unwrap().unwrap();
     }
@@ -286,7 +286,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes that run and know each other, without any group.
+    /// Starts connected nodes without any groups.
     pub(crate) async fn of(count: u64, config: HostConfig) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster = Self::within(dir.path(), count, config).await;
@@ -294,7 +294,7 @@ impl Cluster {
         cluster
     }
 
-    /// Like [`Self::of`], with the data in a directory of the caller, which may hold some already.
+    /// Like [`Self::of`], in a directory that may already contain data.
     pub(crate) async fn within(dir: &Path, count: u64, config: HostConfig) -> Self {
         let cluster = Uuid::new_v4();
         let mut nodes = Vec::new();
@@ -345,7 +345,7 @@ impl Cluster {
         }
     }
 
-    /// Lets no message through between two nodes, until they are introduced again.
+    /// Partitions two nodes until they are introduced again.
     pub(crate) fn cut(&self, one: usize, other: usize) {
         for (from, to) in [(one, other), (other, one)] {
             if self.nodes[from].running.is_some() {
@@ -358,7 +358,7 @@ impl Cluster {
         }
     }
 
-    /// The place of the leader among the running nodes, once there is one.
+    /// Waits for a leader and returns its index.
     pub(crate) async fn leader(&self) -> usize {
         eventually("a leader", || {
             self.nodes.iter().position(|node| {
@@ -372,7 +372,7 @@ impl Cluster {
         .await
     }
 
-    /// The place of a running node that does not lead.
+    /// The index of a running non-leader.
     pub(crate) async fn follower(&self) -> usize {
         let leader = self.leader().await;
         (0..self.nodes.len())

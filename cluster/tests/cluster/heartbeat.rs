@@ -1,4 +1,4 @@
-//! Many idle groups: their heartbeats, and the answers to these, share frames.
+//! Heartbeats of many idle groups share frames, as do their responses.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn slow_beats() -> HostConfig {
     }
 }
 
-/// Three nodes and many groups without anything to do.
+/// Three nodes and many idle groups.
 async fn idle() -> Cluster {
     let cluster = Cluster::of(3, slow_beats()).await;
     let peers: Vec<_> = cluster.nodes.iter().map(|node| node.peer.clone()).collect();
@@ -50,23 +50,23 @@ async fn the_heartbeats_of_all_groups_share_a_frame() {
         sent("covey_raft_frames_sent_total"),
         sent("covey_raft_messages_sent_total"),
     );
-    eventually("twenty beats", || {
+    eventually("twenty heartbeat rounds", || {
         (sent("covey_raft_beats_total") >= beats + 20).then_some(())
     })
     .await;
     let beats = sent("covey_raft_beats_total") - beats;
     let frames = sent("covey_raft_frames_sent_total") - frames;
     let messages = sent("covey_raft_messages_sent_total") - messages;
-    // Each group sends a heartbeat to two peers per beat; those of the last beat may still be missing.
+    // Each group sends a heartbeat to two peers per round; the last round may be incomplete.
     assert!(
         messages >= 2 * leads * (beats - 2),
-        "{messages} messages in {beats} beats of {leads} groups: the groups must beat for this to mean anything"
+        "too few heartbeats: {messages} messages in {beats} rounds of {leads} groups"
     );
     assert!(
         frames <= 2 * 3 * beats,
-        "{frames} frames to two peers in {beats} beats of {leads} groups"
+        "{frames} frames to two peers in {beats} rounds of {leads} groups"
     );
-    assert_eq!(led(leader), leads, "nobody had to be elected");
+    assert_eq!(led(leader), leads, "no election took place");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,12 +76,12 @@ async fn the_answers_to_the_heartbeats_of_all_groups_share_frames() {
     let beats_of = |node: &TestNode| node.count("covey_raft_beats_total");
     let count = |of: &dyn Fn(&TestNode) -> u64| cluster.nodes.iter().map(of).sum::<u64>();
     let (frames, beats) = (count(&answers), count(&beats_of));
-    eventually("twenty beats", || (count(&beats_of) >= beats + 20).then_some(())).await;
+    eventually("twenty heartbeat rounds", || (count(&beats_of) >= beats + 20).then_some(())).await;
     let (frames, beats) = (count(&answers) - frames, count(&beats_of) - beats);
     assert!(frames > 0);
-    // Each beat of a node is answered by two others.
+    // Two peers respond to each round.
     assert!(
         frames <= 2 * 5 * beats,
-        "{frames} frames of answers to {beats} beats"
+        "{frames} response frames in {beats} rounds"
     );
 }

@@ -1,4 +1,4 @@
-//! Nodes killed with SIGKILL at each durable step of making, receiving and installing a snapshot: nothing acknowledged is
+//! Nodes killed with SIGKILL at each durable step of building, receiving and installing a snapshot: nothing acknowledged is
 //! lost, and nothing unfinished is left.
 
 use std::io::Write as _;
@@ -7,11 +7,11 @@ use std::process::{Command, Stdio};
 
 use crate::harness::{Cluster, GROUP, config, deadline, eventually, ids};
 
-/// Tell the child where to work and at which point it dies; absent in the parent.
+/// Environment variables with the child's directory and kill point. Unset in the parent.
 const DIRECTORY: &str = "COVEY_KILL_DIRECTORY";
 const POINT: &str = "COVEY_KILL_POINT";
 
-/// What the child process runs: a leader that has purged its log and a learner that needs a snapshot, in one process, which dies
+/// The child process: a leader that has purged its log and a learner that needs a snapshot, in one process, which dies
 /// at the given point.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "subprocess"]
@@ -26,7 +26,7 @@ async fn child_that_is_killed_at_a_step_of_a_snapshot() {
     fail::cfg_callback(std::env::var(POINT).unwrap(), || {
         let id = std::process::id().to_string();
         Command::new("kill").args(["-9", &id]).status().unwrap();
-        // The signal may take a moment, in which this thread must do nothing.
+        // Block this thread until the signal arrives.
         loop {
             std::thread::park();
         }
@@ -61,7 +61,7 @@ fn run(directory: &Path, point: &str) -> u64 {
         .output()
         .unwrap();
     let signal = std::os::unix::process::ExitStatusExt::signal(&output.status);
-    assert_eq!(signal, Some(9), "{point}: the child has to die at the point");
+    assert_eq!(signal, Some(9), "{point}: the child must die at the point");
     let said = String::from_utf8(output.stdout).unwrap();
     let last = said
         .lines()
@@ -91,7 +91,7 @@ async fn nodes_killed_at_any_step_of_a_snapshot_lose_nothing_and_leave_nothing_u
         let last = leader.read("last").await.unwrap();
         assert!(
             last >= acknowledged,
-            "{point}: {acknowledged} was acknowledged, {last} is there"
+            "{point}: {acknowledged} was acknowledged, found {last}"
         );
         assert_eq!(leader.read("first").await, Some(1), "{point}");
         for node in ["1", "2"] {

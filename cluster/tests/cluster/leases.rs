@@ -1,4 +1,4 @@
-//! Reads by lease: they need no round of messages, and they stay correct when a voter restarts.
+//! Lease reads need no round of messages, and they stay correct when a voter restarts.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,7 +19,7 @@ fn leases() -> HostConfig {
     }
 }
 
-/// Whether a linearizable read is answered soon.
+/// Whether a linearizable read succeeds promptly.
 async fn reads(node: &TestNode) -> bool {
     let soon = Instant::now() + Duration::from_millis(200);
     node.host()
@@ -28,7 +28,7 @@ async fn reads(node: &TestNode) -> bool {
         .is_ok()
 }
 
-/// Cuts the leader off from all other nodes and returns its place.
+/// Isolates the leader and returns its index.
 async fn lonely_leader(cluster: &Cluster) -> usize {
     let leader = cluster.leader().await;
     cluster.nodes[leader].put("a", 1).await;
@@ -64,7 +64,7 @@ async fn without_leases_a_leader_that_reaches_nobody_answers_no_read() {
 }
 
 /// A leads and only B confirms it. B is restarted and reaches only C, which has long lost contact with A. If B voted at once, C
-/// would lead and accept writes while A still answered reads by the lease that B had confirmed.
+/// would lead and accept writes while A still served reads under the lease that B had confirmed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_voter_elects_nobody_while_the_leader_it_confirmed_may_read_by_lease() {
     let mut cluster = Cluster::voting(3, leases()).await;
@@ -73,7 +73,7 @@ async fn a_restarted_voter_elects_nobody_while_the_leader_it_confirmed_may_read_
     cluster.nodes[a].put("x", 1).await;
     cluster.cut(a, c);
     let silence = Instant::now();
-    eventually("C has given A up", || {
+    eventually("C has timed out on A", || {
         (silence.elapsed() > 2 * leases().election_max).then_some(())
     })
     .await;
@@ -99,7 +99,7 @@ async fn a_restarted_voter_elects_nobody_while_the_leader_it_confirmed_may_read_
             if reads(&cluster.nodes[a]).await {
                 assert!(
                     !late,
-                    "A answered a read after C had acknowledged a write that A does not know"
+                    "A served a stale read after C acknowledged a write"
                 );
                 by_lease += 1;
             } else if late {
@@ -108,7 +108,7 @@ async fn a_restarted_voter_elects_nobody_while_the_leader_it_confirmed_may_read_
         }
     };
     let ((), by_lease) = tokio::join!(write, read);
-    assert!(by_lease > 0, "A has to read by lease for this to mean anything");
+    assert!(by_lease > 0, "the test requires A to serve a lease read");
     assert!(
         restarted.elapsed() >= leases().election_max,
         "B voted {:?} after its start",

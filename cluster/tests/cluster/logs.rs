@@ -1,4 +1,4 @@
-//! How long logs are kept, and how damage is found in a part of a log that is not read.
+//! Log retention, and detection of corruption in unread parts of a log.
 
 use std::fs;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::proxy::Proxy;
 use crate::snapshots::{MANY, write_many};
 use crate::verify::{equal, files_below, level, quiet, rebuild, verify};
 
-/// Bytes that a log may hold in these tests, and bytes of an entry.
+/// Log size limit and entry size in bytes.
 const LOG: u64 = 4 << 20;
 const ENTRY: usize = 32 << 10;
 
@@ -79,12 +79,11 @@ fn short_logs() -> HostConfig {
     }
 }
 
-/// Writes several times as much as a log may hold, and never more at once than there is room for. This ends only if the log is
-/// purged again and again.
+/// Writes several times the log limit, waiting for free space between batches. Finishes only if the log is purged repeatedly.
 async fn outgrow(node: &TestNode) {
     let name = "n".repeat(ENTRY);
     for round in 0..32 {
-        eventually("room in the log", || {
+        eventually("free space in the log", || {
             (node.log_bytes() <= LOG - 16 * ENTRY as u64).then_some(())
         })
         .await;
@@ -131,7 +130,7 @@ async fn a_follower_that_is_too_slow_for_the_log_does_not_hold_it_but_gets_a_sna
         .unwrap();
     cluster.leader().await;
     learner.host().open_group(GROUP).await.unwrap();
-    // Through the proxy, the learner answers in time but gets only ten entries a second.
+    // Through the proxy, the learner responds in time but gets only ten entries a second.
     let proxy = Proxy::to(learner.peer.peer_addr.clone(), Duration::from_millis(100)).await;
     let far = Peer {
         peer_addr: proxy.address.clone(),
@@ -145,7 +144,7 @@ async fn a_follower_that_is_too_slow_for_the_log_does_not_hold_it_but_gets_a_sna
     })
     .await;
     let name = "n".repeat(ENTRY);
-    eventually("all of it", || {
+    eventually("the learner catches up", || {
         learner.number(&name).filter(|number| *number == 511)
     })
     .await;
@@ -160,7 +159,7 @@ async fn a_flipped_bit_within_a_log_is_found_after_a_start_though_nobody_reads_i
     }
     level(&cluster).await;
     cluster.nodes[broken].stop().await;
-    // Opening moves what the write-ahead log holds into tables.
+    // Opening flushes the WAL to tables.
     cluster.nodes[broken].open_and_close_log().await;
     let needle = large_name(2);
     let tables = files_below(&cluster.nodes[broken].log_dir());
@@ -177,19 +176,19 @@ async fn a_flipped_bit_within_a_log_is_found_after_a_start_though_nobody_reads_i
     assert_eq!(flipped.count(), 1);
     cluster.nodes[broken].start().await;
     cluster.introduce();
-    let damage = eventually("the damage", || cluster.nodes[broken].status().damaged).await;
+    let damage = eventually("corruption is detected", || cluster.nodes[broken].status().damaged).await;
     assert!(damage.contains("log entry"), "{damage}");
     assert_eq!(
         cluster.nodes[broken].status().fault,
         None,
-        "it goes on until it is rebuilt"
+        "it keeps running until it is rebuilt"
     );
     rebuild(&mut cluster, broken).await;
     let leader = cluster.leader().await;
     assert_eq!(verify(&cluster, leader).await.replicas, equal(1..=3));
 }
 
-/// A name that is larger than a block of a table and does not compress.
+/// An incompressible name larger than a table block.
 fn large_name(number: u64) -> String {
     let mut state = number + 1;
     let letters = (0..20_000).map(|_| {

@@ -1,6 +1,6 @@
 //! Whole clusters in one process: real stores, real connections on the loopback.
 
-// Clippy takes only functions marked as tests for tests; what they call is test code too.
+// Clippy does not treat test helpers as test code.
 #![allow(clippy::unwrap_used)]
 
 mod churn;

@@ -1,4 +1,4 @@
-//! Members: learners, voters, leaving, and what is refused.
+//! Membership changes: adding, promoting and removing nodes, and invalid changes.
 
 use covey_cluster::{Error, Role, Wipe};
 use covey_state::NodeId;
@@ -88,8 +88,8 @@ async fn a_leader_can_be_taken_out_of_the_voters() {
     assert_eq!(cluster.nodes[leader].read("a").await, Some(1));
 }
 
-/// Found by the simulation with seed 2468: the removal of a damaged replica was begun, the leader was replaced, the replica was
-/// made a voter again, and then a leader that had not decided on the removal was asked for it once more.
+/// Regression test for simulation seed 2468: the removal of a corrupt replica started, the leader changed, the replica became a
+/// voter again, and the removal was then retried on a leader that had not planned it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_was_decided_in_an_earlier_term_is_not_made_in_a_later_one() {
     let cluster = Cluster::voting(3, config()).await;
@@ -127,7 +127,7 @@ async fn a_change_that_was_decided_in_an_earlier_term_is_not_made_in_a_later_one
     .await;
 }
 
-/// Two nodes that wanted each other to be the only voter asked each other for that, and leadership went back and forth every 10 ms.
+/// Regression test: two nodes each tried to make the other the only voter, and leadership bounced every 10 ms.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_to_lose_its_vote_hands_over_and_leaves_the_change_to_the_next_one() {
     let cluster = Cluster::voting(3, config()).await;

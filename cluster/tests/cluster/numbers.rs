@@ -14,7 +14,7 @@ pub(crate) const TOMORROW: Duration = Duration::from_secs(86_400);
 /// While a test holds this lock, no state machine gets past an entry named `held`.
 pub(crate) static HOLD: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Entries are `name=number`; the state is a map from names to numbers, and the answer is the old number. `held` waits for
+/// Entries are `name=number`; the state is a map from names to numbers, and the response is the old number. `held` waits for
 /// [`HOLD`].
 pub(crate) struct Numbers {
     pub(crate) node: NodeId,

@@ -10,7 +10,7 @@ use covey_proto::peer::v1::{Envelope, Frame, ProposeRequest};
 
 use crate::harness::{Cluster, GROUP, config, deadline, eventually};
 
-/// Sends many writes to one node at one time; returns how many were acknowledged and how many refused for the moment.
+/// Sends concurrent writes to one node. Returns how many were acknowledged and how many were rejected as overloaded.
 async fn offer(cluster: &Cluster, at: usize, writes: u64, bytes: usize) -> (u64, u64) {
     let host = cluster.nodes[at].host();
     let padding = "0".repeat(bytes);
@@ -29,7 +29,7 @@ async fn offer(cluster: &Cluster, at: usize, writes: u64, bytes: usize) -> (u64,
                 assert_eq!(retry_after, Duration::from_millis(70));
                 refused += 1;
             }
-            Err(other) => panic!("neither an acknowledgement nor a typed refusal: {other}"),
+            Err(other) => panic!("expected success or an overload error: {other}"),
         }
     }
     (acknowledged, refused)
@@ -74,13 +74,13 @@ async fn a_flood_of_writes_holds_no_more_bytes_than_its_limit() {
     .await;
     let follower = cluster.follower().await;
     let (acknowledged, refused) = offer(&cluster, follower, 2_000, 1_000).await;
-    // All are offered before the first is answered, and each costs 2 KiB of the 64.
+    // All are submitted before the first completes, and each uses 2 KiB of the 64 KiB budget.
     assert!(
         acknowledged <= 64 && refused >= 1_900,
         "{acknowledged} and {refused}"
     );
     let (acknowledged, _) = offer(&cluster, follower, 10, 1_000).await;
-    assert_eq!(acknowledged, 10, "afterwards there is room again");
+    assert_eq!(acknowledged, 10, "the budget is released afterwards");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -103,7 +103,7 @@ async fn a_flood_of_reads_is_refused_by_name_beyond_the_limit() {
                 assert_eq!(queue, "queue of reads");
                 refused += 1;
             }
-            Err(other) => panic!("neither an answer nor a typed refusal: {other}"),
+            Err(other) => panic!("expected success or an overload error: {other}"),
         }
     }
     assert!(answered > 0 && refused > 0, "{answered} and {refused}");
@@ -152,7 +152,7 @@ async fn a_peer_that_never_reads_its_answers_cannot_make_a_node_keep_more_than_i
         request.metadata_mut().insert(name, value.parse().unwrap());
     }
     let _never_read = peer.exchange(request).await.unwrap();
-    eventually("most of it is refused", || {
+    eventually("most proposals are rejected", || {
         (node.count("covey_raft_forwarded_refused_total") > 100_000).then_some(())
     })
     .await;

@@ -1,4 +1,4 @@
-//! A proxy in front of a node, which makes the link to it slow or breaks it.
+//! A proxy that slows down or breaks the link to a node.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,15 +13,15 @@ use tokio::time::Instant;
 /// The properties of a link.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Way {
-    /// The latency of what is sent to the node.
+    /// Latency towards the node.
     pub(crate) there: Duration,
-    /// The latency of its answers.
+    /// Latency from the node.
     pub(crate) back: Duration,
-    /// The speed in each direction of each connection.
+    /// Bandwidth per connection and direction.
     pub(crate) bytes_per_second: f64,
 }
 
-/// Pieces of up to 64 KiB that may be in flight at one time; with more, the sender waits.
+/// Maximum in-flight chunks of up to 64 KiB before the sender blocks.
 const PIECES_MAX: usize = 64;
 
 /// Forwards the connections to `address` to a node.
@@ -31,7 +31,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// A proxy that delays what is sent to the node, but not the answers.
+    /// A proxy that delays requests but not responses.
     pub(crate) async fn to(target: String, delay: Duration) -> Self {
         let way = Way {
             there: delay,

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::harness::{Cluster, GROUP, TestNode, config, deadline, eventually, ids};
 
-/// Entries that were written while the node that comes back was the only voter.
+/// Entries written while the returning node was the only voter.
 const OLD_ENTRIES: u64 = 300;
 
 /// Sends all entries, one at a time, and never a snapshot: so the new replica passes through every old membership.
@@ -19,7 +19,7 @@ fn slowly() -> HostConfig {
     }
 }
 
-/// Founds the group on the second node, moves it to the others and admits that node again. Returns the leader and the probation.
+/// Creates the group on the second node, moves it to the others and admits that node again. Returns the leader and the probation.
 async fn away_and_back(cluster: &Cluster) -> (&TestNode, Probation) {
     let [first, second, third] = [0, 1, 2].map(|place| &cluster.nodes[place]);
     let founder = vec![second.peer.clone()];
@@ -92,8 +92,8 @@ async fn a_replica_that_was_the_only_voter_once_does_not_elect_itself_when_it_is
     let cluster = Cluster::of(3, slowly()).await;
     let [first, second] = [0, 1].map(|place| &cluster.nodes[place]);
     let (leader, probation) = away_and_back(&cluster).await;
-    eventually("the newcomer has everything", || second.number("new")).await;
-    assert_eq!(leader.status().term, probation.term, "somebody campaigned");
+    eventually("the new replica catches up", || second.number("new")).await;
+    assert_eq!(leader.status().term, probation.term, "unexpected election");
     assert_eq!(second.status().role, Role::Learner);
 
     // From now on it is a member like any other.
@@ -141,7 +141,7 @@ async fn a_prepared_group_has_no_leader_before_it_is_begun_not_even_after_a_rest
     cluster.nodes[0].start().await;
     refused(&cluster.nodes[0]).await;
 
-    // Repeating the calls changes nothing, and a group that has begun stays so.
+    // The calls are idempotent, and a bootstrapped group stays bootstrapped.
     prepare(&cluster.nodes[0]).await;
     begin(&cluster.nodes[0]).await;
     cluster.nodes[0].put("late", 1).await;

@@ -99,7 +99,7 @@ async fn the_applied_index_can_be_followed() {
 async fn a_replica_that_is_not_filled_yet_does_not_pass_its_emptiness_for_the_state() {
     let cluster = Cluster::of(2, config()).await;
     let [founder, newcomer] = cluster.nodes.as_slice() else {
-        panic!("there are two")
+        panic!("expected two nodes")
     };
     let alone = vec![founder.peer.clone()];
     founder.host().bootstrap_group(GROUP, alone).await.unwrap();
@@ -110,7 +110,7 @@ async fn a_replica_that_is_not_filled_yet_does_not_pass_its_emptiness_for_the_st
     assert!(matches!(early, Err(Error::NotHosted { .. })), "{early:?}");
     let peer = newcomer.peer.clone();
     founder.host().add_learner(GROUP, peer, deadline()).await.unwrap();
-    let seen = eventually("the newcomer is filled", || {
+    let seen = eventually("the new replica is initialized", || {
         let read = local().now_or_never()?;
         read.is_ok().then(|| newcomer.number("a"))
     });

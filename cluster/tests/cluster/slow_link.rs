@@ -20,7 +20,7 @@ async fn a_follower_adds_the_time_that_messages_travel_to_its_staleness() {
         ..cluster.nodes[follower].peer.clone()
     };
     cluster.nodes[leader].host().knows(far).unwrap();
-    // Messages that the follower got before, over the fast link, are older than this moment.
+    // Messages received over the fast link predate this instant.
     let quick = Instant::now();
     let bound = Duration::from_secs(20);
     let mut seen = Vec::new();
@@ -36,8 +36,8 @@ async fn a_follower_adds_the_time_that_messages_travel_to_its_staleness() {
             seen.push(point.staleness);
         }
     }
-    assert_eq!(cluster.leader().await, leader, "the way is slow, not broken");
+    assert_eq!(cluster.leader().await, leader, "the link is slow, not broken");
     let freshest = seen.iter().min().unwrap();
-    assert!(*freshest >= DELAY, "{freshest:?} is less than the way takes");
-    assert!(*freshest < 10 * DELAY, "{freshest:?}: nothing new was heard");
+    assert!(*freshest >= DELAY, "{freshest:?} is less than the link delay");
+    assert!(*freshest < 10 * DELAY, "{freshest:?}: no new message arrived");
 }

@@ -18,7 +18,7 @@ async fn a_follower_that_was_away_too_long_gets_a_snapshot() {
     let leader = cluster.leader().await;
     write_many(&cluster, leader).await;
     let leader = cluster.leader().await;
-    eventually("a log that has not what the follower misses", || {
+    eventually("the entries that the follower needs are purged", || {
         (cluster.nodes[leader].log_begins() > MANY / 2).then_some(())
     })
     .await;
@@ -89,7 +89,7 @@ async fn a_snapshot_that_cannot_be_written_stops_no_replica_and_is_sent_later() 
         .unwrap();
     cluster.leader().await;
     write_many(&cluster, 0).await;
-    // No directory can be made where a file is.
+    // A file at this path prevents creating the directory.
     let place = leader.snapshot_dir().join(GROUP.to_string());
     std::fs::create_dir_all(leader.snapshot_dir()).unwrap();
     std::fs::write(&place, b"").unwrap();
@@ -122,7 +122,7 @@ async fn nothing_of_a_snapshot_stays_on_disk_once_it_was_sent() {
         let place = node.snapshot_dir().join(GROUP.to_string());
         std::fs::read_dir(place).map_or(0, Iterator::count)
     };
-    assert_eq!(kept(leader), 0, "the state is there once");
+    assert_eq!(kept(leader), 0, "there is no second copy of the state");
     learner.host().open_group(GROUP).await.unwrap();
     leader
         .host()
@@ -163,7 +163,7 @@ async fn a_broken_transfer_goes_on_where_it_broke() {
     let received = || learner.count("covey_raft_snapshot_received_bytes_total");
     let before = eventually("some chunks", || Some(received()).filter(|bytes| *bytes >= 1_000)).await;
     assert_eq!(learner.status().snapshot_index, None, "the transfer is under way");
-    // Writes go on meanwhile.
+    // Writes continue during the transfer.
     leader.put("meanwhile", 1).await;
     proxy.break_all();
     eventually("the snapshot", || learner.status().snapshot_index).await;
@@ -187,7 +187,7 @@ pub(crate) async fn write_many(cluster: &Cluster, leader: usize) {
     for written in futures::future::join_all(writes).await {
         written.unwrap();
     }
-    // A snapshot that is asked for while another one is being built is not built: ask until one holds everything.
+    // A snapshot request is ignored while another is being built, so retry until one covers everything.
     let mut ticks = tokio::time::interval(Duration::from_millis(20));
     let holds_all = |index: u64| index + 1 >= MANY;
     while !cluster.nodes[leader]
@@ -197,7 +197,7 @@ pub(crate) async fn write_many(cluster: &Cluster, leader: usize) {
     {
         assert!(
             tokio::time::Instant::now() < give_up,
-            "never came: a snapshot of nearly everything"
+            "timed out waiting for: a snapshot of nearly everything"
         );
         host.snapshot(GROUP).await.unwrap();
         ticks.tick().await;

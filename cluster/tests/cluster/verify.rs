@@ -1,4 +1,4 @@
-//! Comparing replicas, and rebuilding a damaged one.
+//! Comparing replicas, and rebuilding a corrupt one.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -73,7 +73,7 @@ async fn replicas_are_found_equal_while_they_are_written_to() {
         }
     };
     tokio::select! {
-        () = writing => unreachable!("it writes for ever"),
+        () = writing => unreachable!("the write loop never ends"),
         () = verifying => {}
     }
 }
@@ -207,7 +207,7 @@ async fn a_flipped_bit_in_a_state_is_found_named_never_spread_and_gone_when_the_
     level(&cluster).await;
     let broken = cluster.follower().await;
     cluster.nodes[broken].stop().await;
-    // Opening moves what the write-ahead log holds into tables.
+    // Opening flushes the WAL to tables.
     cluster.nodes[broken].open_and_close_state().await;
     flip_in_state(&cluster.nodes[broken]);
     cluster.nodes[broken].start().await;
@@ -215,7 +215,7 @@ async fn a_flipped_bit_in_a_state_is_found_named_never_spread_and_gone_when_the_
     let leader = cluster.leader().await;
     cluster.nodes[leader].put("after", 1).await;
 
-    // Either the comparison finds it, or RocksDB meets it first in a compaction and stops writing.
+    // Either the comparison finds it, or RocksDB hits it first in a compaction and stops writing.
     let found = verify(&cluster, leader).await;
     let finding = found.replicas[&cluster.nodes[broken].peer.node].clone();
     let said = match finding {
@@ -229,7 +229,7 @@ async fn a_flipped_bit_in_a_state_is_found_named_never_spread_and_gone_when_the_
         .filter(|finding| **finding == Finding::Equal);
     assert_eq!(equals.count(), 2, "{found:?}");
 
-    // A damaged replica goes on if it can, until it is rebuilt.
+    // A corrupt replica keeps running, if it can, until it is rebuilt.
     let status = cluster.nodes[broken].status();
     assert!(
         status.damaged.is_some() || status.role == Role::Stopped,
@@ -238,7 +238,7 @@ async fn a_flipped_bit_in_a_state_is_found_named_never_spread_and_gone_when_the_
     if status.damaged.is_some() {
         rebuild(&mut cluster, broken).await;
     }
-    // The replica is complete again: either now, or after the next start, which leaves out the damaged state.
+    // The replica is complete again: either now, or after the next start, which drops the corrupt state.
     cluster.nodes[broken].stop().await;
     cluster.nodes[broken].start().await;
     cluster.introduce();
@@ -249,7 +249,7 @@ async fn a_flipped_bit_in_a_state_is_found_named_never_spread_and_gone_when_the_
     assert_eq!(cluster.nodes[broken].read("k02500").await, Some(2_500));
 }
 
-/// Has the group remove a replica, erases it, and has it admitted again, first as a learner.
+/// Removes and erases a replica, then readmits it, first as a learner.
 pub(crate) async fn rebuild(cluster: &mut Cluster, broken: usize) {
     let leader = cluster.leader().await;
     assert_ne!(leader, broken);
@@ -262,8 +262,8 @@ pub(crate) async fn rebuild(cluster: &mut Cluster, broken: usize) {
         .unwrap();
     let erased = cluster.nodes[broken].host().close_group(GROUP, Wipe::Erase);
     if erased.await.is_err() {
-        // RocksDB has met the damage in a compaction meanwhile and writes nothing any more, which ends a node. The next start leaves
-        // out the damaged files.
+        // A compaction hit the corruption and RocksDB stopped writing, which shuts a node down. The next start drops the corrupt
+        // files.
         cluster.nodes[broken].stop().await;
         cluster.nodes[broken].start().await;
         cluster.introduce();
@@ -343,7 +343,7 @@ async fn a_snapshot_with_a_flipped_bit_is_not_sent_to_its_end_but_made_anew() {
     cluster.introduce();
     cluster.nodes[away].host().open_group(GROUP).await.unwrap();
     let received = || cluster.nodes[away].count("covey_raft_snapshot_received_bytes_total");
-    // All files are made before the first of them is sent.
+    // All files are written before the first of them is sent.
     eventually("the snapshot is under way", || {
         Some(received()).filter(|bytes| *bytes > 0)
     })

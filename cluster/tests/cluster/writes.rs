@@ -1,4 +1,4 @@
-//! Writes: from any node, through restarts.
+//! Writes from any node, and across restarts.
 
 use std::time::Duration;
 
@@ -164,10 +164,10 @@ async fn a_slow_leader_that_is_alive_is_not_asked_to_do_it_again() {
         let mut slow = std::pin::pin!(cluster.nodes[at].put("held", 1));
         // Three times as long as a leader may be silent.
         let waited = tokio::time::timeout(3 * config().election_max, &mut slow).await;
-        assert!(waited.is_err(), "it was answered before it was applied");
+        assert!(waited.is_err(), "it was acknowledged before it was applied");
         drop(held);
         slow.await;
     }
     let last = cluster.nodes[leader].put("last", 1).await.position.index;
-    assert_eq!(last, first + 3, "each stands in the log once");
+    assert_eq!(last, first + 3, "each entry appears in the log once");
 }

@@ -1,6 +1,6 @@
 //! Reads single fields from encoded messages, by their paths.
 //!
-//! It takes messages apart with the functions of the decoder itself, so that no message means one thing here and another there.
+//! It uses the decoder's own functions, so that both always interpret a message the same way.
 
 use std::collections::BTreeMap;
 
@@ -22,16 +22,16 @@ impl From<prost::DecodeError> for Malformed {
     }
 }
 
-/// The messages of the API, and what each call takes.
+/// The API's message descriptors and each call's input type.
 pub(super) struct Messages {
     messages: BTreeMap<String, DescriptorProto>,
     taken: BTreeMap<String, String>,
 }
 
 impl Messages {
-    /// All that is described.
+    /// Loads the embedded descriptor set.
     pub(super) fn described() -> Self {
-        let set = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).expect("the build has encoded it");
+        let set = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).expect("the build script encodes a valid descriptor set");
         let (mut messages, mut taken) = (BTreeMap::new(), BTreeMap::new());
         for file in set.file {
             let package = file.package().to_owned();
@@ -52,8 +52,7 @@ impl Messages {
         self.taken.keys()
     }
 
-    /// The numbers of the fields on a path through the message that a call takes. `None` if the path does not lead to a text or a
-    /// message.
+    /// The field numbers along a path in a call's input message. `None` if the path does not lead to a string or message.
     pub(super) fn numbers(&self, call: &str, path: &str) -> Option<Vec<u32>> {
         let mut message = self.taken.get(call)?;
         let mut numbers = Vec::new();
@@ -85,8 +84,7 @@ pub(super) fn collect(
     }
 }
 
-/// The content of every field at the path, in the order of the message. The decoder takes the last one of a single field, and joins
-/// the fields of a message that is there twice.
+/// Every value at the path, in wire order. The decoder keeps the last value of a singular field and merges duplicate messages.
 pub(super) fn at<'m>(message: &'m [u8], path: &[u32]) -> Result<Vec<&'m [u8]>, Malformed> {
     let mut found = vec![message];
     for number in path {
@@ -107,7 +105,7 @@ fn gather<'m>(mut message: &'m [u8], wanted: u32, found: &mut Vec<&'m [u8]>) -> 
             continue;
         }
         let length = usize::try_from(decode_varint(&mut message)?).unwrap_or(usize::MAX);
-        let too_short = || Malformed(format!("field {number} ends after the message"));
+        let too_short = || Malformed(format!("field {number} extends past the end of the message"));
         let (content, rest) = message.split_at_checked(length).ok_or_else(too_short)?;
         found.push(content);
         message = rest;

@@ -1,22 +1,22 @@
-//! The calls whose answers can hold values, and what keeps personal data of the store from those who may not see it.
+//! The calls whose responses can contain values, and how each protects stored PII from unauthorized callers.
 
-/// What becomes of columns with personal data in the answer of a call.
+/// How PII columns are handled in a call's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Personal {
-    /// The node leaves out what the caller may not see.
+    /// The node omits values that the caller may not see.
     Masked,
-    /// None of its values come from rows of the store, but from here.
+    /// The values come from the given source instead of stored rows.
     Elsewhere(&'static str),
 }
 
 use Personal::{Elsewhere, Masked};
 
-const DECLARED: Personal = Elsewhere("what somebody has declared");
-const GIVEN: Personal = Elsewhere("files that people have brought");
+const DECLARED: Personal = Elsewhere("user-supplied definitions");
+const GIVEN: Personal = Elsewhere("user-uploaded files");
 const OWNED: Personal = Elsewhere("a file, for callers that may read its owner and the PII columns in it");
-const WHOLE: Personal = Elsewhere("whole groups, for those who may see all of them");
+const WHOLE: Personal = Elsewhere("entire groups, for callers that may read all of their data");
 
-/// Every call with values, files or figures of features in its answer.
+/// Every call whose response contains values, files or feature statistics.
 pub const ANSWERS: &[(&str, Personal)] = &[
     (
         "covey.v1.Access/ClaimCertificate",
@@ -60,11 +60,11 @@ pub const ANSWERS: &[(&str, Personal)] = &[
     ("covey.v1.Tracking/GetRunFile", GIVEN),
     (
         "inference.GRPCInferenceService/ModelInfer",
-        Elsewhere("the answers of a model"),
+        Elsewhere("model predictions"),
     ),
     (
         "inference.GRPCInferenceService/ModelStreamInfer",
-        Elsewhere("the answers of a model"),
+        Elsewhere("model predictions"),
     ),
 ];
 
@@ -80,7 +80,7 @@ mod tests {
     use crate::access::fields::collect;
     use crate::{FILE_DESCRIPTOR_SET, SERVICES};
 
-    /// Messages that hold values, name files, or say something of a feature.
+    /// Messages that hold values, name files, or describe a feature.
     const TELLING: [&str; 5] = [
         ".covey.v1.Value",
         ".covey.v1.Artifact",
@@ -133,9 +133,9 @@ mod tests {
         let missing: Vec<_> = found.difference(&listed).collect();
         assert!(
             missing.is_empty(),
-            "mask personal data in the answers of these calls, and list them in `personal.rs`: {missing:?}"
+            "mask personal data in the responses of these calls, and list them in `pii.rs`: {missing:?}"
         );
         let other: Vec<_> = listed.difference(&found).collect();
-        assert!(other.is_empty(), "these calls tell of nothing: {other:?}");
+        assert!(other.is_empty(), "these calls expose no values: {other:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! The table: one row for every call that clients can make.
+//! The permission table, with one row per public call.
 
 mod feast;
 mod mlflow;
@@ -13,13 +13,13 @@ use covey_state::access::ObjectKind::{
 
 use super::{Needs, Right};
 
-/// A call and what it needs.
+/// A call and its access requirement.
 pub(super) struct Row {
     pub(super) call: &'static str,
     pub(super) needs: Needs,
 }
 
-/// A right to the object that the request names in this field, or to all if it names none.
+/// Permission on the object named in this field, or on all objects if it is empty.
 const fn to(action: Action, kind: ObjectKind, name: &'static str) -> Right {
     Right {
         action,
@@ -29,12 +29,12 @@ const fn to(action: Action, kind: ObjectKind, name: &'static str) -> Right {
     }
 }
 
-/// A right to all objects of a kind, or to the only one.
+/// Permission on all objects of a kind, or on the only one.
 const fn all(action: Action, kind: ObjectKind) -> Right {
     to(action, kind, "")
 }
 
-/// A right to each object that the request names in this field, and none if it names none.
+/// Permission on each object named in this field, if any.
 const fn each(action: Action, kind: ObjectKind, name: &'static str) -> Right {
     Right {
         action,
@@ -45,7 +45,7 @@ const fn each(action: Action, kind: ObjectKind, name: &'static str) -> Right {
 }
 
 impl Right {
-    /// The same right, needed only if this field is set.
+    /// Requires the permission only if this field is set.
     const fn when(self, when: &'static str) -> Self {
         Self { when, ..self }
     }
@@ -78,7 +78,7 @@ pub(super) fn rows() -> impl Iterator<Item = &'static Row> {
     tables.into_iter().flatten()
 }
 
-/// What copying a group needs: it holds all data, and what tokens are checked with.
+/// Permissions for copying a group, which exposes all data, including token verifiers.
 const COPYING: &[Right] = &[
     all(Alter, Cluster),
     all(Read, View),
@@ -87,7 +87,7 @@ const COPYING: &[Right] = &[
     all(Alter, Access),
 ];
 
-/// The calls of Covey's own API without experiments, and those of the Open Inference Protocol. Laid out by hand.
+/// Covey's own API, except for experiments, and the Open Inference Protocol. Formatted manually.
 #[rustfmt::skip]
 const ROWS: &[Row] = &[
     row("covey.v1.Cluster/GetStatus", &[all(Describe, Cluster)]),
@@ -106,7 +106,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Cluster/GetUpgrade", &[all(Describe, Cluster)]),
     row("covey.v1.Cluster/FinalizeUpgrade", &[all(Alter, Cluster)]),
     row("covey.v1.Cluster/GetActivity", &[all(Describe, Cluster)]),
-    // It names all of these, and the owners of views and services.
+    // The response names all of these, and the owners of views and services.
     row("covey.v1.Cluster/GetCosts", &[
         all(Describe, Cluster),
         all(Describe, View),
@@ -121,7 +121,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Cluster/ReadLog", COPYING),
     row("covey.v1.Cluster/SetFence", &[all(Alter, Cluster)]),
 
-    // Its refusals tell of whatever is declared.
+    // Its errors can reveal any definition.
     row("covey.v1.Definitions/CheckDefinitions", &[
         all(Describe, Cluster),
         all(Describe, Namespace),
@@ -137,7 +137,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Admin/TakeSnapshot", &[all(Alter, Cluster)]),
 
     known("covey.v1.Access/WhoAmI"),
-    // Everybody may ask for themselves.
+    // Any caller may check its own permissions.
     row("covey.v1.Access/CanI", &[all(Describe, Access).when("as")]),
     row("covey.v1.Access/ApplyRole", &[all(Alter, Access)]),
     row("covey.v1.Access/RemoveRole", &[all(Alter, Access)]),
@@ -160,14 +160,14 @@ const ROWS: &[Row] = &[
         each(Alter, Entity, "entities.name"),
         each(Alter, View, "views.name"),
         each(Alter, Service, "services.name"),
-        // Who chooses the features of a service can read them.
+        // A caller that chooses a service's features can read them.
         each(Read, View, "services.views.view"),
     ]),
     row("covey.v1.Features/GetCatalog", &[all(Describe, Entity), all(Describe, View), all(Describe, Service)]),
     row("covey.v1.Features/RemoveService", &[to(Alter, Service, "name")]),
     row("covey.v1.Features/Push", &[to(Write, View, "view")]),
     row("covey.v1.Features/PushStream", &[to(Write, View, "view")]),
-    // A load takes rows away, which pushes cannot.
+    // Unlike a push, a load removes rows.
     row("covey.v1.Features/BeginLoad", &[to(Alter, View, "view")]),
     row("covey.v1.Features/EndLoad", &[to(Alter, View, "view")]),
     row("covey.v1.Features/GetOnlineFeatures", &[to(Read, Service, "service")]),
@@ -177,7 +177,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Features/ReadRows", &[to(Read, View, "view")]),
     row("covey.v1.Features/BuildDataset", &[
         to(Write, Dataset, "spec.name"),
-        // The record of a deployment has the features itself.
+        // A deployment's prediction log already contains the features.
         each(Read, Service, "spec.service"),
         each(Read, View, "spec.spine.view.view"),
         each(Read, Deployment, "spec.spine.served.deployment"),
@@ -185,7 +185,7 @@ const ROWS: &[Row] = &[
     ]),
     row("covey.v1.Features/VerifyDataset", &[to(Read, Dataset, "name")]),
     row("covey.v1.Features/ListDatasets", &[to(Describe, Dataset, "name")]),
-    // It goes through whatever holds the entities, and cannot be undone.
+    // Affects every object that holds the entities, and is irreversible.
     row("covey.v1.Features/EraseEntities", &[
         all(Alter, Entity),
         all(Alter, View),
@@ -197,7 +197,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Registry/CreateModel", &[to(Write, Model, "name")]),
     row("covey.v1.Registry/CreateVersion", &[
         to(Write, Model, "model"),
-        // A model is given the features of its service, and can answer with them.
+        // A model receives its service's features and can expose them in its output.
         each(Read, Service, "spec.service"),
     ]),
     row("covey.v1.Registry/ImportModel", &[
@@ -211,7 +211,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Registry/ListModels", &[all(Describe, Model)]),
     row("covey.v1.Registry/ListVersions", &[to(Describe, Model, "model")]),
     row("covey.v1.Registry/SetAlias", &[to(Alter, Model, "model")]),
-    // Whoever could lift the protection would need no second person.
+    // A caller that can remove the protection can bypass the second approver.
     row("covey.v1.Registry/ProtectAlias", &[to(Alter, Model, "model"), all(Alter, Access)]),
     row("covey.v1.Registry/ApproveAlias", &[to(Alter, Model, "model")]),
     row("covey.v1.Registry/AliasHistory", &[to(Describe, Model, "model")]),
@@ -253,7 +253,7 @@ const ROWS: &[Row] = &[
     row("covey.v1.Alerting/SilenceAlertRule", &[all(Alter, Cluster)]),
     row("covey.v1.Alerting/RemoveAlertRule", &[all(Alter, Cluster)]),
 
-    // A source is read with the rights that the nodes have outside the cluster.
+    // Sources are read with the nodes' external credentials.
     row("covey.v1.Sources/ApplySource", &[to(Write, View, "source.view"), all(Alter, Cluster)]),
     row("covey.v1.Sources/ListSources", &[all(Describe, View)]),
     row("covey.v1.Sources/RemoveSource", &[all(Alter, Cluster)]),
@@ -262,7 +262,7 @@ const ROWS: &[Row] = &[
     row("arrow.flight.protocol.FlightService/GetFlightInfo", &[all(Describe, View)]),
     row("arrow.flight.protocol.FlightService/GetSchema", &[all(Describe, View)]),
     row("arrow.flight.protocol.FlightService/DoGet", &[to(Read, View, "ticket.view")]),
-    // Only the first message names the view, so the service has that one judged again for every batch.
+    // Only the first message names the view, so the service reauthorizes it for every batch.
     row("arrow.flight.protocol.FlightService/DoPut", &[each(Write, View, "flight_descriptor.path")]),
 
     row("covey.v1.Monitoring/ApplyMonitor", &[
@@ -300,7 +300,7 @@ const ROWS: &[Row] = &[
     row("inference.GRPCInferenceService/ModelConfig", &[to(Describe, Deployment, "name")]),
     row("inference.GRPCInferenceService/ModelStatistics", &[to(Describe, Deployment, "name")]),
     row("inference.GRPCInferenceService/RepositoryIndex", &[all(Describe, Deployment)]),
-    // The clients name the model in different fields, so these need the right to all.
+    // The clients name the model in different fields, so these need permission on all models.
     row("inference.GRPCInferenceService/RepositoryModelLoad", &[all(Alter, Deployment), all(Read, Model)]),
     row("inference.GRPCInferenceService/RepositoryModelUnload", &[all(Alter, Deployment)]),
     known("inference.GRPCInferenceService/SystemSharedMemoryStatus"),
@@ -318,7 +318,7 @@ const ROWS: &[Row] = &[
     open("grpc.reflection.v1.ServerReflection/ServerReflectionInfo"),
     open("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo"),
 
-    // The pages of a node. The first one has nothing of the cluster in it: it makes the calls above with the rights of who looks at it.
+    // Node pages. The web UI contains no cluster data; it makes the calls above with the viewer's permissions.
     open("page"),
     row("metrics", &[all(Describe, Cluster)]),
 
@@ -350,7 +350,7 @@ const ROWS: &[Row] = &[
     known("v2/cudasharedmemory/region/{region}/register"),
     known("v2/cudasharedmemory/region/{region}/unregister"),
     row("v1/models", &[all(Describe, Deployment)]),
-    // Asks whether a model is ready, or predicts: the verb stands behind the name.
+    // Checks readiness or predicts, depending on the method suffix after the name.
     row("v1/models/{call}", &[to(Predict, Deployment, "call")]),
     known("v1/{*path}"),
     known("v2/{*path}"),

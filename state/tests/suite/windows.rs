@@ -1,4 +1,4 @@
-//! Reads of rows and windows against the simplest computation: over all rows, one by one.
+//! Compares row and window reads with a naive computation over all rows.
 
 mod later;
 mod summed;
@@ -62,11 +62,11 @@ fn every_window() -> FeatureView {
     }
 }
 
-/// A row before it is pushed: card, microseconds before the start, values, and how much later it was made.
+/// An input row: card, microseconds before the start, values, and the delay of its created time.
 type Fact = (u8, i64, Option<f64>, Option<i64>, i64);
 
 fn fact() -> impl Strategy<Value = Fact> {
-    // Most moments are at the edges of hops and windows, where mistakes are likely.
+    // Most timestamps are at hop and window boundaries, where bugs are likely.
     let edge = prop::sample::select(vec![0, 5 * MINUTE, HOUR, 12 * HOUR, DAY, 12 * DAY, 90 * DAY]);
     let ago = prop_oneof![
         2 => (edge, -2i64..3).prop_map(|(edge, off)| START.micros() - START.floor_to(DAY).micros() + edge + off),
@@ -90,14 +90,14 @@ fn fact() -> impl Strategy<Value = Fact> {
     )
 }
 
-/// The row of the fact at a position, which distinguishes rows that were made at the same time.
+/// Builds the row for a fact. `position` breaks ties between equal created times.
 fn row((card, ago, x, n, late): &Fact, position: usize) -> IncomingRow {
     let event_time = START.plus_micros(-ago);
     let created_time = event_time.plus_micros(*late).min(START.max(event_time));
     IncomingRow {
         key: vec![Value::String(format!("c{card}"))],
         event_time,
-        // Further apart than the least delay, so that no delay makes up for a position.
+        // The spacing exceeds the smallest delay, so a delay cannot offset a position.
         created_time: created_time.plus_micros(8 * position as i64),
         values: vec![
             x.map_or(Value::Null, Value::Float64),
@@ -106,7 +106,7 @@ fn row((card, ago, x, n, late): &Fact, position: usize) -> IncomingRow {
     }
 }
 
-/// A group that has stored the facts in the order of `order`, some per command, the first `early` commands at version 1.
+/// Pushes the facts to a new group in `order`, in batches. The first `early` commands run at version 1.
 fn taken(view: &FeatureView, facts: &[Fact], order: &[usize], (per_command, early): (usize, usize)) -> World {
     let mut world = World::default();
     let schema = Command::InstallSchema(samples::installed(view.clone(), 1));
@@ -126,12 +126,12 @@ fn taken(view: &FeatureView, facts: &[Fact], order: &[usize], (per_command, earl
             version,
             ..world.request(command)
         };
-        world.carry_out(&request).outcome.expect("the rows are good");
+        world.carry_out(&request).outcome.expect("rows are valid");
     }
     world
 }
 
-/// Whether a row was known by a moment, as the documentation defines it.
+/// Whether a row is visible at `as_of`, according to the documentation.
 fn had_come(row: &Row, as_of: AsOf) -> bool {
     let in_time = match as_of.moment {
         Moment::Now(at) | Moment::AsOf(at) => row.event_time <= at,
@@ -164,7 +164,7 @@ fn rows_of(world: &World, card: &EntityKey) -> Vec<Row> {
     rows
 }
 
-/// The aggregate over rows that are in its window, one by one.
+/// Computes the aggregate row by row.
 fn counted(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
     let span = aggregate.span(as_of.moment.at());
     let position = usize::from(aggregate.column == "n");
@@ -190,13 +190,13 @@ fn counted(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
         | Function::DistinctCount
         | Function::Quantile
         | Function::TopK
-        | Function::LastN => unreachable!("they have tests of their own"),
+        | Function::LastN => unreachable!("tested separately"),
     }
 }
 
 fn read(world: &World, view: &InstalledView, card: &EntityKey, as_of: AsOf) -> Vec<Value> {
     let wanted: Vec<usize> = (0..view.definition.aggregates.len()).collect();
-    aggregates(&world.map, view, card, as_of, &wanted).expect("memory can be read")
+    aggregates(&world.map, view, card, as_of, &wanted).expect("in-memory read")
 }
 
 fn assert_same_bits(read: &[Value], counted: &[Value], view: &FeatureView) -> Result<(), TestCaseError> {
@@ -212,7 +212,7 @@ fn assert_same_bits(read: &[Value], counted: &[Value], view: &FeatureView) -> Re
     Ok(())
 }
 
-/// Facts, and an order in which they may arrive instead of their own.
+/// Facts with a shuffled arrival order.
 fn facts() -> impl Strategy<Value = (Vec<Fact>, Vec<usize>)> {
     prop::collection::vec(fact(), 1..60).prop_flat_map(|facts| {
         let order: Vec<usize> = (0..facts.len()).collect();
@@ -265,7 +265,7 @@ proptest! {
             .into_iter()
             .filter(|row| had_come(row, as_of))
             .max_by_key(Row::version);
-        let found = latest_row(&world.map, &card, &samples::installed(every_window(), 1), as_of).expect("memory can be read");
+        let found = latest_row(&world.map, &card, &samples::installed(every_window(), 1), as_of).expect("in-memory read");
         prop_assert_eq!(found, expected);
     }
 }
@@ -287,11 +287,11 @@ fn a_column_that_is_aggregated_later_counts_the_rows_from_before() {
     };
     world
         .ask(samples::push(rows(&facts[..12])))
-        .expect("the rows are good");
+        .expect("rows are valid");
     let later = samples::installed(every_window(), 2);
     world
         .ask(Command::InstallSchema(later.clone()))
-        .expect("columns of a tile may be appended");
+        .expect("tile columns can be appended");
     let card = EntityKey::text("c0");
     for _ in 0..2 {
         let as_of = AsOf {
@@ -309,7 +309,7 @@ fn a_column_that_is_aggregated_later_counts_the_rows_from_before() {
         }
         world
             .ask(samples::push(rows(&facts[8..])))
-            .expect("the rows are good");
+            .expect("rows are valid");
     }
 }
 
@@ -322,8 +322,8 @@ fn a_row_lives_through_its_last_moment() {
         through: None,
     };
     let row = latest_row(&world.map, &card, &samples::installed(every_window(), 1), now)
-        .expect("memory can be read");
-    let row = row.expect("the row is there");
+        .expect("in-memory read");
+    let row = row.expect("row exists");
     assert_eq!(
         row_status(&row, Some(DAY), START.plus_micros(DAY)),
         RowStatus::Present

@@ -1,4 +1,4 @@
-//! A group in memory: a map, a log index and a clock that each request advances by a second.
+//! An in-memory group: a map, a log index and a clock that each request advances by a second.
 
 use covey_state::answer::Answer;
 use covey_state::window::SECOND;
@@ -7,10 +7,10 @@ use covey_state::{
     Request, RequestId, StateReader, Timestamp, plan,
 };
 
-/// The time at which every story begins.
+/// Start time of every test scenario.
 pub(crate) const START: Timestamp = Timestamp::from_micros(1_700_000_000_000_000);
 
-/// A group in memory.
+/// An in-memory group.
 #[derive(Clone, Default)]
 pub(crate) struct World {
     pub(crate) map: MemoryState,
@@ -18,12 +18,12 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// A group that has carried out `commands`, none of which may be refused.
+    /// Creates a group and executes `commands`, which must all succeed.
     pub(crate) fn after(commands: impl IntoIterator<Item = Command>) -> Self {
         let mut world = Self::default();
         for command in commands {
             let outcome = world.ask(command.clone());
-            assert!(outcome.is_ok(), "{command:?} was refused: {outcome:?}");
+            assert!(outcome.is_ok(), "{command:?} was rejected: {outcome:?}");
         }
         world
     }
@@ -36,9 +36,9 @@ impl World {
         }
     }
 
-    /// Decides and carries out one request.
+    /// Plans and applies one request.
     pub(crate) fn carry_out(&mut self, request: &Request) -> Decision {
-        let decision = plan(&self.map, self.next_position(), request).expect("memory can be read");
+        let decision = plan(&self.map, self.next_position(), request).expect("in-memory read");
         self.index += 1;
         for change in &decision.changes {
             self.map.apply(change.clone());
@@ -46,15 +46,15 @@ impl World {
         decision
     }
 
-    /// Carries out a new command, a second after the last one.
+    /// Executes a command one second after the previous one.
     pub(crate) fn ask(&mut self, command: Command) -> Result<Answer, Rejection> {
         self.carry_out(&self.request(command)).outcome
     }
 
-    /// The request that [`Self::ask`] makes of a command.
+    /// Wraps a command in the request that [`Self::ask`] would send.
     pub(crate) fn request(&self, command: Command) -> Request {
         let next = self.index + 1;
-        let at = START.plus_micros(i64::try_from(next).expect("stories are short") * SECOND);
+        let at = START.plus_micros(i64::try_from(next).expect("index fits in i64") * SECOND);
         Request {
             id: RequestId::Unique(u128::from(next), 0),
             at,
@@ -65,23 +65,23 @@ impl World {
         }
     }
 
-    /// The reason why a command is refused; it may change nothing but the records that all requests have.
+    /// Returns why a command is rejected, and asserts that only request bookkeeping changed.
     pub(crate) fn refusal(&mut self, command: Command) -> String {
         let decision = self.carry_out(&self.request(command));
         for change in &decision.changes {
             let (Change::Put(key, _) | Change::Delete(key) | Change::DeleteRange(key, _)) = change;
-            assert!(is_envelope(key), "a refusal changed {key:?}");
+            assert!(is_envelope(key), "rejected command changed {key:?}");
         }
-        decision.outcome.expect_err("the command is bad").to_string()
+        decision.outcome.expect_err("command is invalid").to_string()
     }
 
     /// The record at `key`.
     pub(crate) fn get(&self, key: &Key) -> Option<Record> {
-        self.map.get(key).expect("memory can be read")
+        self.map.get(key).expect("in-memory read")
     }
 }
 
-/// Whether a key belongs to the bookkeeping of requests.
+/// Whether a key is request bookkeeping.
 pub(crate) fn is_envelope(key: &Key) -> bool {
     matches!(
         key,

@@ -1,12 +1,12 @@
-//! Opens the encryption of a data directory, and encrypts a directory that was written without it.
+//! Unlocks an encrypted data directory, or encrypts a plaintext one.
 //!
-//! 1. Copy every file of the stores, encrypted, into the directory `encrypting`, and make a keyring in it; all of it synced.
-//! 2. Rename that directory to `encrypted`. From here on it counts.
-//! 3. For each store remove the plain one, and move the encrypted one into its place; then the keyring.
+//! 1. Write a keyring and an encrypted copy of every store file to the `encrypting` directory, and sync them.
+//! 2. Rename that directory to `encrypted`. This is the commit point.
+//! 3. Replace each plaintext store with its encrypted copy, then move the keyring.
 //! 4. Remove the empty directory.
 //!
-//! A crash before step 2 leaves the plain stores, and the next start begins again; after it, the next start goes on with step 3. As much
-//! room is needed as the stores take.
+//! A crash before step 2 leaves the plaintext stores, and the next start begins again. After step 2, it resumes at step 3.
+//! Conversion needs as much free space as the stores occupy.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
@@ -24,12 +24,11 @@ const ENCRYPTED: &str = "encrypted";
 
 const COPY_BUFFER_BYTES: usize = 1 << 20;
 
-/// How the files of a data directory are written, with the keys that the operator gives, the present one first. `stores` are the
-/// directories in it that hold users' data. If these are not encrypted yet and there is a key, they are. If the present key is a new one,
-/// the data keys are wrapped by it.
+/// Unlocks a data directory with the operator keys, current key first. `stores` lists the subdirectories with user data; given a
+/// key, plaintext stores are encrypted. If the current key is new, the data keys are rewrapped with it.
 ///
 /// # Errors
-/// [`Error::Locked`] if the directory is encrypted and its key is not among those given. Nothing is changed then.
+/// [`Error::Locked`], with no changes made, if the directory is encrypted and none of the keys match.
 pub fn unlock(directory: &Path, stores: &[&str], keys: &[OperatorKey]) -> Result<Encryption, Error> {
     let (encrypting, encrypted) = (directory.join(ENCRYPTING), directory.join(ENCRYPTED));
     if encrypted.exists() {
@@ -59,12 +58,12 @@ pub fn unlock(directory: &Path, stores: &[&str], keys: &[OperatorKey]) -> Result
     if let Some(key) = keys.first()
         && keyring.rotate(key)?
     {
-        tracing::info!(%former, present = %key.id(), "the data keys are wrapped by the new key; the former one is not needed any more");
+        tracing::info!(%former, present = %key.id(), "rewrapped data keys with the new key; the previous key is no longer needed");
     }
     Encryption::with(keyring)
 }
 
-/// The directories of the stores, with those that the rewriting of a store may have left beside it.
+/// Lists the store directories, including any left over from a store rewrite.
 fn parts(directory: &Path, stores: &[&str]) -> Result<Vec<PathBuf>, Error> {
     let entries = fs::read_dir(directory).map_err(Error::file("list directory", directory))?;
     let mut parts = Vec::new();
@@ -78,7 +77,7 @@ fn parts(directory: &Path, stores: &[&str]) -> Result<Vec<PathBuf>, Error> {
         if path.is_dir() && stores.contains(&store) {
             if path.is_symlink() {
                 let reason =
-                    "it is a link; move the directory itself here, or mount it, before it is encrypted";
+                    "it is a symlink; move or mount the directory here before enabling encryption";
                 return Err(Error::file("encrypt", &path)(std::io::Error::other(reason)));
             }
             parts.push(path);
@@ -87,8 +86,8 @@ fn parts(directory: &Path, stores: &[&str]) -> Result<Vec<PathBuf>, Error> {
     Ok(parts)
 }
 
-/// Refuses databases that are encrypted although there is no keyring: they would be taken for damaged ones. Only files whose content
-/// RocksDB alone decides are looked at, because a plain artifact may begin as it likes.
+/// Rejects encrypted databases without a keyring, which would otherwise appear corrupt. Checks only files whose content RocksDB
+/// controls, since a plaintext artifact can start with any bytes.
 fn refuse_orphans(directory: &Path, stores: &[&str]) -> Result<(), Error> {
     let databases = parts(directory, stores)?;
     for path in databases
@@ -111,7 +110,7 @@ fn refuse_orphans(directory: &Path, stores: &[&str]) -> Result<(), Error> {
     Ok(())
 }
 
-/// RocksDB's own log and lock: they are no data, and it makes them anew.
+/// RocksDB's info log and lock file hold no data and are recreated.
 fn is_left_out(path: &Path) -> bool {
     let name = path.file_name().and_then(|name| name.to_str());
     name.is_some_and(|name| name == "LOCK" || name == "LOG" || name.starts_with("LOG.old."))
@@ -123,16 +122,16 @@ fn convert(directory: &Path, encrypting: &Path, stores: &[&str], key: &OperatorK
     let encryption = Encryption::with(Keyring::create(encrypting, key)?)?;
     let parts = parts(directory, stores)?;
     if !parts.is_empty() {
-        tracing::info!(path = %directory.display(), "encrypting what was written without a key; this takes as long as copying it");
+        tracing::info!(path = %directory.display(), "encrypting existing plaintext data; this takes as long as copying it");
     }
     let mut bytes = 0;
     for part in parts {
-        let name = part.file_name().expect("a directory that was listed has a name");
+        let name = part.file_name().expect("directory entry has a name");
         bytes += copy_directory(&part, &encrypting.join(name), &encryption)?;
         fault!("encryption::copied_one_store");
     }
     files::sync_dir(encrypting)?;
-    tracing::info!(bytes, "everything is encrypted");
+    tracing::info!(bytes, "encryption complete");
     Ok(())
 }
 
@@ -141,7 +140,7 @@ fn copy_directory(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64
     let mut bytes = 0;
     for entry in fs::read_dir(from).map_err(Error::file("list directory", from))? {
         let source = entry.map_err(Error::file("list directory", from))?.path();
-        let target = to.join(source.file_name().expect("a file that was listed has a name"));
+        let target = to.join(source.file_name().expect("directory entry has a name"));
         bytes += match source.is_dir() {
             true => copy_directory(&source, &target, encryption)?,
             false if is_left_out(&source) => 0,
@@ -171,7 +170,7 @@ fn copy_file(from: &Path, to: &Path, encryption: &Encryption) -> Result<u64, Err
     }
     let synced = match target {
         Some(file) => file.sync_all(),
-        // An empty file stays empty, as RocksDB reads it.
+        // Empty files stay empty, as RocksDB expects.
         None => File::create_new(to).and_then(|file| file.sync_all()),
     };
     synced.map_err(Error::file("sync", to))?;

@@ -1,9 +1,9 @@
-//! RocksDB's environment with encrypted files. RocksDB's C interface, and with it the crate `rocksdb`, can take a ready environment but no
-//! cipher, so `env.cc` makes one through the C++ interface. This is the only unsafe code of the crate.
+//! Encrypted RocksDB environment. The C API, and therefore the `rocksdb` crate, accepts an environment but not a cipher, so
+//! `env.cc` builds one with the C++ API. This is the crate's only unsafe code.
 //!
-//! What makes it sound: the C++ side holds one strong reference to the keyring and one to each stream, gives each back exactly once, and
-//! uses neither afterwards. Keyring and streams are shared between RocksDB's threads, which their types allow. RocksDB passes buffers that
-//! are valid for the given length and that nobody else writes to meanwhile. No call panics; if one did, the process would end.
+//! Soundness: the C++ side holds one strong reference to the keyring and to each stream, releases each exactly once, and never
+//! uses it afterwards. Both types are safe to share between RocksDB threads. RocksDB passes buffers that are valid for the given
+//! length and not written concurrently. No callback panics; a panic would abort the process.
 #![expect(unsafe_code, reason = "RocksDB takes a cipher through its C++ interface only")]
 
 use std::ffi::{c_char, c_void};
@@ -17,7 +17,7 @@ use rocksdb::Env;
 use super::keyring::{Keyring, Ring};
 use super::stream::{HEADER_BYTES, KeyStream};
 
-/// The same as `Calls` in `env.cc`.
+/// Mirrors `Calls` in `env.cc`.
 #[repr(C)]
 struct Calls {
     header_bytes: usize,
@@ -45,17 +45,17 @@ const fn assert_shared<T: Send + Sync>() {}
 const _: () = assert_shared::<Ring>();
 const _: () = assert_shared::<KeyStream>();
 
-/// An environment whose files are encrypted with the keys of a keyring; `None` if the linked RocksDB is not the one that `env.cc` knows.
+/// Creates an environment that encrypts files with `keyring`. Returns `None` if the linked RocksDB does not match `env.cc`.
 pub(super) fn encrypted(keyring: &Keyring) -> Option<Env> {
     let ring: *const Ring = Arc::into_raw(Arc::clone(keyring.shared()));
-    // SAFETY: the calls live for ever, and the reference to the keyring is handed over with the environment.
+    // SAFETY: the callbacks are static, and the environment takes ownership of the keyring reference.
     let env = unsafe { covey_encrypted_env(&CALLS, ring.cast()) };
     if env.is_null() {
         // SAFETY: without an environment the reference is still ours.
         drop(unsafe { Arc::from_raw(ring) });
         return None;
     }
-    // SAFETY: the environment is new, nobody else has it, and it is made to be freed by `rocksdb_env_destroy`.
+    // SAFETY: the environment is new, exclusively owned, and can be freed by `rocksdb_env_destroy`.
     Some(unsafe { Env::from_raw(env) })
 }
 
@@ -83,7 +83,7 @@ unsafe extern "C" fn open(
     reason: *mut c_char,
     reason_size: usize,
 ) -> *mut c_void {
-    // An empty slice of C++ may have no address.
+    // An empty C++ slice may have a null pointer.
     let header = if size == 0 {
         ptr::NonNull::dangling().as_ptr()
     } else {
@@ -100,7 +100,7 @@ unsafe extern "C" fn open(
     match ring.stream(header) {
         Ok(stream) => Box::into_raw(Box::new(stream)).cast(),
         Err(error) => {
-            // The last byte stays zero, as it was given.
+            // Preserve the trailing NUL.
             let room = reason.len().saturating_sub(1);
             let text = error.to_string();
             let length = text.len().min(room);
@@ -125,11 +125,11 @@ unsafe extern "C" fn apply(stream: *const c_void, offset: u64, data: *mut u8, si
 }
 
 unsafe extern "C" fn close(stream: *mut c_void) {
-    // SAFETY: `open` has made it with `Box::into_raw`, and it is closed once.
+    // SAFETY: `open` created it with `Box::into_raw`, and it is closed once.
     drop(unsafe { Box::from_raw(stream.cast::<KeyStream>()) });
 }
 
 unsafe extern "C" fn release(ring: *const c_void) {
-    // SAFETY: this is the reference that `encrypted` has handed over.
+    // SAFETY: this is the reference that `encrypted` passed to C++.
     drop(unsafe { Arc::from_raw(ring.cast::<Ring>()) });
 }

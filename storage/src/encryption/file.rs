@@ -1,4 +1,4 @@
-//! Files that are not RocksDB's: written once, and read from any position on.
+//! Write-once, random-access files outside RocksDB.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek as _, SeekFrom};
@@ -8,10 +8,10 @@ use std::path::Path;
 use super::keyring::Keyring;
 use super::stream::{HEADER_BYTES, KeyStream};
 
-/// Bytes that are encrypted before they are written: few enough to stay in the processor's cache.
+/// Bytes encrypted per write, small enough to stay in the CPU cache.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// A file that is being written. What is written once at a position must not be followed by anything else there.
+/// A file open for writing. Written bytes must never be overwritten with different data.
 pub struct NewFile {
     file: File,
     stream: Option<KeyStream>,
@@ -35,7 +35,7 @@ impl NewFile {
         Ok(Self { file, stream })
     }
 
-    /// Writes at a position.
+    /// Writes at `offset`.
     pub fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let Some(stream) = &self.stream else {
             return self.file.write_all_at(data, offset);
@@ -52,7 +52,7 @@ impl NewFile {
         Ok(())
     }
 
-    /// Reads what was written at a position.
+    /// Reads back the data at `offset`.
     pub fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         let Some(stream) = &self.stream else {
             return self.file.read_exact_at(buffer, offset);
@@ -63,7 +63,7 @@ impl NewFile {
         Ok(())
     }
 
-    /// Makes durable what was written.
+    /// Makes the written data durable.
     pub fn sync_data(&self) -> io::Result<()> {
         self.file.sync_data()
     }
@@ -74,11 +74,11 @@ impl NewFile {
     }
 }
 
-/// A file that is being read.
+/// A file open for reading.
 pub struct OpenFile {
     file: File,
     stream: Option<KeyStream>,
-    /// The position in the file, its header included.
+    /// File position, including the header.
     at: u64,
 }
 
@@ -90,7 +90,7 @@ impl OpenFile {
         if let Some(keyring) = keyring {
             let mut header = Vec::with_capacity(HEADER_BYTES);
             (&mut file).take(HEADER_BYTES as u64).read_to_end(&mut header)?;
-            // An empty file was never written to, so nothing in it can be encrypted. RocksDB leaves such ones.
+            // RocksDB can leave empty files, which have nothing to decrypt.
             if !header.is_empty() {
                 let found = keyring.stream(&header);
                 stream = Some(found.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?);
@@ -104,7 +104,7 @@ impl OpenFile {
     pub(super) fn read_all(mut self) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         let at = self.at;
-        // The whole is decrypted at once, in place.
+        // Decrypt in place, in one pass.
         self.file.read_to_end(&mut bytes)?;
         if let Some(stream) = &self.stream {
             stream.apply(at, &mut bytes);

@@ -1,6 +1,6 @@
-//! The keyring: the data keys of a node, in a file of its data directory, each wrapped by a key of the operator.
+//! A node's data keys, each wrapped with the operator key and stored in a file in the data directory.
 //!
-//! Invariants: the file is replaced as a whole, before a new key is used; a data key is never removed, because files may need it.
+//! Invariants: the file is replaced atomically before a new key is used; a data key is never removed, because files may need it.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -24,7 +24,7 @@ const FORMAT: u32 = 1;
 #[derive(Clone)]
 pub struct Keyring(Arc<Ring>);
 
-/// What the clones share.
+/// State shared between clones.
 pub(super) struct Ring {
     path: PathBuf,
     keys: RwLock<Keys>,
@@ -37,7 +37,7 @@ struct Keys {
     all: Vec<DataKey>,
 }
 
-/// The file. Later releases may add fields that this one can ignore, or else raise the format.
+/// The file format. Later releases may add ignorable fields; other changes must bump `format`.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     format: u32,
@@ -58,7 +58,7 @@ impl fmt::Debug for Keyring {
 }
 
 impl Keyring {
-    /// A new keyring with one data key, in a directory that has none.
+    /// Creates a keyring with one data key in a directory that has no keyring.
     pub fn create(directory: &Path, key: &OperatorKey) -> Result<Self, Error> {
         let keys = Keys {
             wrapped_by: key.id(),
@@ -70,10 +70,10 @@ impl Keyring {
         Ok(Self(Arc::new(Ring { path, keys })))
     }
 
-    /// The keyring in a directory. One of the operator's keys must be the one that it is wrapped by.
+    /// Opens the keyring in `directory`. `given` must include the operator key that wraps it.
     ///
     /// # Errors
-    /// [`Error::Locked`] if none is; nothing is changed then.
+    /// [`Error::Locked`], with no changes made, if it does not.
     pub fn open(directory: &Path, given: &[OperatorKey]) -> Result<Self, Error> {
         let path = directory.join(FILE);
         let stored = read(&path)?;
@@ -84,7 +84,7 @@ impl Keyring {
             needed,
             given: given.iter().map(OperatorKey::id).collect(),
         })?;
-        let damaged = |id: KeyId| corrupt(&path, format!("its data key {id} is damaged"));
+        let damaged = |id: KeyId| corrupt(&path, format!("data key {id} is corrupt"));
         let opened = stored.keys.iter().map(|stored| {
             let wrapped = hex::decode(&stored.wrapped).ok();
             let secret = wrapped.and_then(|wrapped| key.unwrap(stored.id, &wrapped));
@@ -107,12 +107,12 @@ impl Keyring {
         directory.join(FILE).exists()
     }
 
-    /// The operator's key by which the data keys are wrapped.
+    /// ID of the operator key that wraps the data keys.
     pub fn wrapped_by(&self) -> KeyId {
         self.0.read().wrapped_by
     }
 
-    /// Bytes of the files below a directory that are encrypted with older data keys than new files are.
+    /// Total size of the files under `directory` that are encrypted with old data keys.
     pub fn older_bytes(&self, directory: &Path) -> io::Result<u64> {
         let mut bytes = 0;
         for entry in fs::read_dir(directory)? {
@@ -135,15 +135,15 @@ impl Keyring {
         self.0.read().all.last().map(|key| key.id)
     }
 
-    /// Whether a file is encrypted with an older data key than new files are.
+    /// Whether a file is encrypted with an old data key.
     pub(crate) fn is_older(&self, path: &Path) -> io::Result<bool> {
         self.0.older_length(path).map(|length| length > 0)
     }
 
-    /// Wraps all data keys by another key of the operator, and makes a new data key for new files. The former key of the operator
-    /// opens nothing any more. Returns whether the key was another one.
+    /// Rewraps all data keys with `key` and generates a data key for new files. The previous operator key stops working. Returns
+    /// whether the operator key changed.
     pub fn rotate(&self, key: &OperatorKey) -> Result<bool, Error> {
-        // Files that are made or opened meanwhile wait for the disk.
+        // Creating or opening a file blocks until this write completes.
         let mut keys = self.0.keys.write().unwrap_or_else(PoisonError::into_inner);
         if keys.wrapped_by == key.id() {
             return Ok(false);
@@ -184,7 +184,7 @@ impl Ring {
         Ok((header, stream.expect("the header was made with this key")))
     }
 
-    /// The length of a file if it is encrypted with an older data key than new files are, else 0.
+    /// The file's length if it is encrypted with an old data key, otherwise 0.
     fn older_length(&self, path: &Path) -> io::Result<u64> {
         let file = File::open(path)?;
         let length = file.metadata()?.len();
@@ -195,7 +195,7 @@ impl Ring {
         Ok(if is_older { length } else { 0 })
     }
 
-    /// The key stream of a file that begins with these bytes.
+    /// The key stream for a file with this header.
     pub(super) fn stream(&self, header: &[u8]) -> Result<KeyStream, HeaderError> {
         let (header, id) = read_header(header)?;
         let keys = self.read();
@@ -211,7 +211,7 @@ fn read(path: &Path) -> Result<Stored, Error> {
         let place = Place::Keyring {
             path: path.to_owned(),
         };
-        let reason = format!("its format is {}, known are those up to {FORMAT}", stored.format);
+        let reason = format!("its format is {}, but the latest supported format is {FORMAT}", stored.format);
         return Err(Error::Newer { place, reason });
     }
     Ok(stored)
@@ -227,7 +227,7 @@ fn store(path: &Path, key: &OperatorKey, all: &[DataKey]) -> Result<(), Error> {
         wrapped_by: key.id(),
         keys: keys.collect::<Result<_, Error>>()?,
     };
-    let bytes = serde_json::to_vec_pretty(&stored).expect("a keyring holds only texts and numbers");
+    let bytes = serde_json::to_vec_pretty(&stored).expect("a keyring holds only strings and numbers");
     files::replace(path, &bytes)
 }
 

@@ -1,4 +1,4 @@
-//! The keys of the operator, which wrap the data keys. They are used for nothing else, so a new one costs no rewriting.
+//! Operator keys. They only wrap data keys, so rotating one does not require rewriting data.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,7 +14,7 @@ use crate::error::Error;
 
 const ID_BYTES: usize = 8;
 
-/// Names a key without telling it. It prints as 16 hexadecimal digits.
+/// Identifies a key without revealing it. Displayed as 16 hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct KeyId([u8; ID_BYTES]);
@@ -68,12 +68,12 @@ impl TryFrom<String> for KeyId {
     }
 }
 
-/// Why a text holds no key. It never quotes a key.
+/// A key parsing error. Never includes key material.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidKey(String);
 
-/// A key of the operator.
+/// A key encryption key supplied by the operator.
 #[derive(Clone)]
 pub struct OperatorKey {
     id: KeyId,
@@ -87,10 +87,10 @@ impl fmt::Debug for OperatorKey {
 }
 
 impl OperatorKey {
-    /// The keys in a text, separated by white space; at least one. The first is the present one, the others were used before it.
+    /// Parses one or more whitespace-separated keys: the current key, followed by previous keys.
     ///
     /// # Errors
-    /// If one of them is not 32 bytes, as 64 hexadecimal digits or in Base64.
+    /// If a key is not 32 bytes encoded as hex or Base64.
     pub fn parse_all(text: &str) -> Result<Vec<Self>, InvalidKey> {
         let keys: Vec<Self> = text
             .split_ascii_whitespace()
@@ -100,14 +100,14 @@ impl OperatorKey {
                     let (number, length) = (at + 1, word.len());
                     InvalidKey(format!(
                         "key {number} has {length} characters; a key is 32 random bytes, written as 64 hexadecimal digits or in \
-                         Base64, as `openssl rand -hex 32` makes them"
+                         Base64; generate one with `openssl rand -hex 32`"
                     ))
                 };
                 secret(word).map(Self::new).ok_or_else(wrong)
             })
             .collect::<Result<_, _>>()?;
         if keys.is_empty() {
-            return Err(InvalidKey("there is no key in it".to_owned()));
+            return Err(InvalidKey("no key found".to_owned()));
         }
         Ok(keys)
     }
@@ -121,17 +121,17 @@ impl OperatorKey {
         }
     }
 
-    /// Its name, which may be shown.
+    /// The key ID, which is safe to display.
     pub fn id(&self) -> KeyId {
         self.id
     }
 
     fn cipher(&self) -> LessSafeKey {
         let key = UnboundKey::new(&AES_256_GCM, &self.secret);
-        LessSafeKey::new(key.expect("the key has the length that the algorithm wants"))
+        LessSafeKey::new(key.expect("valid key length"))
     }
 
-    /// A data key that only this key opens again, and only under the same id.
+    /// Encrypts a data key, binding it to `id`.
     pub(super) fn wrap(&self, id: KeyId, secret: &Secret) -> Result<Vec<u8>, Error> {
         let nonce: [u8; NONCE_LEN] = random()?;
         let mut sealed = secret.to_vec();
@@ -145,7 +145,7 @@ impl OperatorKey {
         Ok([nonce.as_slice(), &sealed].concat())
     }
 
-    /// The data key of that id; `None` if it was wrapped by another key or is damaged.
+    /// Decrypts the data key `id`. Returns `None` if it is corrupt or was wrapped with another key.
     pub(super) fn unwrap(&self, id: KeyId, wrapped: &[u8]) -> Option<Secret> {
         let (nonce, sealed) = wrapped.split_first_chunk::<NONCE_LEN>()?;
         let mut sealed = sealed.to_vec();

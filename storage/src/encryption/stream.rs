@@ -1,14 +1,14 @@
-//! The header of a file, and the key stream that it stands for.
+//! The encrypted file header and the key stream derived from it.
 //!
-//! | bytes | what |
+//! | bytes | field |
 //! |---|---|
-//! | 8 | a mark, with the number of this format |
-//! | 8 | the id of the data key |
-//! | 32 | a random number |
-//! | 16 | a proof that data key and random number belong together |
+//! | 8 | magic bytes, including the format version |
+//! | 8 | data key ID |
+//! | 32 | random nonce |
+//! | 16 | MAC binding the nonce to the data key |
 //!
-//! The key of the file is HMAC-SHA-256 of the random number under the data key. Its counter is the position in the file by blocks of 16
-//! bytes, the header included.
+//! The file key is the HMAC-SHA-256 of the nonce under the data key. The counter is the file offset in 16-byte blocks, including
+//! the header.
 
 use aes::Aes256Enc;
 use aes::cipher::{
@@ -34,24 +34,24 @@ const PROOF_BYTES: usize = 16;
 /// The header of a file.
 pub(super) type Header = [u8; HEADER_BYTES];
 
-/// Why a header stands for no key stream.
+/// An invalid or unusable header.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum HeaderError {
-    /// The file ends too early.
+    /// The file is truncated.
     #[error("it ends after {0} bytes, within the header of an encrypted file")]
     Short(usize),
-    /// It begins like no encrypted file.
-    #[error("it is not encrypted, or its first bytes are damaged")]
+    /// The magic bytes do not match.
+    #[error("it is not encrypted, or its first bytes are corrupt")]
     Foreign,
     /// The keyring does not have the key.
     #[error("it is encrypted with the data key {0}, which is not in the keyring")]
     UnknownKey(KeyId),
-    /// The header does not fit the key.
-    #[error("the header of its encryption is damaged")]
+    /// The header does not match the key.
+    #[error("its encryption header is corrupt")]
     Damaged,
 }
 
-/// A key from which those of files are derived.
+/// The key from which per-file keys are derived.
 pub(super) struct DataKey {
     pub(super) id: KeyId,
     pub(super) secret: Secret,
@@ -92,7 +92,7 @@ impl DataKey {
         tag.as_ref().try_into().expect("a tag has 32 bytes")
     }
 
-    /// The key stream of a file with this header, which names this key.
+    /// Derives the key stream for a header that references this key.
     pub(super) fn stream(&self, header: &Header) -> Result<KeyStream, HeaderError> {
         let (nonce, proof) = header[MARK.len() + KeyId::BYTES..].split_at(32);
         if self.derive(b"proof", nonce)[..PROOF_BYTES] != *proof {
@@ -103,12 +103,12 @@ impl DataKey {
     }
 }
 
-/// Whether the first bytes of a file are those of an encrypted one.
+/// Whether `bytes` starts with the magic bytes of an encrypted file.
 pub(super) fn is_marked(bytes: &[u8]) -> bool {
     bytes.starts_with(&MARK)
 }
 
-/// The first bytes of a file as a header, and the data key that it names.
+/// Parses the header and its data key ID from the start of a file.
 pub(super) fn read_header(bytes: &[u8]) -> Result<(&Header, KeyId), HeaderError> {
     let header: &Header = bytes.first_chunk().ok_or(HeaderError::Short(bytes.len()))?;
     if !is_marked(header) {
@@ -120,11 +120,11 @@ pub(super) fn read_header(bytes: &[u8]) -> Result<(&Header, KeyId), HeaderError>
     Ok((header, KeyId::new(*id)))
 }
 
-/// What the bytes of one file are combined with. The same operation encrypts and decrypts.
+/// The key stream of one file. The same operation encrypts and decrypts.
 pub(super) struct KeyStream(Aes256Enc);
 
 impl KeyStream {
-    /// Encrypts or decrypts in place what stands at `offset`, counted from the beginning of the header.
+    /// Encrypts or decrypts `data` in place. `offset` is relative to the start of the header.
     pub(super) fn apply(&self, offset: u64, data: &mut [u8]) {
         let core = CtrCore::<_, Ctr64BE>::inner_iv_init(&self.0, &[0; 16].into());
         let mut stream = StreamCipherCoreWrapper::from_core(core);
@@ -133,7 +133,7 @@ impl KeyStream {
     }
 }
 
-/// Random bytes of the operating system.
+/// Random bytes from the operating system.
 pub(super) fn random<const N: usize>() -> Result<[u8; N], Error> {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);

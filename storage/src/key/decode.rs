@@ -1,4 +1,4 @@
-//! From bytes back to a key.
+//! Key decoding.
 
 use std::cmp::Reverse;
 
@@ -13,12 +13,12 @@ use covey_state::{Digest, GroupId, Key, NodeId, RequestId, Timestamp, ViewId};
 use super::memcomparable::{Malformed, Reader};
 use super::tag;
 
-/// The bytes of a row version inside a key.
+/// Encoded length of a row version.
 const ROW_VERSION_BYTES: usize = 28;
-/// The bytes of a moment inside a key.
+/// Encoded length of a timestamp.
 const TIMESTAMP_BYTES: usize = 8;
 
-/// The key that `bytes`, without their prefix, stand for.
+/// Decodes a key whose prefix has been stripped.
 pub fn decode(bytes: &[u8]) -> Result<Key, Malformed> {
     let mut from = Reader::new(bytes);
     let key = read(&mut from)?;

@@ -1,4 +1,4 @@
-//! From a key to its bytes.
+//! Key encoding.
 
 use covey_state::due::Due;
 use covey_state::entity::{EntityKey, KeyPart};
@@ -11,14 +11,14 @@ use covey_state::{Digest, Key, RequestId, Timestamp, ViewId};
 use super::memcomparable::Writer;
 use super::tag;
 
-/// The bytes of `key` after `prefix`. Keys of one table sort as their bytes do.
+/// Appends the encoded `key` to `prefix`. The encoding preserves order within a table.
 pub fn encode(prefix: Vec<u8>, key: &Key) -> Vec<u8> {
     let mut out = Writer::after(prefix);
     write(&mut out, key);
     out.finish()
 }
 
-/// The bytes after `prefix` with which the keys of an entity's rows in a view begin. They are no whole key.
+/// Appends the common key prefix of an entity's rows in a view to `prefix`.
 pub(crate) fn history_start(prefix: Vec<u8>, (of, view): (&EntityKey, ViewId)) -> Vec<u8> {
     let mut out = Writer::after(prefix);
     entity(out.u8(tag::HISTORY), of).u32(view.get());
@@ -100,7 +100,7 @@ fn dated<'w>(out: &'w mut Writer, name: &str, at: Timestamp) -> &'w mut Writer {
     out.text(name).i64(at.micros())
 }
 
-/// A row or something like it in a log entry.
+/// The position of a row or similar item in a log entry.
 fn entry(out: &mut Writer, index: u64, row: u32) -> &mut Writer {
     out.u64(index).u32(row)
 }
@@ -185,7 +185,7 @@ fn due<'w>(out: &'w mut Writer, what: &Due) -> &'w mut Writer {
     }
 }
 
-/// The window of a deployment that a version served in.
+/// A drift window for a deployment and model version.
 fn window<'w>(out: &'w mut Writer, deployment: &str, start: Timestamp, of: &VersionId) -> &'w mut Writer {
     out.text(deployment)
         .i64(start.micros())
@@ -212,7 +212,7 @@ fn tile<'w>(
         .i64(start.micros())
 }
 
-/// The end sorts before any further part, as a shorter key sorts before its continuation.
+/// The terminator sorts before any part, so a key sorts before its extensions.
 fn entity<'w>(out: &'w mut Writer, key: &EntityKey) -> &'w mut Writer {
     for part in &key.0 {
         match part {

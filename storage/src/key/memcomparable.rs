@@ -1,11 +1,11 @@
-//! Encodings whose byte order is the order of the values, and which no other encoding is a prefix of.
+//! Order-preserving, prefix-free encodings.
 //!
-//! Unsigned integers are big-endian; signed ones have their sign bit flipped; texts escape zero bytes and end in a
+//! Unsigned integers are big-endian; signed ones have their sign bit flipped; strings escape zero bytes and end in a
 //! terminator that sorts before every continuation; descending fields are the complement of the ascending bytes.
 
-/// What follows a zero byte of a text, so that it sorts after the terminator.
+/// Follows a zero byte inside a string, so that it sorts after the terminator.
 const ESCAPED_ZERO: u8 = 0xff;
-/// What follows the zero byte that ends a text.
+/// Follows the zero byte that ends a string.
 const TERMINATOR: u8 = 0x01;
 
 const SIGN_BIT: u64 = 1 << 63;
@@ -22,22 +22,22 @@ pub enum Malformed {
     /// An unknown variant number, or an invalid escape.
     #[error("key holds the unknown tag {0}")]
     Tag(u8),
-    /// A text that is not UTF-8.
-    #[error("key holds a text that is not UTF-8")]
+    /// A string that is not UTF-8.
+    #[error("key contains invalid UTF-8")]
     Text,
 }
 
-/// Writes fields one after the other.
+/// Writes fields sequentially.
 #[derive(Debug, Default)]
 pub struct Writer(Vec<u8>);
 
 impl Writer {
-    /// A writer that goes on after `prefix`.
+    /// Creates a writer that appends to `prefix`.
     pub const fn after(prefix: Vec<u8>) -> Self {
         Self(prefix)
     }
 
-    /// What was written.
+    /// Returns the encoded bytes.
     pub fn finish(self) -> Vec<u8> {
         self.0
     }
@@ -71,7 +71,7 @@ impl Writer {
         self.u64(number.cast_unsigned() ^ SIGN_BIT)
     }
 
-    /// Ascending by bytes, which for texts is by characters.
+    /// Ascending by bytes, which matches code point order.
     pub fn text(&mut self, text: &str) -> &mut Self {
         self.bytes(text.as_bytes())
     }
@@ -88,7 +88,7 @@ impl Writer {
         self
     }
 
-    /// What `write` writes, in descending order.
+    /// Reverses the sort order of the fields that `write` writes.
     pub fn descending(&mut self, write: impl FnOnce(&mut Self)) -> &mut Self {
         let start = self.0.len();
         write(self);
@@ -99,12 +99,12 @@ impl Writer {
     }
 }
 
-/// Reads fields one after the other.
+/// Reads fields sequentially.
 #[derive(Debug)]
 pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// A reader of all of `bytes`.
+    /// Creates a reader over `bytes`.
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }

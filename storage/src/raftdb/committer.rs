@@ -1,8 +1,7 @@
 //! The committer: takes the waiting jobs of all groups, writes them as one batch, syncs once, then calls their callbacks in
 //! order.
 //!
-//! It has a thread of its own, unless the caller has opened the database with [`super::RaftDb::open_by_hand`] and makes each
-//! step.
+//! It runs on its own thread, unless the caller drives it through [`super::RaftDb::open_by_hand`].
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -20,7 +19,7 @@ use crate::checksum;
 use crate::error::Error;
 use crate::planted::{Bug, is_planted};
 
-/// Makes the steps of the committer for a database without a committer thread. Dropping it loses the waiting jobs.
+/// Drives a database that has no committer thread. Dropping it discards queued jobs.
 pub struct Committer(Arc<Shared>);
 
 impl Committer {
@@ -35,7 +34,7 @@ impl Committer {
     }
 }
 
-/// A batch that is written and not synced: a power loss may take it. Dropping it calls no callback.
+/// A written but unsynced batch, which may not survive power loss. Dropping it calls no callbacks.
 pub struct Written {
     shared: Arc<Shared>,
     jobs: Vec<Job>,
@@ -84,7 +83,7 @@ pub(super) fn run(shared: &Arc<Shared>) {
         Written::of(shared, jobs).sync();
     }
     if let Err(error) = flush_committed(shared) {
-        tracing::warn!(error = %error, "the last commit markers were not stored");
+        tracing::warn!(error = %error, "failed to store the final commit markers");
     }
 }
 
@@ -150,7 +149,7 @@ fn finish(shared: &Shared, jobs: Vec<Job>, outcome: &Result<(), Error>) {
             job.cell.written(job.sequence, tail_bytes_max);
         }
         let outcome = outcome.clone();
-        // A callback that panics must not end the committer, which serves all groups.
+        // A callback that panics must not stop the committer, which serves all groups.
         if catch_unwind(AssertUnwindSafe(|| job.finish(outcome))).is_err() {
             tracing::error!("a log callback panicked");
         }

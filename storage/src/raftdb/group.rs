@@ -1,7 +1,7 @@
-//! One group's log, as callers use it.
+//! Public interface to one group's log.
 //!
-//! Every write takes the same steps under the group's lock: check, submit to the committer, and change the memory only if the job
-//! was accepted. So a refusal changes nothing, and jobs have the order in which the memory has changed.
+//! Every write holds the group's lock to validate, submit to the committer and, if the job is accepted, update memory. A rejected
+//! write therefore changes nothing, and job order matches the order of in-memory updates.
 
 use std::fmt;
 use std::ops::Range;
@@ -42,12 +42,12 @@ impl GroupCell {
         lock(&self.memory).is_blank()
     }
 
-    /// Notes that the committer has written a job.
+    /// Records that the committer has written a job.
     pub(super) fn written(&self, sequence: u64, tail_bytes_max: usize) {
         lock(&self.memory).written(sequence, tail_bytes_max);
     }
 
-    /// The damage that was found when the database was opened.
+    /// Corruption detected when the database was opened.
     pub(super) fn damage(&self) -> Option<Error> {
         lock(&self.memory).damage.clone()
     }
@@ -63,7 +63,7 @@ impl GroupCell {
         lock(&self.memory).sizes.bytes()
     }
 
-    /// The memory, unless the log is damaged.
+    /// Locks the in-memory state, or fails if the log is corrupt.
     fn sound(&self) -> Result<MutexGuard<'_, LogMemory>, Error> {
         let memory = lock(&self.memory);
         match &memory.damage {
@@ -73,7 +73,7 @@ impl GroupCell {
     }
 }
 
-/// The log of one group. Clones share it. A job that is refused with an error never calls its callback.
+/// The log of one group. Clones share it. A rejected job never calls its callback.
 #[derive(Clone)]
 pub struct GroupLog {
     handle: Arc<Handle>,
@@ -98,7 +98,7 @@ impl GroupLog {
         self.cell.group
     }
 
-    /// How far the disk is behind, over all groups.
+    /// The write backlog across all groups.
     pub fn backlog(&self) -> Backlog {
         self.handle.shared.queue.backlog()
     }
@@ -113,14 +113,13 @@ impl GroupLog {
         self.cell.bytes()
     }
 
-    /// The index through which the log has to be purged so that the rest has at most about `keep` bytes; `None` if nothing has to
-    /// be purged.
+    /// The index to purge through so that at most about `keep` bytes remain, or `None` if no purge is needed.
     pub fn cut(&self, keep: u64) -> Option<u64> {
         lock(&self.cell.memory).sizes.cut(keep)
     }
 
     /// Adds entries to the end. They are readable when this returns; `done` is called when they are durable. Entries
-    /// that would leave a hole are refused as [`Error::Gap`].
+    /// that would leave a gap are rejected with [`Error::Gap`].
     pub fn append(&self, entries: Vec<LogEntry>, done: Done) -> Result<(), Error> {
         let mut memory = self.cell.sound()?;
         memory.check_append(self.cell.group, &entries)?;
@@ -144,9 +143,8 @@ impl GroupLog {
         Ok(plan.on_disk.is_empty().then_some(plan.in_memory))
     }
 
-    /// Reads the entries of a range that exist when the read begins, without a hole: at least one if there is any, and no more
-    /// once they reach `bytes_max`. Entries from disk are verified. If the first of them is purged meanwhile, the result is
-    /// [`Error::Purged`].
+    /// Reads the contiguous entries in `range` that exist when the read starts, up to `bytes_max` but at least one. Entries from
+    /// disk are verified. Returns [`Error::Purged`] if the first one is purged concurrently.
     pub fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<LogEntry>, Error> {
         let begun = self.cell.sound()?.first_index().max(range.start);
         loop {
@@ -160,7 +158,7 @@ impl GroupLog {
             }
             fail::fail_point!("raftdb::reading");
             let read = self.read_disk(plan.on_disk.clone(), bytes_max);
-            // The lock was not held during the read: if entries were removed meanwhile, what was read is not valid.
+            // The lock was released during the read, so a concurrent removal invalidates the result.
             if self.cell.sound()?.removals() != plan.removals {
                 continue;
             }
@@ -177,7 +175,7 @@ impl GroupLog {
         }
     }
 
-    /// Refuses a read that begins before the log does.
+    /// Rejects a read that starts before the first entry.
     fn check_unpurged(&self, memory: &LogMemory, index: u64) -> Result<(), Error> {
         let (group, first) = (self.cell.group, memory.first_index());
         match first > index {
@@ -186,11 +184,11 @@ impl GroupLog {
         }
     }
 
-    /// Verifies entries that were on disk when the log was opened, because opening it does not: those from `from` on, until about
-    /// `bytes_max` are read. Returns where to continue and how many bytes were read; `None` when all are verified.
+    /// Verifies about `bytes_max` of the entries that were on disk at open, starting at `from`; opening does not verify them.
+    /// Returns the next index and the bytes read, or `None` when done.
     ///
     /// # Errors
-    /// The damage, as a read of the damaged entry would return it.
+    /// The error that reading the corrupt entry would return.
     pub fn check(&self, from: u64, bytes_max: usize) -> Result<Option<(u64, usize)>, Error> {
         loop {
             let plan = {
@@ -259,12 +257,12 @@ impl GroupLog {
         }
         match memory.entry(end - 1) {
             Some(entry) => Ok(Some(entry)),
-            // What is not in the tail is on disk, and this lock keeps it there.
+            // Entries outside the tail are on disk, and the lock prevents their removal.
             None => Ok(self.read_disk(end - 1..end, usize::MAX)?.pop()),
         }
     }
 
-    /// Drops every entry up to `through`, which may lie beyond the end, and keeps `marker` in their place. Purging
+    /// Drops every entry up to `through`, which may be beyond the end, and keeps `marker` in their place. Purging
     /// less than was purged before changes nothing.
     pub fn purge(&self, through: u64, marker: Bytes, done: Done) -> Result<(), Error> {
         let mut memory = self.cell.sound()?;
@@ -287,7 +285,7 @@ impl GroupLog {
         Ok(())
     }
 
-    /// Rewrites the files of the log, so that they hold none of the entries that were purged.
+    /// Compacts the log to physically remove purged entries.
     pub fn scour(&self) -> Result<(), Error> {
         let (start, end) = (
             layout::group_start(self.cell.group),
@@ -297,7 +295,7 @@ impl GroupLog {
         shared
             .db
             .compact_range_opt(Some(start), Some(end), &files::rewriting());
-        // A compaction tells of no error; what it meets stops the database.
+        // Compaction returns no error; a failure stops the database instead.
         shared.queue.failure().map_or(Ok(()), Err)
     }
 
@@ -314,7 +312,7 @@ impl GroupLog {
         Ok(())
     }
 
-    /// The vote stored last.
+    /// The most recently stored vote.
     pub fn vote(&self) -> Result<Option<Bytes>, Error> {
         Ok(self.cell.sound()?.vote.clone())
     }
@@ -328,7 +326,7 @@ impl GroupLog {
         Ok(())
     }
 
-    /// What [`GroupLog::save_probation`] stored last.
+    /// The latest value passed to [`GroupLog::save_probation`].
     pub fn probation(&self) -> Result<Option<Bytes>, Error> {
         Ok(self.cell.sound()?.probation.clone())
     }
@@ -341,12 +339,12 @@ impl GroupLog {
         Ok(())
     }
 
-    /// The commit marker stored last.
+    /// The most recently stored commit marker.
     pub fn committed(&self) -> Result<Option<Bytes>, Error> {
         Ok(self.cell.sound()?.committed.clone())
     }
 
-    /// See [`super::RaftDb::drop_group`]. Works on a damaged log too, and so removes the damage.
+    /// See [`super::RaftDb::drop_group`]. Also clears a corrupt log.
     pub(super) fn forget(&self, done: Done) {
         let mut memory = lock(&self.cell.memory);
         let job = Job::new(

@@ -13,12 +13,12 @@ use super::layout::{self, KEY_BYTES};
 use crate::checksum;
 use crate::error::Error;
 
-/// One step on the keys of one group.
+/// A write to one group's keys.
 #[derive(Debug)]
 pub(super) enum Operation {
-    /// Store a payload, sealed.
+    /// Store a payload with its checksum.
     Put([u8; KEY_BYTES], Bytes),
-    /// Remove the entries from the first index to before the second, or to the end.
+    /// Remove a half-open range of entries. `None` means through the end.
     RemoveEntries(u64, Option<u64>),
     /// Remove everything.
     RemoveAll,
@@ -49,7 +49,7 @@ impl Operation {
 pub(super) struct Job {
     /// The group.
     pub(super) cell: Arc<GroupCell>,
-    /// Counts the jobs of the group.
+    /// Per-group sequence number.
     pub(super) sequence: u64,
     /// The size that counts against the limits.
     pub(super) size: usize,

@@ -10,7 +10,7 @@ pub(super) const KEY_BYTES: usize = 17;
 pub(super) enum Kind {
     /// The vote.
     Vote = 0,
-    /// Through which index the log was purged, and the marker of the purge.
+    /// The last purged index and the purge marker.
     Purged = 1,
     /// The commit marker.
     Committed = 2,
@@ -18,7 +18,7 @@ pub(super) enum Kind {
     Entry = 3,
     /// The condition that a re-created replica has to meet before it may vote.
     Probation = 4,
-    /// The damage of a log that was left out when the database was rewritten.
+    /// The corruption error of a log that a database rewrite dropped.
     Damage = 5,
 }
 
@@ -26,7 +26,7 @@ pub(super) enum Kind {
 const KINDS_END: u8 = 6;
 
 impl Kind {
-    /// How the marker is called in errors.
+    /// The marker's name in error messages.
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Vote => "vote",
@@ -34,7 +34,7 @@ impl Kind {
             Self::Committed => "commit",
             Self::Entry => "entry",
             Self::Probation => "probation",
-            Self::Damage => "damage",
+            Self::Damage => "corruption",
         }
     }
 }
@@ -79,7 +79,7 @@ pub(super) fn group_of(key: &[u8]) -> Option<GroupId> {
     Some(GroupId::new(group))
 }
 
-/// Whether a key is that of an entry.
+/// Whether this is an entry key.
 pub(super) fn is_entry(key: &[u8; KEY_BYTES]) -> bool {
     key[8] == Kind::Entry as u8
 }

@@ -1,7 +1,7 @@
 //! The part of one group's log that is in memory: its bounds, its markers, and the entries not yet on disk.
 //!
-//! It reflects the last job that was submitted; the disk follows. The tail is a suffix of the log without a hole and holds at
-//! least every entry whose job is not written yet, so everything before the tail can be read from disk.
+//! It reflects the last submitted job, ahead of the disk. The tail is a contiguous suffix of the log that includes every
+//! unwritten entry, so everything before it can be read from disk.
 
 use std::collections::VecDeque;
 
@@ -12,10 +12,10 @@ use super::sizes::{LogSizes, Step};
 use super::{LogBounds, LogEntry};
 use crate::error::Error;
 
-/// One group's log, as far as it is in memory.
+/// The in-memory state of one group's log.
 #[derive(Debug, Default)]
 pub(super) struct LogMemory {
-    /// Damage found when the log was opened: every call answers with it.
+    /// Corruption detected at open. Every call returns this error.
     pub(super) damage: Option<Error>,
     /// The vote.
     pub(super) vote: Option<Bytes>,
@@ -36,9 +36,9 @@ pub(super) struct LogMemory {
     tail_bytes: usize,
     /// Counts the jobs submitted.
     sequence: u64,
-    /// The newest job that is written.
+    /// Sequence number of the last written job.
     written: u64,
-    /// Counts the removals of entries, so that a reader of the disk notices if entries were removed during its read.
+    /// Removal counter, which lets disk reads detect concurrent removals.
     removals: u64,
 }
 
@@ -60,7 +60,7 @@ pub(super) struct ReadPlan {
 }
 
 impl LogMemory {
-    /// A log as it was found on disk: its purge, the index of its first entry, its last entry, and the sizes of the entries.
+    /// Builds the state of a log recovered from disk.
     pub(super) fn recovered(
         purged: Option<(u64, Bytes)>,
         first: u64,
@@ -119,7 +119,7 @@ impl LogMemory {
             .map_or_else(|| self.first_index(), |last| last.index + 1)
     }
 
-    /// The number of removals so far, by which a reader notices that entries were removed meanwhile.
+    /// The removal count, used to detect concurrent removals.
     pub(super) fn removals(&self) -> u64 {
         self.removals
     }
@@ -129,13 +129,12 @@ impl LogMemory {
         self.sequence + 1
     }
 
-    /// Notes that a job has been submitted.
+    /// Records that a job has been submitted.
     pub(super) fn submitted(&mut self) {
         self.sequence += 1;
     }
 
-    /// Refuses entries that would leave a hole. The very first entry of a log that was never purged may have any
-    /// index.
+    /// Rejects entries that would leave a gap. The first entry of a never-purged log may have any index.
     pub(super) fn check_append(&self, group: GroupId, entries: &[LogEntry]) -> Result<(), Error> {
         let any_start = self.last.is_none() && self.purged.is_none();
         let start = entries.first().map_or(0, |entry| entry.index);
@@ -169,19 +168,19 @@ impl LogMemory {
         }
     }
 
-    /// Forgets every entry after `kept`, which is the last entry that stays.
+    /// Removes every entry after `kept`.
     pub(super) fn truncate(&mut self, kept: Option<LogEntry>) {
         self.removals += 1;
         let end = kept.as_ref().map_or(0, |kept| kept.index + 1);
         while self.tail.back().is_some_and(|tail| tail.entry.index >= end) {
-            let removed = self.tail.pop_back().expect("the back was just looked at");
+            let removed = self.tail.pop_back().expect("tail is not empty");
             self.tail_bytes -= removed.entry.bytes.len();
         }
         self.sizes.truncate(end);
         self.last = kept;
     }
 
-    /// Forgets every entry up to `through`, which may lie beyond the end of the log.
+    /// Removes every entry up to `through`, which may be past the end of the log.
     pub(super) fn purge(&mut self, through: u64, marker: Bytes) {
         self.removals += 1;
         self.purged = Some((through, marker));
@@ -196,7 +195,7 @@ impl LogMemory {
         }
     }
 
-    /// Forgets everything.
+    /// Clears the log.
     pub(super) fn forget(&mut self) {
         *self = Self {
             sequence: self.sequence,
@@ -206,7 +205,7 @@ impl LogMemory {
         };
     }
 
-    /// Notes that a job is written: its entries stay in memory only as far as the cache's `bytes_max` allows.
+    /// Marks a job as written and evicts written entries in excess of `bytes_max`.
     pub(super) fn written(&mut self, sequence: u64, bytes_max: usize) {
         self.written = sequence;
         while self.tail_bytes > bytes_max
@@ -220,7 +219,7 @@ impl LogMemory {
     }
 
     fn pop_tail(&mut self) {
-        let removed = self.tail.pop_front().expect("callers have looked at the front");
+        let removed = self.tail.pop_front().expect("tail is not empty");
         self.tail_bytes -= removed.entry.bytes.len();
     }
 

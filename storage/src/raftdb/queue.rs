@@ -1,4 +1,4 @@
-//! The committer's queue: first in first out over all groups, bounded in bytes, never blocking the submitter.
+//! The committer's FIFO queue. It is shared by all groups, bounded in bytes, and never blocks the submitter.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -8,12 +8,12 @@ use super::job::Job;
 use super::{Backlog, lock};
 use crate::error::Error;
 
-/// Jobs that wait for the committer.
+/// Jobs waiting for the committer.
 #[derive(Debug)]
 pub(super) struct Queue {
     waiting: Mutex<Waiting>,
     changed: Condvar,
-    /// The bytes that wait, readable without the lock.
+    /// Queued bytes, readable without the lock.
     queued_bytes: AtomicUsize,
     bytes_max: usize,
     batch_bytes_max: usize,
@@ -27,7 +27,7 @@ struct Waiting {
     failure: Option<Arc<Error>>,
 }
 
-/// A job that the queue has refused, and why.
+/// A rejected job and the reason.
 #[derive(Debug)]
 pub(super) struct Refused {
     pub(super) error: Error,
@@ -45,7 +45,7 @@ impl Queue {
         }
     }
 
-    /// Adds a job to the queue, or returns it with the reason for the refusal.
+    /// Enqueues a job, or returns it with an error.
     pub(super) fn push(&self, job: Job) -> Result<(), Box<Refused>> {
         let mut waiting = lock(&self.waiting);
         if let Some(cause) = &waiting.failure {
@@ -54,7 +54,7 @@ impl Queue {
             };
             return Err(Box::new(Refused { error, job }));
         }
-        // A job larger than the whole queue still passes when nothing else waits, or it could never pass.
+        // An empty queue admits an oversized job, which would otherwise never fit.
         if !waiting.jobs.is_empty() && waiting.bytes + job.size > self.bytes_max {
             let error = Error::Busy {
                 queued_bytes: waiting.bytes,
@@ -114,12 +114,12 @@ impl Queue {
         })
     }
 
-    /// From now on every job is refused because of `cause`.
+    /// Rejects all future jobs with `cause`.
     pub(super) fn fail(&self, cause: Error) {
         lock(&self.waiting).failure.get_or_insert_with(|| Arc::new(cause));
     }
 
-    /// No more jobs will come.
+    /// Signals that no more jobs will be submitted.
     pub(super) fn close(&self) {
         lock(&self.waiting).closed = true;
         self.changed.notify_one();

@@ -1,12 +1,12 @@
 //! Reading logs from disk; every value that is read is verified.
 //!
-//! Opening reads the markers of each log, where it begins, and its last entry: a restart takes as long for a log of gigabytes
-//! as for an empty one. What lies between is read by [`check`] later, at the caller's rate.
+//! Opening reads only each log's markers, first index and last entry, so restart time is independent of log size. [`check`]
+//! verifies the remaining entries later, at the caller's pace.
 //!
-//! Voting stays safe without it. A vote rests on two things: the vote that was given before, and the end of the log, with which a
-//! candidate's log is compared. Both are read and verified here, and a log whose end cannot be read counts as damaged at once. A
-//! candidate that gets the vote therefore has everything that this replica has ever acknowledged, whether or not this replica can
-//! still read it. A leader that meets a damaged entry can neither send nor apply it: it stops, and another replica takes over.
+//! Voting is safe before that. A vote depends only on the previous vote and the end of the log. Both are verified here, and a log
+//! with an unreadable end is immediately marked corrupt. A candidate that gets the vote therefore has everything this replica
+//! ever acknowledged, even if this replica can no longer read it. A leader that hits a corrupt entry can neither send nor apply
+//! it, so it stops and another replica takes over.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,11 +25,11 @@ use super::sizes::Step;
 use crate::checksum;
 use crate::error::{Error, Place};
 
-/// The size of the parts of a log on disk whose sizes are estimated separately, and the largest number of parts.
+/// Target size and maximum number of the log segments whose sizes are estimated separately.
 const PART_BYTES: u64 = 4 << 20;
 const PARTS_MAX: u64 = 64;
 
-/// Every group in the database, as far as it can be told from the ends of its log. A damaged group is kept as damaged.
+/// Recovers every group from the ends of its log. Corrupt groups are kept and marked as corrupt.
 pub(super) fn recover(db: &DB, path: &Path) -> Result<BTreeMap<GroupId, Arc<GroupCell>>, Error> {
     let damaged = |reason| Error::Corrupt {
         place: Place::Database {
@@ -49,7 +49,7 @@ pub(super) fn recover(db: &DB, path: &Path) -> Result<BTreeMap<GroupId, Arc<Grou
             ))
         })?;
         let memory = recover_group(db, group).unwrap_or_else(|error| {
-            tracing::error!(group = %group, error = %error, "the log of the group is damaged");
+            tracing::error!(group = %group, error = %error, "the log of the group is corrupt");
             LogMemory::damaged(error)
         });
         groups.insert(group, Arc::new(GroupCell::new(group, memory)));
@@ -91,11 +91,11 @@ fn recover_group(db: &DB, group: GroupId) -> Result<LogMemory, Error> {
 fn missing(group: GroupId, index: u64, found: u64) -> Error {
     Error::Corrupt {
         place: Place::LogEntry { group, index },
-        reason: format!("the next entry that is there is {found}"),
+        reason: format!("the next stored entry is {found}"),
     }
 }
 
-/// The index of the first entry from `start` on, and the last entry; `None` if there is none.
+/// The first index at or after `start` and the last entry, or `None` if there are no entries.
 fn ends(db: &DB, group: GroupId, start: u64) -> Result<Option<(u64, LogEntry)>, Error> {
     let place = |index| Place::LogEntry { group, index };
     let mut options = ReadOptions::default();
@@ -107,12 +107,12 @@ fn ends(db: &DB, group: GroupId, start: u64) -> Result<Option<(u64, LogEntry)>, 
     let Some(first) = index_at(&entries, || place(start))? else {
         return Ok(None);
     };
-    // RocksDB looks at the entry before it too, so damage there is found now and not by the check.
+    // RocksDB also reads the preceding entry, so corruption there surfaces now instead of in the check.
     entries.seek_to_last();
     let Some(last) = index_at(&entries, || Place::Log { group })? else {
         return Err(missing(group, first, first));
     };
-    let (key, sealed) = entries.item().expect("the iterator stands on an entry");
+    let (key, sealed) = entries.item().expect("iterator is valid");
     match checksum::unseal(key, sealed) {
         Ok(payload) => {
             let bytes = Bytes::copy_from_slice(payload);
@@ -125,13 +125,13 @@ fn ends(db: &DB, group: GroupId, start: u64) -> Result<Option<(u64, LogEntry)>, 
     }
 }
 
-/// The index of the entry on which an iterator stands.
+/// The index of the iterator's current entry.
 fn index_at(entries: &DBRawIterator<'_>, place: impl FnOnce() -> Place) -> Result<Option<u64>, Error> {
     entries.status().map_err(|source| Error::reading(place, source))?;
     Ok(entries.key().and_then(layout::index_of))
 }
 
-/// The approximate sizes of the entries on disk, in parts of equally many entries.
+/// Estimates on-disk sizes for segments with equal entry counts.
 fn steps(db: &DB, group: GroupId, first: u64, last: u64) -> Vec<Step> {
     let end = layout::entries_end(group);
     let whole = db.get_approximate_sizes(&[rocksdb::Range::new(&layout::entry_key(group, first), &end)]);
@@ -163,7 +163,7 @@ pub(super) fn check(
     bytes_max: usize,
 ) -> Result<(u64, usize), Error> {
     let mut options = ReadOptions::default();
-    // No caller has asked for these entries, and they must not displace others from the cache.
+    // A background check must not evict other entries from the cache.
     options.fill_cache(false);
     let (mut next, mut bytes) = (range.start, 0);
     for found in entries_with(db, group, range.clone(), options) {
@@ -237,7 +237,7 @@ fn entries_with(
 ) -> impl Iterator<Item = Result<LogEntry, Error>> + '_ {
     options.set_iterate_upper_bound(layout::entry_key(group, range.end));
     let start = layout::entry_key(group, range.start);
-    // The position of the iterator, for the error if RocksDB cannot read on.
+    // Track the position for error messages.
     let mut next = range.start;
     db.iterator_opt(IteratorMode::From(&start, Direction::Forward), options)
         .map(move |item| {

@@ -1,5 +1,5 @@
-//! Rewrites the log database without a damaged block: every sound group is copied. Of a damaged group only the fact that it is
-//! damaged is kept, so that it is not taken for a group that has never voted.
+//! Rewrites the log database to get rid of a corrupt block. Intact groups are copied. A corrupt group keeps only a corruption
+//! marker, so that it is not mistaken for a group that never voted.
 
 use covey_state::GroupId;
 use rocksdb::{DB, ReadOptions, WriteBatch};
@@ -12,14 +12,14 @@ use crate::error::Error;
 use crate::rewrite::Rewrite;
 use crate::wal::{self, Unwritten};
 
-/// Makes the new database.
+/// Builds the new database.
 pub(super) fn make(rewrite: &Rewrite, config: &RaftDbConfig) -> Result<(), Error> {
     let current = &rewrite.current;
     wal::check(current, &config.encryption, Unwritten::Whole)?;
     let damaged = |source| Error::reading(|| wal::damaged_place(current, &config.encryption), source);
-    // A database that is opened only for reading runs no compactions, which would stop at the damaged block.
+    // A read-only database runs no compactions, which would fail on the corrupt block.
     let old = DB::open_for_read_only(&open_options(config), current, false).map_err(damaged)?;
-    let new = DB::open(&open_options(config), &rewrite.new).map_err(Error::database("make the new log"))?;
+    let new = DB::open(&open_options(config), &rewrite.new).map_err(Error::database("create the new log"))?;
     for (group, cell) in recovery::recover(&old, current)? {
         match cell.damage().or_else(|| damage_within(&old, &cell)) {
             None => copy(&old, &new, group, config.batch_bytes_max)?,
@@ -34,13 +34,13 @@ pub(super) fn make(rewrite: &Rewrite, config: &RaftDbConfig) -> Result<(), Error
     new.flush_wal(true).map_err(Error::database("sync the new log"))
 }
 
-/// The damage between the ends of a log, if there is any.
+/// Checks the entries between the ends of a log for corruption.
 fn damage_within(old: &DB, cell: &GroupCell) -> Option<Error> {
     let range = cell.entries_on_disk()?;
     recovery::check(old, cell.group, range, usize::MAX).err()
 }
 
-/// Copies all that is stored of a group, which was verified before.
+/// Copies all data of a verified group.
 fn copy(old: &DB, new: &DB, group: GroupId, batch_bytes_max: usize) -> Result<(), Error> {
     let write = |batch: &mut WriteBatch| {
         let written = new.write(std::mem::take(batch));

@@ -1,33 +1,32 @@
-//! The size of a log's entries, in steps of about a mebibyte: precise enough to find where the log has to be purged to stay
-//! within a limit, and small however many entries there are.
+//! Tracks log size in segments of about 1 MiB: precise enough to pick a purge index, and compact regardless of the number of
+//! entries.
 //!
-//! Invariant: the size of a step is never less than that of its entries, so a log that is within a limit here is within it on
-//! disk.
+//! Invariant: a segment's size is never underestimated, so a log within a limit here is also within it on disk.
 
 use std::collections::VecDeque;
 
-/// Bytes after which the next step begins.
+/// Size at which a new segment starts.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// The sizes of a log's entries, in steps.
+/// The sizes of a log's entries, by segment.
 #[derive(Debug, Default)]
 pub(super) struct LogSizes {
-    /// In ascending order; each reaches to the next one's first entry.
+    /// In ascending order; each extends to the next one's first entry.
     steps: VecDeque<Step>,
     bytes: u64,
 }
 
-/// Entries that follow each other.
+/// A run of consecutive entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Step {
-    /// The index of the first of them.
+    /// Index of the first entry.
     pub(super) first: u64,
-    /// Their size together.
+    /// Total size.
     pub(super) bytes: u64,
 }
 
 impl LogSizes {
-    /// A log as it was found on disk.
+    /// The sizes of a log recovered from disk.
     pub(super) fn recovered(steps: Vec<Step>) -> Self {
         Self {
             bytes: steps.iter().map(|step| step.bytes).sum(),
@@ -50,14 +49,14 @@ impl LogSizes {
         }
     }
 
-    /// Removes the entries from `end` on. Those before it in the same step keep the size of the whole step.
+    /// Removes entries at and after `end`. A partially removed segment keeps its full size.
     pub(super) fn truncate(&mut self, end: u64) {
         while self.steps.back().is_some_and(|step| step.first >= end) {
             self.bytes -= self.steps.pop_back().map_or(0, |step| step.bytes);
         }
     }
 
-    /// Removes the entries up to `through`. Those after it in the same step keep the size of the whole step.
+    /// Removes entries up to `through`. A partially removed segment keeps its full size.
     pub(super) fn purge(&mut self, through: u64) {
         let end = through.saturating_add(1);
         while self.steps.get(1).is_some_and(|next| next.first <= end) {
@@ -65,8 +64,8 @@ impl LogSizes {
         }
     }
 
-    /// The index through which the log has to be purged so that the rest has at most `keep` bytes; the newest step always stays.
-    /// `None` if nothing has to be purged.
+    /// The index to purge through so that at most `keep` bytes remain, or `None` if no purge is needed. The newest segment is
+    /// always retained.
     pub(super) fn cut(&self, keep: u64) -> Option<u64> {
         let (mut left, mut through) = (self.bytes, None);
         for (step, next) in self.steps.iter().zip(self.steps.iter().skip(1)) {
@@ -84,7 +83,7 @@ impl LogSizes {
 mod tests {
     use super::*;
 
-    /// Entries of a quarter of a step.
+    /// A quarter of a segment.
     const QUARTER: usize = 256 << 10;
 
     fn filled(entries: std::ops::Range<u64>) -> LogSizes {
@@ -101,7 +100,7 @@ mod tests {
         assert_eq!(sizes.cut(3 * STEP_BYTES), Some(17));
         sizes.purge(17);
         assert_eq!(sizes.bytes(), 3 * STEP_BYTES);
-        assert_eq!(sizes.cut(0), Some(25), "the newest step stays");
+        assert_eq!(sizes.cut(0), Some(25), "the newest segment is retained");
     }
 
     #[test]
@@ -117,7 +116,7 @@ mod tests {
         }
         assert!(
             sizes.bytes() <= held + 2 * STEP_BYTES,
-            "what is replaced does not pile up"
+            "replaced entries do not accumulate"
         );
         sizes.truncate(0);
         assert_eq!(sizes.bytes(), 0);

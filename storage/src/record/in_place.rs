@@ -1,4 +1,4 @@
-//! Rows and tiles that are read where they lie, without making records of them.
+//! Reads rows and tiles in place, without building records.
 
 use covey_state::row::Columns;
 use covey_state::tile::{PackedTile, StoredTile};
@@ -7,7 +7,7 @@ use covey_state::{Record, Row, Timestamp};
 use super::{FORMAT_ROW, FORMAT_TILE, PackedRow, Unreadable, decode};
 use crate::checksum;
 
-/// Makes `row` the row in the value stored under `key`. Columns that are not wanted are null.
+/// Decodes the value stored under `key` into `row`. Unselected columns are null.
 pub(crate) fn read_row(
     key: &[u8],
     value: &[u8],
@@ -21,12 +21,12 @@ pub(crate) fn read_row(
                 *row = found;
                 Ok(())
             }
-            _ => Err("it is no row".to_owned().into()),
+            _ => Err("it is not a row".to_owned().into()),
         },
     }
 }
 
-/// Shows the tile in the value stored under `key`.
+/// Passes the tile stored under `key` to `show`.
 pub(crate) fn read_tile<T>(
     key: &[u8],
     value: &[u8],
@@ -36,14 +36,14 @@ pub(crate) fn read_tile<T>(
         Some((&FORMAT_TILE, body)) => {
             let (known, rest) = body
                 .split_first_chunk()
-                .ok_or_else(|| "its tile ends too early".to_owned())?;
+                .ok_or_else(|| "its tile is truncated".to_owned())?;
             let known = Timestamp::from_micros(i64::from_le_bytes(*known));
             let tile = PackedTile::new(known, rest).map_err(|cut| cut.to_string())?;
             Ok(show(StoredTile::Packed(tile)))
         }
         _ => match decode(key, value)? {
             Record::Tile(tile) => Ok(show(StoredTile::Whole(&tile))),
-            _ => Err("it is no tile".to_owned().into()),
+            _ => Err("it is not a tile".to_owned().into()),
         },
     }
 }

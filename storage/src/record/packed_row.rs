@@ -1,12 +1,12 @@
-//! The packed form of a row: any column is found by its position, without names and without reading the others.
+//! Packed row format. Any column can be read by position without decoding the others.
 //!
 //! ```text
 //! flags u8 | schema version u32 | event time i64 | created time i64 | log index u64 | ordinal u32 | columns u32
 //! | producer id, 8 bytes, if flagged
-//! | a half-byte per column: 0 null, else its type | 8 bytes per column: the value, or offset u32 and length u32 | texts and bytes
+//! | a nibble per column: 0 null, else its type | 8 bytes per column: the value, or offset u32 and length u32 | strings and bytes
 //! ```
 //!
-//! All numbers are little-endian. The half-bytes are null bitmap and types (see [`DataType::number`]) in one, so that a row can be
+//! All numbers are little-endian. The nibbles serve as both null bitmap and type tags (see [`DataType::number`]), so a row can be
 //! read without its schema.
 
 use covey_state::producer::ProducerId;
@@ -25,10 +25,10 @@ const NO_FLAGS: u8 = 0;
 /// A producer id follows the header. Written since cluster version 3.
 const HAS_PRODUCER: u8 = 1;
 
-/// The half-byte of a null.
+/// The type nibble for null.
 const NULL: u8 = 0;
 
-/// Packs `row` after `prefix`, and leaves room for the checksum unless there are texts.
+/// Packs `row` after `prefix`. Reserves capacity for the checksum, unless there are variable-length values.
 pub(super) fn pack(prefix: &[u8], row: &Row) -> Vec<u8> {
     let columns = row.values.len() * (SLOT_BYTES + 1);
     let (flags, producer) = match &row.producer {
@@ -57,9 +57,9 @@ pub(super) fn pack(prefix: &[u8], row: &Row) -> Vec<u8> {
     out
 }
 
-/// A count of something inside one row.
+/// Narrows a count or offset within a row.
 fn small(count: usize) -> u32 {
-    u32::try_from(count).expect("a row is a part of a log entry, which is far below 4 GiB")
+    u32::try_from(count).expect("a row fits in a log entry, which is far below 4 GiB")
 }
 
 fn type_number(value: &Value) -> u8 {
@@ -75,7 +75,7 @@ fn slot(value: &Value, texts: &mut Vec<u8>) -> [u8; SLOT_BYTES] {
     }
 }
 
-/// Puts what is too long for a slot behind the others, and returns the slot that says where.
+/// Appends a variable-length value to the heap and returns a slot with its offset and length.
 fn long_slot(bytes: &[u8], texts: &mut Vec<u8>) -> [u8; SLOT_BYTES] {
     let (offset, length) = (small(texts.len()), small(bytes.len()));
     texts.extend_from_slice(bytes);
@@ -93,7 +93,7 @@ pub struct PackedRow<'a> {
 }
 
 impl<'a> PackedRow<'a> {
-    /// The row in these bytes, or what is wrong with them.
+    /// Parses a packed row.
     pub fn new(bytes: &'a [u8]) -> Result<Self, String> {
         let parts = || {
             let (header, rest) = bytes.split_first_chunk::<HEADER_BYTES>()?;
@@ -114,7 +114,7 @@ impl<'a> PackedRow<'a> {
                 texts,
             })
         };
-        let row = parts().ok_or_else(|| format!("its row of {} bytes ends too early", bytes.len()))?;
+        let row = parts().ok_or_else(|| format!("its row of {} bytes is truncated", bytes.len()))?;
         match row.header[0] {
             NO_FLAGS | HAS_PRODUCER => Ok(row),
             flags => Err(format!("its row has the unknown flags {flags:#04x}")),
@@ -124,10 +124,10 @@ impl<'a> PackedRow<'a> {
     fn field<const N: usize>(&self, at: usize) -> [u8; N] {
         *self.header[at..]
             .first_chunk()
-            .expect("every field lies inside the header")
+            .expect("every field is inside the header")
     }
 
-    /// How many columns it has.
+    /// The number of columns.
     pub const fn columns(&self) -> usize {
         self.slots.len() / SLOT_BYTES
     }
@@ -139,7 +139,7 @@ impl<'a> PackedRow<'a> {
             .transpose()
     }
 
-    /// The value of a column that it has.
+    /// The value at `position`, which must be in bounds.
     #[inline]
     fn value(&self, position: usize) -> Result<Value, String> {
         let slot = u64::from_le_bytes(self.slots.as_chunks().0[position]);
@@ -152,14 +152,14 @@ impl<'a> PackedRow<'a> {
         }
     }
 
-    /// The value that stands behind the slots.
+    /// Reads a variable-length value from the heap that follows the slots.
     fn long(&self, position: usize, number: u8, slot: u64) -> Result<Value, String> {
         let (offset, length) = ((slot & u64::from(u32::MAX)) as usize, (slot >> 32) as usize);
         self.texts
             .get(offset..offset.saturating_add(length))
             .and_then(|bytes| Value::from_bytes(number, bytes))
             .ok_or_else(|| {
-                format!("its column {position} of type {number} holds nothing that can be read at {offset} in {length} bytes")
+                format!("its column {position} of type {number} has invalid data at offset {offset}, length {length}")
             })
     }
 
@@ -170,7 +170,7 @@ impl<'a> PackedRow<'a> {
         Ok(row)
     }
 
-    /// Makes `row` this row. Columns that are not wanted are null.
+    /// Unpacks into `row`. Unselected columns are null.
     pub fn unpack_into(&self, columns: Columns<'_>, row: &mut Row) -> Result<(), String> {
         row.schema_version = u32::from_le_bytes(self.field(1));
         row.event_time = Timestamp::from_micros(i64::from_le_bytes(self.field(5)));

@@ -2,7 +2,7 @@
 //!
 //! Invariants: reads through a batch see the group as it was when the batch began plus everything staged since. There is one
 //! batch per group at a time: only the task that applies the group's log writes. After a group was erased, writes by holders of
-//! its earlier state are refused.
+//! its earlier state are rejected.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::planted::{Bug, is_planted};
 use crate::record;
 
-/// What RocksDB adds to a key and its value in a batch, at most.
+/// Upper bound on RocksDB's per-entry overhead in a batch.
 const FRAMING_BYTES: usize = 32;
 
 /// Staged changes of one group. Dropping the batch discards them.
@@ -32,13 +32,13 @@ pub struct GroupBatch {
     shared: Arc<Shared>,
     group: GroupId,
     base: GroupView,
-    /// How often the group had been erased when the [`super::GroupState`] of this batch was made.
+    /// The group's erasure count when this batch's [`super::GroupState`] was created.
     erasures: u64,
-    /// As the disk will have it: records are large in memory, and few of them are read again before they are written.
+    /// Stored encoded: decoded records are large, and few are read again before the commit.
     staged: BTreeMap<Place, Staged>,
     /// Deleted ranges: only keys that were staged afterwards exist in them.
     cleared: Vec<Range<Place>>,
-    /// For each staged row and tile the key of the window sums that may count it, and its last event time.
+    /// For each staged row and tile, the key of the window sums that may include it, and its last event time.
     counted: Vec<(Vec<u8>, Timestamp)>,
     /// The cluster version that the group is at, which determines how records are encoded; `None` until it is needed.
     version: Option<ClusterVersion>,
@@ -48,7 +48,7 @@ pub struct GroupBatch {
 /// A stored key with its table.
 type Place = (Table, Vec<u8>);
 
-/// What a staged key will hold.
+/// The pending value of a key.
 struct Staged {
     /// `None` if it is removed.
     value: Option<Vec<u8>>,
@@ -108,7 +108,7 @@ impl GroupBatch {
         self.cleared.iter().any(covers)
     }
 
-    /// What the batch has made of a key; `None` if it has left it as it was.
+    /// The key's value after this batch, or `None` if the batch does not change it.
     fn changed(&self, place: &Place) -> Option<Option<&[u8]>> {
         match self.staged.get(place) {
             Some(staged) => Some(staged.value.as_deref()),
@@ -121,7 +121,7 @@ impl GroupBatch {
         record.transpose()
     }
 
-    /// The cluster version of the group as of now, when `record` is being put at `key`.
+    /// The group's cluster version after putting `record` at `key`.
     fn version_with(&mut self, key: &Key, record: &Record) -> ClusterVersion {
         let version =
             |record: Record| GroupClock::try_from(record).map_or(ClusterVersion::V1, |clock| clock.version);
@@ -129,7 +129,7 @@ impl GroupBatch {
             self.version = Some(version(record.clone()));
         }
         *self.version.get_or_insert_with(|| {
-            // If the clock cannot be read, deciding an entry fails before anything is staged.
+            // If the clock cannot be read, planning an entry fails before anything is staged.
             let clock = self.base.get(&Key::Clock).ok().flatten();
             clock.map_or(ClusterVersion::V1, version)
         })
@@ -149,15 +149,15 @@ impl GroupBatch {
         self.staged.is_empty() && self.cleared.is_empty()
     }
 
-    /// The bytes of what is staged.
+    /// The size of the staged changes in bytes.
     pub fn bytes(&self) -> usize {
         let size =
             |((_, key), staged): (&Place, &Staged)| key.len() + staged.value.as_ref().map_or(0, Vec::len);
         self.staged.iter().map(size).sum()
     }
 
-    /// Writes everything staged, and `applied` as the group's marker, at once. It survives a crash of the process, but is synced
-    /// only by [`super::StateDb::flush`]. It is refused if the group was erased after its state was opened.
+    /// Atomically writes the staged changes and the `applied` marker. The write survives a process crash, but only
+    /// [`super::StateDb::flush`] syncs it. Fails if the group was erased after its state was opened.
     pub fn commit(self, applied: Bytes) -> Result<(), Error> {
         let gate = self.shared.read_gate();
         gate.check(self.group, self.erasures)?;
@@ -180,7 +180,7 @@ impl GroupBatch {
             layout::put_marker(self.group, Marker::Applied, &applied, &mut batch);
         }
         fault!("statedb::before_commit");
-        // Done before the write: a start that is too early costs a few steps, one that is too late would hide a record.
+        // Update hints before the write: an early hint costs a few steps, but a late one would hide a record.
         let mut starts = self.starts();
         for (key, staged) in self.staged_from((Table::Records, Vec::new())) {
             if staged.value.is_some() {
@@ -195,7 +195,7 @@ impl GroupBatch {
         Ok(())
     }
 
-    /// What is staged in a table from a key on.
+    /// The staged changes in a table, starting at a key.
     fn staged_from(&self, from: Place) -> impl Iterator<Item = (&[u8], &Staged)> {
         let table = from.0;
         let of_table = self
@@ -205,7 +205,7 @@ impl GroupBatch {
         of_table.map(|((_, key), staged)| (key.as_slice(), staged))
     }
 
-    /// Removes the hot records that the batch changes. Ranges are rare, and not worth a search for what lies in them.
+    /// Invalidates the hot records that the batch changes. Range deletes are rare, so they invalidate the whole group.
     fn outdate_hot(&self) -> Writing<'_> {
         if !self.cleared.is_empty() {
             return self.shared.hot.changing_all(self.group);
@@ -223,8 +223,8 @@ impl GroupBatch {
         fail::fail_point!("statedb::write", |_| Err(self
             .shared
             .stop(Error::Injected("statedb::write"))));
-        // Without `memtable_insert_hint_per_batch`: RocksDB 11.8 has one hint for the keys and the deleted ranges of a memtable, and
-        // with writers in parallel it links keys into the list of ranges.
+        // Avoid `memtable_insert_hint_per_batch`: RocksDB 11.8 shares one hint between a memtable's keys and range tombstones, so
+        // concurrent writers link keys into the tombstone list.
         let written = self.shared.db.write(batch);
         written.map_err(|source| self.shared.write_failed(source))
     }

@@ -1,4 +1,4 @@
-//! Exports: a group at one moment, as sorted files that another node makes part of its database as they are.
+//! Exports a point-in-time view of a group as SST files that another node can ingest directly.
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -17,12 +17,12 @@ use crate::error::Error;
 use crate::files;
 use crate::planted::{Bug, is_planted};
 
-/// What a snapshot of a group consists of.
+/// Describes a group snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotManifest {
     /// The group.
     pub group: GroupId,
-    /// The marker of what was applied last; `None` if nothing ever was.
+    /// The last applied marker, or `None` if nothing was applied.
     pub applied: Option<Bytes>,
     /// The files, in the order in which they were written.
     pub files: Vec<SnapshotFile>,
@@ -44,14 +44,13 @@ pub struct SnapshotFile {
 }
 
 impl SnapshotManifest {
-    /// The length of all files together.
+    /// Total size of all files.
     pub fn bytes(&self) -> u64 {
         self.files.iter().map(|file| file.bytes).sum()
     }
 }
 
-/// An export in progress. The caller writes it file by file, so that it can limit the rate. All files show the same moment,
-/// however long that takes.
+/// An export in progress. The caller writes one file at a time, so it can throttle. All files reflect the same point in time.
 pub struct Export {
     view: GroupView,
     options: Options,
@@ -64,7 +63,7 @@ pub struct Export {
 }
 
 impl Export {
-    /// Begins an export of what `view` shows into files of the directory `into`, which is created if need be.
+    /// Starts exporting `view` to `into`, which is created if missing.
     pub(super) fn begin(shared: &Shared, view: GroupView, into: &Path) -> Result<Self, Error> {
         files::create_dir(into)?;
         Ok(Self {
@@ -79,7 +78,7 @@ impl Export {
     }
 
     /// Writes the next file, durably, and returns its length; `None` when there is nothing more to write. Every value is
-    /// verified. After an error the same file may be tried again.
+    /// verified. After an error the same file may be retried.
     pub fn step(&mut self) -> Result<Option<u64>, Error> {
         while let Some(table) = TABLES.get(self.next.0) {
             let (file, rest) = self.write_file(*table)?;
@@ -106,7 +105,7 @@ impl Export {
         self.view.group()
     }
 
-    /// Writes the remaining files, and returns the manifest of the snapshot. After an error it may be tried again.
+    /// Writes the remaining files, and returns the manifest of the snapshot. After an error it may be retried.
     pub fn finish(&mut self) -> Result<SnapshotManifest, Error> {
         while self.step()?.is_some() {}
         files::sync_dir(&self.into)?;
@@ -180,7 +179,7 @@ struct OpenFile<'a> {
     writer: SstFileWriter<'a>,
 }
 
-/// Whether a stored key is that of an answer to a request.
+/// Whether a stored key belongs to request deduplication.
 fn is_answer(view: &GroupView, table: Table, key: &[u8]) -> Result<bool, Error> {
     let key = layout::parse_key(view.group(), table, key)?;
     Ok(matches!(

@@ -1,4 +1,4 @@
-//! One group's state, as callers use it.
+//! Public interface to one group's state.
 
 use std::fmt;
 use std::path::Path;
@@ -15,12 +15,12 @@ use crate::error::Error;
 
 /// The state of one group. Clones share it. Only one caller at a time may write: batches and installs of the same group must not
 /// overlap. Any number of callers may read. After the group is erased, a handle from before can still read, but its writes are
-/// refused, so that no data from before the erasure gets into the new state.
+/// rejected, so that no data from before the erasure gets into the new state.
 #[derive(Clone)]
 pub struct GroupState {
     shared: Arc<Shared>,
     group: GroupId,
-    /// How often the group had been erased when this was made.
+    /// The group's erasure count when this handle was created.
     erasures: u64,
 }
 
@@ -57,32 +57,31 @@ impl GroupState {
         GroupBatch::new(Arc::clone(&self.shared), self.group, self.erasures)
     }
 
-    /// A view of the current state. While a snapshot is being installed, all reads of the view are refused as
+    /// A view of the current state. While a snapshot is being installed, all reads of the view fail with
     /// [`Error::InstallUnfinished`].
     pub fn read(&self) -> GroupView {
         self.shared.view(self.group)
     }
 
-    /// The approximate size of the group in files; what was written last is not in files yet.
+    /// The group's approximate size on disk, excluding unflushed writes.
     pub fn bytes_in_files(&self) -> u64 {
         self.shared.bytes_in_files(self.group)
     }
 
-    /// Writes the group as of now, with its applied marker, into files of a directory. Every value is verified, so damage is
-    /// never exported.
+    /// Exports the group's current state and applied marker to a directory. Every value is verified, so corrupt data is never
+    /// exported.
     pub fn export(&self, into: &Path) -> Result<SnapshotManifest, Error> {
         self.begin_export(self.read(), into)?.finish()
     }
 
-    /// Begins an export of what a view of this group shows, which may be of an earlier moment.
+    /// Starts exporting a view of this group, which may be from an earlier point in time.
     pub fn begin_export(&self, view: GroupView, into: &Path) -> Result<Export, Error> {
         Export::begin(&self.shared, view, into)
     }
 
-    /// Replaces all data of the group by an exported snapshot. The files are verified first and become part of the database as
-    /// they are, so they must not be changed afterwards; the directory `from` may be removed. An interrupted install is finished
-    /// at the next start, or replaced by the next one; until then all reads of the group are refused. Other groups are not
-    /// affected.
+    /// Replaces the group's data with an exported snapshot. The files are verified and then ingested without copying, so they
+    /// must not be modified afterwards; `from` may be removed. An interrupted install is finished at the next start or superseded
+    /// by the next install. Until then, reads of this group fail. Other groups are unaffected.
     pub fn install(&self, manifest: &SnapshotManifest, from: &Path) -> Result<(), Error> {
         let _writing = self.shared.hot.changing_all(self.group);
         let installed = install::install(&self.shared, (self.group, self.erasures), manifest, from);
@@ -90,13 +89,13 @@ impl GroupState {
         installed
     }
 
-    /// Through which log index the files hold nothing that was erased; 0 if they were never rewritten for that.
+    /// The log index through which erased data has been compacted away, or 0 if none has.
     pub fn scoured(&self) -> Result<u64, Error> {
         scour::scoured(&self.shared, self.group)
     }
 
-    /// Rewrites the files of the group, so that they hold nothing that was deleted or replaced before, and notes that this was done
-    /// after the entry at `through`. What an older view still shows stays; see [`super::StateDb::is_seen_from_before`].
+    /// Compacts the group's files to physically remove deleted and replaced data, and records `through` as the compacted index.
+    /// Data visible to an older view remains; see [`super::StateDb::is_seen_from_before`].
     pub fn scour(&self, through: u64) -> Result<(), Error> {
         scour::scour(&self.shared, (self.group, self.erasures), through)
     }

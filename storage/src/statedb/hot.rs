@@ -1,11 +1,10 @@
-//! Hot records: those that reads of features look up again and again stay in memory, above all the newest rows of entities,
-//! and the sums of their windows.
+//! Cache of the records that feature reads look up repeatedly, mainly each entity's latest row and window sums.
 //!
-//! The batches of all groups are numbered as they are written, which in each group is the order of its log, and a view knows how many had
-//! been written before it was taken. A batch removes the records that it changes before it is written, and a record is kept only by a
-//! view that has every batch of its group. So nothing expires, and nothing has to be told to anybody.
+//! Batches are numbered in write order, which within a group is log order, and each view records the count when it was taken. A
+//! batch evicts the records it changes before it is written, and only a view that includes every batch of its group may insert.
+//! The cache therefore needs no expiry or notifications.
 //!
-//! Invariant: a view finds here exactly what it would read or count from the database, or nothing.
+//! Invariant: a lookup either misses or returns exactly what the view would read or compute from the database.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -15,19 +14,19 @@ use covey_state::{GroupId, Key, Timestamp};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-/// Larger values are left to the cache of blocks.
+/// Larger values are left to the block cache.
 const VALUE_BYTES_MAX: usize = 16 << 10;
-/// Larger sums are counted anew by every read.
+/// Larger sums are recomputed on every read.
 const SUMS_BYTES_MAX: usize = 256 << 10;
-/// The memory of a record besides its key and its value: its place in the cache, and what the allocator adds.
+/// Per-record overhead of the cache and the allocator.
 const RECORD_BYTES: usize = 160;
-/// The memory of a record as it is expected, by which the cache plans.
+/// Expected record size, used to estimate the cache's item capacity.
 const EXPECTED_BYTES: usize = 512;
 
 /// The bytes under a key; `None` if there is no such record.
 pub(super) type Stored = Option<Arc<[u8]>>;
 
-/// Whether records under such a key are kept.
+/// Whether records with this key are cached.
 pub(super) const fn may_be_hot(key: &Key) -> bool {
     matches!(
         key,
@@ -49,7 +48,7 @@ pub(super) struct Seen {
     written: u64,
 }
 
-/// A write to a group that goes on until this is dropped.
+/// Marks a write to a group as in progress until dropped.
 pub(super) struct Writing<'a> {
     hot: &'a Hot,
     group: GroupId,
@@ -58,7 +57,7 @@ pub(super) struct Writing<'a> {
 #[derive(Clone)]
 struct Kept {
     held: Held,
-    /// The number of the group's last write before it was read.
+    /// Sequence number of the group's last write before the value was read.
     since: u64,
 }
 
@@ -70,23 +69,23 @@ enum Held {
 
 #[derive(Default)]
 struct Writes {
-    /// How many have ended.
+    /// Number of completed writes.
     count: u64,
     groups: BTreeMap<GroupId, GroupWrites>,
 }
 
 #[derive(Clone, Copy, Default)]
 struct GroupWrites {
-    /// How many go on.
+    /// Number of writes in progress.
     open: u32,
-    /// The number of the one that ended last.
+    /// Sequence number of the last completed write.
     last: u64,
-    /// Records that were read before the write with this number are void.
+    /// Records read before this write are invalid.
     valid_since: u64,
 }
 
 impl Hot {
-    /// No records yet, and room for so many bytes of them.
+    /// Creates an empty cache with a capacity of `bytes`.
     pub(super) fn new(bytes: usize) -> Self {
         Self {
             records: Cache::with_weighter(bytes / EXPECTED_BYTES, bytes as u64, ByMemory),
@@ -94,12 +93,12 @@ impl Hot {
         }
     }
 
-    /// The memory of the records, in bytes.
+    /// Memory usage in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.records.weight()
     }
 
-    /// What a view may use that is taken after this call.
+    /// The cache view for a database snapshot taken after this call.
     pub(super) fn seen(self: &Arc<Self>) -> Seen {
         Seen {
             hot: Arc::clone(self),
@@ -107,7 +106,7 @@ impl Hot {
         }
     }
 
-    /// Begins a write that changes no hot record but those under these stored keys.
+    /// Begins a write that changes only these stored keys.
     pub(super) fn changing<'k>(&self, group: GroupId, keys: impl Iterator<Item = &'k [u8]>) -> Writing<'_> {
         self.writes_mut().groups.entry(group).or_default().open += 1;
         keys.for_each(|key| drop(self.records.remove(key)));
@@ -124,7 +123,7 @@ impl Hot {
         Writing { hot: self, group }
     }
 
-    /// Removes the records whose stored keys begin so, also the void ones. It looks at all records.
+    /// Removes all records with this key prefix, including invalidated ones. Scans the whole cache.
     pub(super) fn remove_beginning_with(&self, prefix: &[u8]) {
         self.records.retain(|key, _| !key.starts_with(prefix));
     }
@@ -139,7 +138,7 @@ impl Hot {
 }
 
 impl Writing<'_> {
-    /// Removes the sums under a key if they count what the write changes at an event time. It has to be called before the write.
+    /// Evicts the sums under `key` if they cover `event_time`. Must be called before the write.
     pub(super) fn outdate_sums(&self, key: &[u8], event_time: Timestamp) {
         let counts = |kept: &Kept| matches!(&kept.held, Held::Sums(sums) if sums.reach(event_time));
         self.hot.records.remove_if(key, counts);
@@ -158,7 +157,7 @@ impl Drop for Writing<'_> {
 }
 
 impl Seen {
-    /// Looks up records of a group: what is stored under a key, if that is known here.
+    /// Returns a lookup function for a group's cached records.
     pub(super) fn finder(&self, group: GroupId) -> impl Fn(&[u8]) -> Option<Stored> {
         let find = self.held(group);
         move |key| match find(key)? {
@@ -175,14 +174,14 @@ impl Seen {
         }
     }
 
-    /// Keeps what the view has read under a key, unless its group may have been written to since the view was taken.
+    /// Caches a value read by the view, unless the group may have been written to since the view was taken.
     pub(super) fn keep(&self, group: GroupId, key: &[u8], value: Option<&[u8]>) {
         if value.is_none_or(|value| value.len() <= VALUE_BYTES_MAX) {
             self.hold(group, key, || Held::Record(value.map(Arc::from)));
         }
     }
 
-    /// Keeps what the view has counted, on the same condition.
+    /// Caches sums computed by the view, under the same condition.
     pub(super) fn keep_sums(&self, group: GroupId, key: &[u8], sums: WindowSums) {
         if sums.bytes() <= SUMS_BYTES_MAX {
             self.hold(group, key, || Held::Sums(sums));
@@ -198,7 +197,7 @@ impl Seen {
     }
 
     fn hold(&self, group: GroupId, key: &[u8], held: impl FnOnce() -> Held) {
-        // The lock is held until the record is there, so that a write that begins meanwhile finds and removes it.
+        // Hold the lock through the insert, so that a concurrent write sees and evicts the record.
         let writes = self.hot.writes();
         let GroupWrites { open, last, .. } = writes.of(group);
         if open == 0 && last <= self.written {

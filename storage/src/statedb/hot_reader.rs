@@ -1,4 +1,4 @@
-//! Reads of a view that never wait for a disk: they have their answer from the hot records, or fail.
+//! Cache-only reads, which fail instead of waiting for the disk.
 
 use std::ops::ControlFlow;
 
@@ -11,12 +11,12 @@ use covey_state::{Fault, Key, Record, Row, StateReader, ViewId};
 use super::layout;
 use super::view::GroupView;
 
-/// A reader of the hot records of one view. What it fails to read, a [`super::Session`] of the view reads and keeps.
+/// Reads a view's hot records. On a miss, use a [`super::Session`], which also fills the cache.
 pub struct HotReader<'a>(pub(super) &'a GroupView);
 
-/// What is wanted is not in memory.
+/// The requested record is not in memory.
 #[derive(Debug, thiserror::Error)]
-#[error("the record is not among the hot ones")]
+#[error("record is not cached")]
 struct Cold;
 
 fn cold() -> Fault {

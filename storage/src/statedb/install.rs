@@ -1,14 +1,14 @@
-//! Installs: a group's data is replaced as a whole, and a crash at any step leaves the old or the new, never a mixture.
+//! Snapshot installs. A group's data is replaced atomically: a crash at any step leaves either the old or the new data.
 //!
-//! 1. Give the files a second name in a directory of our own, verifying each.
+//! 1. Hard-link the files into a staging directory and verify each one.
 //! 2. Write the installing marker, synced.
-//! 3. Refuse all reads and writes of the group from here on, and remove its keys.
-//! 4. Make the files part of the tables.
+//! 3. Reject all reads and writes of the group from here on, and remove its keys.
+//! 4. Ingest the files.
 //! 5. Write the applied marker and remove the installing marker, in one batch; the group can be used again.
 //! 6. Sync that, and remove the directory.
 //!
-//! Before step 2 a crash leaves the old data, and the directory is swept at open. From step 2 on open repeats steps 3
-//! to 6, which may be repeated any number of times. If the group is erased meanwhile, the install ends before its next step.
+//! A crash before step 2 leaves the old data, and the directory is cleaned up at open. From step 2 onward, open repeats steps 3
+//! to 6, which are idempotent. If the group is erased concurrently, the install stops before its next step.
 //!
 //! Nothing slow happens under the gate, the lock that all groups share: it is held only to change the status of this group. The
 //! files are linked, not copied, so their bytes are written once; the database never writes to a file that it was given.
@@ -27,7 +27,7 @@ use super::{Shared, family};
 use crate::error::{Error, Place};
 use crate::files;
 
-/// What the installing marker holds.
+/// Payload of the installing marker.
 #[derive(Debug, Serialize, Deserialize)]
 struct Installing {
     /// The directory with the verified copies, inside the staging directory.
@@ -35,10 +35,9 @@ struct Installing {
     manifest: SnapshotManifest,
 }
 
-/// The most files that become part of a table at once. All writers of the database wait while RocksDB registers them and opens
-/// each one, a millisecond or so.
+/// Maximum files per ingest call. All writers stall while RocksDB registers and opens each file, about a millisecond.
 const FILES_AT_ONCE: usize = 4;
-/// The most files of a table that may be at level 0. RocksDB slows down all writers when there are 20 of them.
+/// Maximum level-0 files per table. RocksDB throttles all writers at 20.
 const FILES_ON_TOP_MAX: u64 = 8;
 /// The directory of the links that RocksDB takes over and then removes.
 const GIVEN: &str = "given";
@@ -156,8 +155,7 @@ fn sync(shared: &Shared) -> Result<(), Error> {
     Ok(())
 }
 
-/// Steps 3 to 6, unless the group is erased before. If a step fails, all reads of the group are refused until the install is
-/// repeated.
+/// Steps 3 to 6, unless the group is erased first. If a step fails, reads of the group fail until the install is repeated.
 fn replace(shared: &Shared, installing: &Installing, erasures: u64) -> Result<(), Error> {
     let group = installing.manifest.group;
     let directory = shared.staging.join(&installing.directory);
@@ -167,11 +165,11 @@ fn replace(shared: &Shared, installing: &Installing, erasures: u64) -> Result<()
         gate.check_life(group, erasures)?;
         gate.unfinished.insert(group);
     }
-    // Usually the group is new on this node and has no old keys. Its files then go to the lowest level at once and need no
+    // Usually the group is new on this node and has no old keys. Its files then go directly to the bottom level and need no
     // compaction.
     let mut removal = WriteBatch::default();
     for table in TABLES {
-        // If damage prevents finding out whether there are old keys, they are removed all the same.
+        // If corruption prevents the check, assume there are old keys.
         if erasures > 0 || layout::has_any(&shared.db, group, table).unwrap_or(true) {
             layout::remove_table(&shared.db, group, table, &mut removal);
             in_the_way.push(table);
@@ -205,8 +203,8 @@ fn replace(shared: &Shared, installing: &Installing, erasures: u64) -> Result<()
     files::remove_dir(&directory)
 }
 
-/// Flushes the memtable of a table, while other groups go on writing: if the files overlapped with the memtable, all writers
-/// would have to wait for its flush. If many files are to come, it also compacts the old keys of the group away.
+/// Flushes a table's memtable without blocking other groups; ingesting files that overlap it would stall all writers. Before a
+/// large ingest, also compacts away the group's old keys.
 fn make_room(shared: &Shared, manifest: &SnapshotManifest, table: Table) -> Result<(), Error> {
     let flushed = shared.db.flush_cf(family(&shared.db, table));
     flushed.map_err(|source| shared.write_failed(source))?;
@@ -246,7 +244,7 @@ fn files_of(manifest: &SnapshotManifest, table: Table) -> impl Iterator<Item = &
 
 fn ingest(shared: &Shared, installing: &Installing, table: Table, erasures: u64) -> Result<(), Error> {
     let directory = shared.staging.join(&installing.directory);
-    // RocksDB links a file into the database, and removes the name that it was given. A repeated install needs the other name.
+    // RocksDB links each file into the database and unlinks the source. A repeated install needs the staged link.
     let mut options = IngestExternalFileOptions::default();
     options.set_move_files(true);
     let names: Vec<&str> = files_of(&installing.manifest, table).collect();
@@ -284,7 +282,7 @@ fn staged_is_whole(shared: &Shared, installing: &Installing) -> Result<(), Error
     })
 }
 
-/// Repeats the installs that a crash has interrupted, and deletes the remains of others.
+/// Repeats installs interrupted by a crash and deletes leftovers from others.
 pub(super) fn finish_interrupted(shared: &Shared) -> Result<(), Error> {
     for (group, payload) in layout::markers(&shared.db, Marker::Installing)? {
         let installing: Installing = postcard::from_bytes(&payload).map_err(|error| Error::Corrupt {
@@ -300,9 +298,9 @@ pub(super) fn finish_interrupted(shared: &Shared) -> Result<(), Error> {
                 tracing::warn!(%group, "finishing an interrupted snapshot install");
                 replace(shared, &installing, shared.erasures(group))?;
             }
-            // A part of the old state is gone, so the group has to be filled again. Other groups are not affected.
+            // Part of the old state is gone, so the group must be rebuilt. Other groups are unaffected.
             Err(error) => {
-                tracing::error!(%group, %error, "a snapshot that was being installed is damaged: the state is erased");
+                tracing::error!(%group, %error, "a partially installed snapshot is corrupt; erasing the group's state");
                 clear(shared, group)?;
             }
         }
@@ -317,16 +315,16 @@ pub(super) fn finish_interrupted(shared: &Shared) -> Result<(), Error> {
 
 /// See [`super::GroupState::clear`].
 pub(super) fn clear(shared: &Shared, group: GroupId) -> Result<(), Error> {
-    // This comes first, so that batches from before are refused and an install in progress ends.
+    // Do this first, to reject earlier batches and abort any running install.
     *shared.write_gate().erasures.entry(group).or_default() += 1;
     let _turn = shared.turns.take(group);
     let mut batch = WriteBatch::default();
     layout::remove_tables(&shared.db, group, &mut batch);
     layout::remove_marker(group, Marker::Applied, &mut batch);
     layout::remove_marker(group, Marker::Installing, &mut batch);
-    // The next life of the group here may begin with entries whose effects were erased long ago.
+    // A re-created replica may start with entries whose effects were erased long ago.
     layout::remove_marker(group, Marker::Scoured, &mut batch);
-    // Its number tells this erasure from later ones.
+    // The sequence number distinguishes this erasure from later ones.
     let moment = shared.db.latest_sequence_number().to_be_bytes();
     layout::put_marker(group, Marker::Left, &moment, &mut batch);
     {

@@ -20,17 +20,17 @@ const KEYS_END: u8 = 0xff;
 
 /// The length of a group's prefix.
 pub(super) const PREFIX_BYTES: usize = 8;
-/// The room for a key that most of them do not outgrow.
+/// Initial buffer capacity, enough for most keys.
 const KEY_BYTES_USUAL: usize = 64;
 
-/// What is stored about a group besides its keys. The numbers are on disk and never change.
+/// Per-group metadata. The numbers are on disk and never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Marker {
     /// The position that was applied last, as the caller encodes it.
     Applied = 0,
     /// The manifest of the snapshot being installed.
     Installing = 1,
-    /// Through which log index the files hold nothing that was erased.
+    /// The log index through which erased data has been compacted away.
     Scoured = 2,
     /// The group was erased here, and files may still hold its data.
     Left = 3,
@@ -41,8 +41,8 @@ impl Marker {
         match self {
             Self::Applied => "applied marker",
             Self::Installing => "installing marker",
-            Self::Scoured => "scouring marker",
-            Self::Left => "marker of what is left",
+            Self::Scoured => "compaction marker",
+            Self::Left => "erasure marker",
         }
     }
 }
@@ -62,7 +62,7 @@ pub(super) fn stored_key(group: GroupId, key: &Key) -> Vec<u8> {
     key::encode(begun_key(group), key)
 }
 
-/// The key of an entity's window sums among the hot records. No stored key equals it.
+/// The cache key of an entity's window sums. It never collides with a stored key.
 pub(super) fn window_sums_key(group: GroupId, of: (&EntityKey, ViewId)) -> Vec<u8> {
     key::history_start(begun_key(group), of)
 }
@@ -73,7 +73,7 @@ fn begun_key(group: GroupId) -> Vec<u8> {
     prefix
 }
 
-/// The key in stored bytes, or an error that names their place.
+/// Decodes a stored key. The error includes its location.
 pub(super) fn parse_key(group: GroupId, table: Table, stored: &[u8]) -> Result<Key, Error> {
     key::decode(stored.get(PREFIX_BYTES..).unwrap_or_default()).map_err(|error| Error::Corrupt {
         place: place(group, table, stored),
@@ -81,7 +81,7 @@ pub(super) fn parse_key(group: GroupId, table: Table, stored: &[u8]) -> Result<K
     })
 }
 
-/// Stored bytes as a place that errors name.
+/// Describes a stored key for error messages.
 pub(super) fn place(group: GroupId, table: Table, stored: &[u8]) -> Place {
     let body = stored.get(PREFIX_BYTES..).unwrap_or_default();
     let key = key::decode(body).map_or_else(|_| format!("{body:02x?}"), |key| format!("{key:?}"));
@@ -100,14 +100,14 @@ pub(super) fn group_bounds(group: GroupId) -> (Vec<u8>, Vec<u8>) {
     (start, end)
 }
 
-/// Adds the removal of everything that a group has in its tables.
+/// Deletes a group's keys from all tables.
 pub(super) fn remove_tables(db: &DB, group: GroupId, batch: &mut WriteBatch) {
     for table in TABLES {
         remove_table(db, group, table, batch);
     }
 }
 
-/// Adds the removal of everything that a group has in a table.
+/// Deletes a group's keys from one table.
 pub(super) fn remove_table(db: &DB, group: GroupId, table: Table, batch: &mut WriteBatch) {
     let (start, end) = group_bounds(group);
     batch.delete_range_cf(family(db, table), &start, &end);
@@ -132,19 +132,19 @@ fn marker_key(group: GroupId, marker: Marker) -> Vec<u8> {
     key
 }
 
-/// Adds the setting of a marker.
+/// Sets a marker in `batch`.
 pub(super) fn put_marker(group: GroupId, marker: Marker, payload: &[u8], batch: &mut WriteBatch) {
     let key = marker_key(group, marker);
     let value = checksum::seal(&key, payload.to_vec());
     batch.put(key, value);
 }
 
-/// Adds the removal of a marker.
+/// Removes a marker in `batch`.
 pub(super) fn remove_marker(group: GroupId, marker: Marker, batch: &mut WriteBatch) {
     batch.delete(marker_key(group, marker));
 }
 
-/// The marker of what a group has applied, now or at the snapshot in `options`.
+/// A group's applied marker, now or at the snapshot in `options`.
 pub(super) fn applied(db: &DB, group: GroupId, options: &ReadOptions) -> Result<Option<Bytes>, Error> {
     read_marker(db, group, Marker::Applied, options)
 }
@@ -165,7 +165,7 @@ pub(super) fn read_marker(
         .transpose()
 }
 
-/// The groups that have a marker, with it, in ascending order.
+/// Lists the groups that have this marker, with its payload, in ascending order.
 pub(super) fn markers(db: &DB, marker: Marker) -> Result<Vec<(GroupId, Bytes)>, Error> {
     let mut found = Vec::new();
     for item in db.iterator(IteratorMode::From(&[marker as u8], Direction::Forward)) {

@@ -1,24 +1,24 @@
-//! How RocksDB is set up for the state.
+//! RocksDB options for the state database.
 
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBRecoveryMode, Options};
 
 use super::StateDbConfig;
 use crate::{files, footprint};
 
-/// Bits of bloom filter per key: one percent of the reads of missing keys read a block in vain.
+/// Bloom filter bits per key, for a 1% false positive rate.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
-/// The part of a memtable that its bloom filter takes: with records of 100 bytes some 16 bits per key.
+/// Fraction of a memtable used for its bloom filter: about 16 bits per key for 100-byte records.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 
-/// The options of the database as a whole.
+/// Database-wide options.
 ///
-/// With `chains_logs`, each write-ahead log says where the one before it ends. Otherwise RocksDB cannot tell that a log has lost whole
-/// records, and goes on with the next one.
+/// With `chains_logs`, each WAL records where its predecessor ends. Otherwise RocksDB cannot detect that a WAL lost whole
+/// records, and continues with the next one.
 pub(super) fn database_options(config: &StateDbConfig, chains_logs: bool) -> Options {
     // The binding has no setter for this option. It comes first, because the copy that is made here would not keep an environment alive.
     let mut options = Options::default()
         .get_options_from_string(format!("track_and_verify_wals={chains_logs}"))
-        .expect("RocksDB knows this option");
+        .expect("valid RocksDB option");
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // The end of the write-ahead log is not synced, so a power loss may leave holes in it. Recovery stops at the first hole, and
@@ -35,7 +35,7 @@ pub(super) fn database_options(config: &StateDbConfig, chains_logs: bool) -> Opt
     options
 }
 
-/// The options of every table; also those of the files of a snapshot, which become part of a table as they are.
+/// Options for every table and for snapshot files, which are ingested directly.
 pub(super) fn table_options(config: &StateDbConfig) -> Options {
     let mut blocks = BlockBasedOptions::default();
     blocks.set_block_cache(&Cache::new_lru_cache(config.block_cache_bytes));
@@ -55,7 +55,7 @@ pub(super) fn table_options(config: &StateDbConfig) -> Options {
     files::compress_settled(&mut options);
     options.set_write_buffer_size(config.memtable_bytes);
     options.set_max_write_buffer_number(3);
-    // Most keys that are looked up while an entry is applied do not exist: those of new events, requests and predictions.
+    // Most lookups during apply miss, since they are for new events, requests and predictions.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);
     config.encryption.apply_to(&mut options);

@@ -11,7 +11,7 @@ use rocksdb::{DB, Snapshot};
 use self_cell::self_cell;
 
 self_cell!(
-    /// A moment of the database, owned.
+    /// An owned database snapshot.
     pub(super) struct OwnedSnapshot {
         owner: Arc<DB>,
 
@@ -21,7 +21,7 @@ self_cell!(
 );
 
 impl OwnedSnapshot {
-    /// The database as it is now.
+    /// Takes a snapshot of the database.
     pub(super) fn take(db: &Arc<DB>) -> Self {
         Self::new(Arc::clone(db), |db| db.snapshot())
     }

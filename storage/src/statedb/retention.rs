@@ -1,9 +1,9 @@
-//! The expiry of rows and tiles of views with a retention.
+//! Expires the rows and tiles of views with a retention period.
 //!
 //! There are no explicit deletions: compactions drop expired records from the files that they rewrite anyway, so expiry costs
 //! nothing extra. Replicas do that at different times, so a comparison of replicas has to skip expired records.
 //!
-//! Invariant: a record is dropped only when it has been expired for a day, by the group's own clock, so no reader misses it that
+//! Invariant: a record is dropped only when it has been expired for a day, by the group's own clock, so no reader is affected if it
 //! checks [`covey_state::catalog::InstalledView::told_since`].
 
 use std::collections::BTreeMap;
@@ -23,15 +23,15 @@ use super::view::GroupView;
 use crate::error::Error;
 use crate::record;
 
-/// For each view with a retention, the event time from which on its rows are kept.
+/// The earliest retained event time of each view with a retention period.
 pub(super) type KeptSince = BTreeMap<ViewId, Timestamp>;
 
-/// What compactions may drop, by group.
+/// The cutoffs that compactions apply, by group.
 #[derive(Debug, Default)]
 pub(super) struct Expired(RwLock<BTreeMap<GroupId, KeptSince>>);
 
 impl Expired {
-    /// Notes from which event times on the views of a group keep their rows.
+    /// Updates a group's retention cutoffs.
     pub(super) fn note(&self, group: GroupId, kept: KeptSince) {
         let mut groups = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if kept.is_empty() {
@@ -54,7 +54,7 @@ impl Expired {
             .map(|group| GroupId::new(u64::from_be_bytes(*group)));
         let kept = group.and_then(|group| groups.get(&group).map(|kept| (group, kept)));
         kept.is_some_and(|(group, kept)| {
-            // A key that cannot be read is damage: keep it, so that a reader reports it.
+            // Keep corrupt keys, so that a reader reports them.
             layout::parse_key(group, Table::History, stored_key)
                 .is_ok_and(|key| is_expired(kept, &key, (stored_key, value)))
         })
@@ -66,7 +66,7 @@ pub(super) fn is_expired(kept: &KeptSince, key: &Key, (stored_key, value): (&[u8
     let (view, newest) = match key {
         Key::History(_, view, version) | Key::Replaced(_, view, version) => (view, version.0.event_time),
         Key::Event(_, view, _) if kept.contains_key(view) => {
-            // Keep damaged records, so that a reader reports them.
+            // Keep corrupt records, so that a reader reports them.
             let Ok(Record::Event(event)) = record::decode(stored_key, value) else {
                 return false;
             };
@@ -79,7 +79,7 @@ pub(super) fn is_expired(kept: &KeptSince, key: &Key, (stored_key, value): (&[u8
     kept.get(view).is_some_and(|since| newest < *since)
 }
 
-/// The options of a table whose compactions drop expired records.
+/// Installs the compaction filter that drops expired records.
 pub(super) fn leave_out(table: Table, expired: &Arc<Expired>, options: &mut Options) {
     if matches!(table, Table::History | Table::Tiles) {
         let expired = Arc::clone(expired);
@@ -92,7 +92,7 @@ pub(super) fn leave_out(table: Table, expired: &Arc<Expired>, options: &mut Opti
 }
 
 impl GroupView {
-    /// For each view of the group with a retention, the event time from which on its rows are kept, by the group's clock.
+    /// The retention cutoffs of the group's views, according to the group's clock.
     pub(super) fn kept_since(&self) -> Result<KeptSince, Error> {
         let clock = self.read_one(&Key::Clock, &self.read_options())?;
         let clock = clock.and_then(|record| GroupClock::try_from(record).ok());
@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(
             days(&group.read()),
             [29, 20, 19],
-            "what expired within the last day stays a day"
+            "expired rows have a one-day grace period"
         );
         assert_eq!(sums(&db), whole);
     }

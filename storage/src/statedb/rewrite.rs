@@ -1,5 +1,5 @@
-//! Rewrites the state database without a damaged block: every group is exported, which verifies it, and installed into a new
-//! database. A group that turns out to be damaged is left out: it then has a log and no state, which its host notices.
+//! Rewrites the state database to get rid of a corrupt block. Each group is exported, which verifies it, and installed into a new
+//! database. A corrupt group is skipped, leaving a log with no state, which its host detects.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::files;
 use crate::rewrite::Rewrite;
 
-/// Makes the new database of all sound groups. `staging` is the directory of interrupted installs.
+/// Builds the new database from all intact groups. `staging` is the directory of interrupted installs.
 pub(super) fn make(rewrite: &Rewrite, config: &StateDbConfig, staging: &Path) -> Result<(), Error> {
     let open = |database: &Path, staging: &Path| {
         files::create_dir(staging)?;
@@ -30,7 +30,7 @@ pub(super) fn make(rewrite: &Rewrite, config: &StateDbConfig, staging: &Path) ->
         match exporting.and_then(|mut export| export.finish()) {
             Ok(manifest) => install::install(&new, (group, new.erasures(group)), &manifest, &exported)?,
             Err(error @ Error::Corrupt { .. }) => {
-                tracing::error!(%group, %error, "the state of this group is damaged and is left out");
+                tracing::error!(%group, %error, "skipping a group with corrupt state");
             }
             Err(error) => return Err(error),
         }

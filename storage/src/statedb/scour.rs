@@ -1,9 +1,9 @@
-//! Rewriting the files of a group, so that they hold nothing that was deleted.
+//! Forced compaction, which physically removes a group's deleted data.
 //!
-//! A deleted record stays in its file until a compaction comes by, which may take for ever where little is written. So this is asked for
-//! when entities were erased, and when a whole group was: its replica has moved to another node. The group's hot records go, too.
+//! A deleted record stays on disk until it is compacted, which may never happen under light write load. Compaction is therefore
+//! forced after erasing entities, or a whole group whose replica moved to another node. It also evicts the group's hot records.
 //!
-//! Invariant: a group counts as rewritten only if its files were written after what they must not hold was deleted.
+//! Invariant: a group counts as compacted only if its files were written after the deletion.
 
 use covey_state::GroupId;
 use rocksdb::{ReadOptions, WriteBatch};
@@ -18,7 +18,7 @@ const OLDEST_VIEW: &str = "rocksdb.oldest-snapshot-sequence";
 impl StateDb {
     /// The groups that were erased here and whose data may still be in files, in ascending order.
     pub fn remains(&self) -> Result<Vec<GroupId>, Error> {
-        // A damaged block stops the database when a compaction meets it, and the next start leaves it out.
+        // Compacting a corrupt block would stop the database. The rewrite at the next start drops it.
         if self.0.rewrite().is_requested() {
             return Ok(Vec::new());
         }
@@ -26,12 +26,12 @@ impl StateDb {
         Ok(left.into_iter().map(|(group, _)| group).collect())
     }
 
-    /// Rewrites the files that hold data of an erased group. The group may be here again.
+    /// Rewrites the files that hold data of an erased group. The group may since have been re-created.
     pub fn scour_remains(&self, group: GroupId) -> Result<(), Error> {
         rewrite(&self.0, group, None)
     }
 
-    /// Writes all files anew that are encrypted with an older data key than new ones are, as long as `goes_on` says so.
+    /// Rewrites all files encrypted with an old data key, until `goes_on` returns false.
     pub fn renew_keys(&self, goes_on: &dyn Fn() -> bool) -> Result<(), Error> {
         let shared = &self.0;
         let groups = self.groups()?.into_iter();
@@ -52,13 +52,12 @@ impl StateDb {
         encryption.renew_tables(shared.db.path(), &cuts, compact, goes_on)
     }
 
-    /// The present moment, for [`StateDb::is_seen_from_before`].
+    /// The latest sequence number, for [`StateDb::is_seen_from_before`].
     pub fn moment(&self) -> u64 {
         self.0.db.latest_sequence_number()
     }
 
-    /// Whether a view is open that was made before that moment. What it shows stays in the files, also if it was deleted since and they
-    /// are rewritten.
+    /// Whether a view older than this sequence number is open. Data visible to it survives compaction, even if deleted.
     pub fn is_seen_from_before(&self, moment: u64) -> bool {
         let oldest = self.0.db.property_int_value(OLDEST_VIEW).ok().flatten();
         oldest.is_some_and(|oldest| oldest > 0 && oldest < moment)
@@ -73,7 +72,7 @@ pub(super) fn scoured(shared: &Shared, group: GroupId) -> Result<u64, Error> {
     Ok(index.unwrap_or(0))
 }
 
-/// See [`super::GroupState::scour`]. `erasures` is how often the group had been erased when its state was opened.
+/// See [`super::GroupState::scour`]. `erasures` is the group's erasure count when its state was opened.
 pub(super) fn scour(shared: &Shared, (group, erasures): (GroupId, u64), through: u64) -> Result<(), Error> {
     rewrite(shared, group, Some((through, erasures)))
 }
@@ -82,7 +81,7 @@ fn rewrite(shared: &Shared, group: GroupId, scoured: Option<(u64, u64)>) -> Resu
     let db = &shared.db;
     let left = || layout::read_marker(db, group, Marker::Left, &ReadOptions::default());
     let before = left()?;
-    // The write-ahead log is shared: its files go only when all tables have written out their memtables.
+    // The WAL is shared, so its files are deleted only after every table is flushed.
     let flushed = TABLES
         .iter()
         .try_for_each(|table| db.flush_cf(family(db, *table)));
@@ -95,7 +94,7 @@ fn rewrite(shared: &Shared, group: GroupId, scoured: Option<(u64, u64)>) -> Resu
         let options = files::rewriting();
         db.compact_range_cf_opt(family(db, table), Some(&start), Some(&end), &options);
     }
-    // If the group was erased meanwhile, its files have to be rewritten once more.
+    // A concurrent erasure requires another compaction.
     let _turn = shared.turns.take(group);
     let mut batch = WriteBatch::default();
     if let Some((through, erasures)) = scoured {

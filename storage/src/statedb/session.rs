@@ -1,8 +1,7 @@
-//! Many reads of one view, by one thread.
+//! Single-threaded read sessions over one view.
 //!
-//! RocksDB takes several times as long to make an iterator as to move one, and a feature vector takes a scan or two per
-//! window. So the iterators of a session stay open and go from scan to scan. Rows and tiles are read where they lie,
-//! and single records and the sums of windows are looked for among the hot ones first.
+//! Creating a RocksDB iterator costs several times more than a seek, and a feature vector needs one or two scans per window, so a
+//! session reuses its iterators. Rows and tiles are read in place. Point lookups and window sums check the hot cache first.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -23,14 +22,14 @@ use super::{hot, layout};
 use crate::error::Error;
 use crate::{key, record};
 
-/// Newest rows that are read at once. They may be much larger than what is wanted of them, and stay in memory meanwhile.
+/// Latest rows per batched read. Whole rows stay in memory during the read, even if few columns are selected.
 const ROUND_ROWS: usize = 32;
 
-/// A reader of one view that keeps its iterators. For one thread.
+/// A single-threaded reader that reuses its iterators.
 pub struct Session<'a> {
     view: &'a GroupView,
     options: ReadOptions,
-    /// Iterators that no scan is using. A scan within a scan takes another one.
+    /// Unused iterators. A nested scan takes its own.
     idle: RefCell<Vec<(Table, DBRawIterator<'a>)>>,
 }
 
@@ -53,7 +52,7 @@ impl<'a> Session<'a> {
         self.view.check()?;
         let mut iterator = self.take(table);
         iterator.seek(start);
-        // The position of the iterator, for the error if RocksDB cannot read on.
+        // Track the position for error messages.
         let mut last = start.to_vec();
         while let Some((key, value)) = iterator.item() {
             if visit(key, value)?.is_break() {
@@ -82,7 +81,7 @@ impl<'a> Session<'a> {
         db.raw_iterator_cf_opt(super::family(db, table), options)
     }
 
-    /// The newest rows of some entities, as [`StateReader::newest_rows`] shows them; the first has this place.
+    /// Reads one batch for [`StateReader::newest_rows`]. `first` is the index of its first entity.
     fn round(
         &self,
         (first, entities, view): (usize, &[&EntityKey], ViewId),
@@ -106,7 +105,7 @@ impl<'a> Session<'a> {
             let value = match hot {
                 Some(value) => value.as_deref(),
                 None => {
-                    let next = read.next().expect("the database answers for every cold key");
+                    let next = read.next().expect("one result per uncached key");
                     pinned =
                         next.map_err(|source| Error::reading(|| layout::place(group, table, key), source))?;
                     pinned.as_deref()

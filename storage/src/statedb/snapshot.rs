@@ -1,6 +1,6 @@
-//! Snapshots: one moment of the whole database, owned, so that a reader may keep it and move it between threads.
+//! Owned snapshots of the whole database, which readers can keep and move between threads.
 //!
-//! A snapshot holds back the removal of what it sees; keep it for a request or an export, not for longer.
+//! A snapshot pins the data it sees, so hold it only for one request or export.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,12 +25,12 @@ impl StateSnapshot {
         Self { moment, unfinished }
     }
 
-    /// What this snapshot sees of a group.
+    /// A view of one group in this snapshot.
     pub fn group(&self, group: GroupId) -> GroupView {
         GroupView::new(self.moment.clone(), group, self.unfinished.contains(&group))
     }
 
-    /// The marker of what the group had applied at this moment.
+    /// The group's applied marker in this snapshot.
     pub fn applied(&self, group: GroupId) -> Result<Option<Bytes>, Error> {
         self.group(group).applied()
     }

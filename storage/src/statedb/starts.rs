@@ -1,20 +1,20 @@
-//! Where the scans of a group's writer find their first record.
+//! Scan hints that let a group's writer skip tombstones.
 //!
-//! RocksDB steps over every removed key between the start of a scan and the first existing key, until compactions have dropped
-//! the removed ones. Code that deletes the oldest records of a kind scans from the same start each time, and removed keys pile up
-//! behind it. So the writer remembers the first key that each such scan has found, and the next one begins there.
+//! Until they are compacted, RocksDB steps over every tombstone between a scan's start and the first live key. Code that deletes
+//! the oldest records scans from the same start each time, so tombstones pile up there. The writer remembers the first key that
+//! each scan found and starts the next scan at it.
 //!
-//! Invariant: the group has no keys between a remembered start and the first key that is remembered for it.
+//! Invariant: the group has no keys between a start key and its hint.
 
 use std::collections::BTreeMap;
 
 use covey_state::Key;
 use covey_state::key::Table;
 
-/// The most starts that are remembered; beyond that all are forgotten.
+/// Maximum number of hints. Exceeding it clears them all.
 const PLACES_MAX: usize = 64;
 
-/// The first key that was found by the scans from each start.
+/// Maps each scan start to the first key found.
 #[derive(Debug, Default)]
 pub(super) struct Starts(BTreeMap<Key, Key>);
 
@@ -24,7 +24,7 @@ impl Starts {
         self.0.get(place).unwrap_or(place)
     }
 
-    /// Notes the first key that a scan from `place` has found. Only the table of small records is searched for its oldest.
+    /// Records the first key found by a scan from `place`. Only the records table is scanned for its oldest entries.
     pub(super) fn found(&mut self, place: &Key, first: &Key) {
         if place.table() != Table::Records {
             return;
@@ -39,7 +39,7 @@ impl Starts {
         self.0.insert(place.clone(), first.clone());
     }
 
-    /// Notes a new record, which may come before the remembered keys.
+    /// Records a new key, which may precede existing hints.
     pub(super) fn written(&mut self, key: &Key) {
         if key.table() != Table::Records {
             return;
@@ -49,7 +49,7 @@ impl Starts {
         }
     }
 
-    /// Forgets everything, because the group's data was replaced.
+    /// Clears all hints after the group's data is replaced.
     pub(super) fn forget(&mut self) {
         self.0.clear();
     }

@@ -1,10 +1,10 @@
-//! Checksums of ranges of a group's state, so that replicas can be compared without sending what they hold.
+//! Range checksums of a group's state, for comparing replicas without transferring data.
 //!
-//! One replica splits a stretch of its keys into ranges, the others sum the very same ranges, and where two sums differ
-//! the range is split again, down to one key. Memory does not grow with the state: one hash is open at a time.
+//! One replica splits a span of keys into ranges, and the others checksum the same ranges. A range that differs is split again,
+//! down to one key. Memory use is independent of state size, since only one hash is open at a time.
 //!
-//! Invariant: every record that went into a sum was verified first. A damaged one ends the summing, named with its key
-//! and, where RocksDB knows it, its file.
+//! Invariant: every record is verified before it is hashed. A corrupt record aborts the scan with an error naming its key and, if
+//! RocksDB knows it, its file.
 
 use std::ops::ControlFlow;
 
@@ -18,11 +18,11 @@ use super::retention::is_expired;
 use super::view::GroupView;
 use crate::error::{Error, Place};
 
-/// Bytes that are read ahead of a long scan.
+/// Readahead size for long scans.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
-/// A place between two keys of a group, over all tables, in the order in which sums are taken. Places of different
-/// replicas can be compared. The default is the beginning.
+/// A position between two keys of a group, across all tables in checksum order. Comparable across replicas. Defaults to the
+/// beginning.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Position(Vec<u8>);
 
@@ -32,24 +32,24 @@ impl Position {
         Self(vec![number(TABLES.len())])
     }
 
-    /// A place as it came from another replica.
+    /// Decodes a position received from another replica.
     pub fn from_bytes(bytes: &[u8]) -> Self {
         Self(bytes.to_vec())
     }
 
-    /// A place as it goes to another replica.
+    /// The wire encoding of the position.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// Just before a key, given by its table's place and its stored bytes.
+    /// Just before a key, given by its table index and its stored bytes.
     fn before(table: usize, stored: &[u8]) -> Self {
         let mut bytes = vec![number(table)];
         bytes.extend_from_slice(stored.get(PREFIX_BYTES..).unwrap_or_default());
         Self(bytes)
     }
 
-    /// The place of its table, and the part of the key after the group's prefix.
+    /// The table index, and the part of the key after the group's prefix.
     fn split(&self) -> (usize, &[u8]) {
         match self.0.split_first() {
             Some((table, key)) => (usize::from(*table), key),
@@ -58,23 +58,23 @@ impl Position {
     }
 }
 
-/// How a stretch of keys is cut into ranges.
+/// How to split a span of keys into ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Split {
-    /// Into ranges of at most so many keys or about so many bytes, and no more than so many ranges.
+    /// By size, up to a maximum number of ranges.
     Every {
         /// Keys in one range; at least one.
         keys: u64,
         /// Bytes after which a range ends.
         bytes: u64,
-        /// Ranges after which the summing ends.
+        /// Maximum number of ranges.
         ranges: usize,
     },
-    /// Into ranges that end just before these places, which ascend.
+    /// At these exclusive end positions, in ascending order.
     At(Vec<Position>),
 }
 
-/// One range of keys.
+/// The checksum of one key range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RangeSum {
     /// Where it ends and the next one begins.
@@ -87,20 +87,20 @@ pub struct RangeSum {
     pub digest: Digest,
 }
 
-/// What is summed of a stretch of keys.
+/// The checksums of a span of keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sums {
-    /// The ranges, one after the other.
+    /// Consecutive ranges.
     pub ranges: Vec<RangeSum>,
-    /// The first key of them all, if there is any.
+    /// The first key in the span, if any.
     pub first: Option<Place>,
 }
 
 impl GroupView {
-    /// Sums the ranges from `from` on.
+    /// Computes range checksums starting at `from`.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] with the first record that is damaged.
+    /// [`Error::Corrupt`] with the first corrupt record.
     pub fn sums(&self, from: &Position, split: &Split) -> Result<Sums, Error> {
         self.check()?;
         // Expired records are skipped, because replicas drop them at different times.
@@ -132,7 +132,7 @@ impl GroupView {
         Ok(sums.into_sums())
     }
 
-    /// Visits the stored bytes of a table from a key on, without keeping what is read in the cache.
+    /// Scans a table's stored bytes from `start` without filling the cache.
     fn visit(
         &self,
         table: Table,
@@ -148,7 +148,7 @@ impl GroupView {
         let db = self.db();
         let mut iterator = db.raw_iterator_cf_opt(super::family(db, table), options);
         iterator.seek(&from);
-        // The position of the iterator, for the error if RocksDB cannot read on.
+        // Track the position for error messages.
         let mut last = from;
         while let Some((key, value)) = iterator.item() {
             if visit(key, value)?.is_break() {
@@ -163,12 +163,12 @@ impl GroupView {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Adds the files that may hold a damaged record to the reason of its error.
+    /// Adds the files that may contain a corrupt record to its error.
     fn with_files(&self, error: Error, table: Table, stored: &[u8]) -> Error {
         let Error::Corrupt { place, mut reason } = error else {
             return error;
         };
-        // A failure to list the files must not hide the damage.
+        // A failure to list the files must not hide the corruption.
         let files = self.db().live_files().unwrap_or_default().into_iter();
         let holding = files.filter(|file| {
             let (first, last) = (file.start_key.as_deref(), file.end_key.as_deref());
@@ -183,7 +183,7 @@ impl GroupView {
     }
 }
 
-/// Sums that are being computed.
+/// Accumulates range checksums.
 struct Summing<'a> {
     split: &'a Split,
     ranges: Vec<RangeSum>,
@@ -205,7 +205,7 @@ impl<'a> Summing<'a> {
         }
     }
 
-    /// Takes the next key, unless the last range ends before it.
+    /// Adds the next key, unless the last range ends before it.
     fn take(&mut self, key: Position, value: &[u8]) -> ControlFlow<()> {
         match self.split {
             Split::Every { keys, bytes, ranges } => {
@@ -234,7 +234,7 @@ impl<'a> Summing<'a> {
         ControlFlow::Continue(())
     }
 
-    /// There are no more keys.
+    /// Closes the remaining ranges.
     fn finish(&mut self) {
         match self.split {
             Split::Every { .. } => self.close(Position::end()),

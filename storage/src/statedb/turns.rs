@@ -1,4 +1,4 @@
-//! Turns: installs and erasures of one group follow each other, those of different groups do not wait for each other.
+//! Per-group locks that serialize installs and erasures.
 
 use std::collections::BTreeSet;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -12,7 +12,7 @@ pub(super) struct Turns {
     given: Condvar,
 }
 
-/// The right to replace or erase a group's data, until it is dropped.
+/// Grants exclusive access to replace or erase a group's data.
 pub(super) struct Turn<'a> {
     turns: &'a Turns,
     group: GroupId,

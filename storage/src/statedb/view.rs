@@ -1,4 +1,4 @@
-//! A consistent view of one group: reads of single keys, of many at once, and scans.
+//! A consistent view of one group: point reads, batched reads and scans.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -19,16 +19,16 @@ use super::session::Session;
 use crate::error::Error;
 use crate::record::{self, Unreadable};
 
-/// Values that are read at once. Each holds its block in the cache until it is copied.
+/// Values per batched read. Each pins its block in the cache until it is copied.
 const PINNED_MAX: usize = 256;
 
-/// A consistent view of one group. Clones share the moment; it is `Send`, `Sync` and borrows nothing.
+/// A consistent view of one group. Clones share the snapshot; it is `Send`, `Sync` and borrows nothing.
 #[derive(Clone)]
 pub struct GroupView {
     snapshot: Arc<OwnedSnapshot>,
     hot: Seen,
     group: GroupId,
-    /// Whether an install of the group had begun and not ended when the view was made: then all reads are refused.
+    /// Whether an install was unfinished when the view was created. If so, all reads fail.
     unfinished: bool,
 }
 
@@ -42,12 +42,12 @@ impl GroupView {
         }
     }
 
-    /// A reader for many scans of this view, one after the other.
+    /// A reader for repeated scans of this view.
     pub fn session(&self) -> Session<'_> {
         Session::over(self)
     }
 
-    /// A reader that answers from memory or fails.
+    /// A cache-only reader.
     pub const fn hot(&self) -> HotReader<'_> {
         HotReader(self)
     }
@@ -58,7 +58,7 @@ impl GroupView {
         Ok(self.hot.finder(self.group))
     }
 
-    /// Keeps what it has read under a stored key among the hot records.
+    /// Adds a value read from this view to the hot cache.
     pub(super) fn keep_hot(&self, stored_key: &[u8], value: Option<&[u8]>) {
         self.hot.keep(self.group, stored_key, value);
     }
@@ -71,18 +71,18 @@ impl GroupView {
             .sums(self.group, &layout::window_sums_key(self.group, of)))
     }
 
-    /// Keeps window sums that were counted from it.
+    /// Caches window sums computed from this view.
     pub(super) fn keep_hot_sums(&self, of: (&EntityKey, ViewId), sums: WindowSums) {
         self.hot
             .keep_sums(self.group, &layout::window_sums_key(self.group, of), sums);
     }
 
-    /// The group that it shows.
+    /// The group ID.
     pub(super) const fn group(&self) -> GroupId {
         self.group
     }
 
-    /// The marker of what the group had applied at this moment.
+    /// The group's applied marker in this view.
     pub fn applied(&self) -> Result<Option<Bytes>, Error> {
         self.check()?;
         layout::applied(self.db(), self.group, &self.read_options())
@@ -110,7 +110,7 @@ impl GroupView {
         record::decode(stored_key, value).map_err(|reason| self.unreadable(table, stored_key, reason))
     }
 
-    /// Makes `row` the row in a stored value. Columns that are not wanted are null.
+    /// Decodes a stored value into `row`. Unselected columns are null.
     pub(super) fn read_row(
         &self,
         (table, stored_key): (Table, &[u8]),
@@ -131,7 +131,7 @@ impl GroupView {
         }
     }
 
-    /// The record at `key`. The options have to be those of [`Self::read_options`].
+    /// The record at `key`. The options must come from [`Self::read_options`].
     pub(super) fn read_one(&self, key: &Key, options: &ReadOptions) -> Result<Option<Record>, Error> {
         let (table, stored_key) = (key.table(), layout::stored_key(self.group, key));
         let value = self.read_stored(table, &stored_key, options)?;
@@ -195,7 +195,7 @@ impl GroupView {
         Session::over(self).scan_stored(table, start, visit)
     }
 
-    /// Checks that a stored value is what was written under its key.
+    /// Verifies the integrity of a stored key and value.
     pub(super) fn verify(&self, table: Table, stored_key: &[u8], value: &[u8]) -> Result<(), Error> {
         layout::parse_key(self.group, table, stored_key)?;
         self.decode(table, stored_key, value).map(drop)

@@ -1,7 +1,7 @@
-//! Whose rows take how many bytes of the state.
+//! Storage usage by view and deployment.
 //!
-//! The keys of rows begin with their entities, so a view is no range of keys whose size RocksDB could tell. The tables are read instead, in
-//! stretches from the first key of one file to that of the next. Of a long stretch the beginning stands for all of it.
+//! Row keys start with the entity, so a view is not a key range that RocksDB could size. Instead, tables are scanned in ranges
+//! delimited by each file's first key. Long ranges are extrapolated from a sample at their start.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +14,9 @@ use super::{StateDb, family};
 use crate::error::{Error, Place};
 use crate::key;
 
-/// The fewest keys of a sample, and after how many more it is asked again whether it is large enough.
+/// Minimum keys per sample, and the interval at which the sample size is rechecked.
 const SAMPLE_KEYS_MIN: usize = 4_096;
-/// The fewest bytes in files of a sample: these are known block by block only.
+/// Minimum on-disk sample size, since sizes have block granularity.
 const SAMPLE_BYTES_MIN: u64 = 128 << 10;
 /// Sorts after every key.
 const END: [u8; PREFIX_BYTES + 1] = [0xff; PREFIX_BYTES + 1];
@@ -26,17 +26,16 @@ const END: [u8; PREFIX_BYTES + 1] = [0xff; PREFIX_BYTES + 1];
 pub struct Weights {
     /// Current rows, history, tiles and dead letters, by view.
     pub views: BTreeMap<ViewId, u64>,
-    /// Recorded predictions, labels and counters of drift, by deployment.
+    /// Recorded predictions, labels and drift counters, by deployment.
     pub deployments: BTreeMap<String, u64>,
     /// Everything else.
     pub other: u64,
-    /// Whether samples stand for a part of it.
+    /// Whether any part is extrapolated from a sample.
     pub is_sampled: bool,
 }
 
 impl StateDb {
-    /// Reads about `keys` keys of each table, and some thousands of each file at least. `None` if it is not wanted any more before that is
-    /// done.
+    /// Estimates usage from about `keys` keys per table, and at least a few thousand per file. Returns `None` if canceled.
     pub fn weigh(&self, keys: usize, is_wanted: &dyn Fn() -> bool) -> Result<Option<Weights>, Error> {
         let db: &DB = &self.0.db;
         let failed = |source| {
@@ -64,7 +63,7 @@ impl StateDb {
 }
 
 impl Weights {
-    /// Adds a stretch of a table, of which about so many keys are read.
+    /// Adds a key range of a table, reading about `keys` keys.
     fn read(
         &mut self,
         (db, table): (&DB, Table),
@@ -77,7 +76,7 @@ impl Weights {
         };
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(end.to_vec());
-        // What requests read stays in the cache.
+        // Do not evict blocks that requests use.
         options.fill_cache(false);
         let mut stored = db.raw_iterator_cf_opt(family(db, table), options);
         stored.seek(start);
@@ -100,7 +99,7 @@ impl Weights {
         Ok(())
     }
 
-    /// The sum in which a stored key counts.
+    /// The counter that a stored key contributes to.
     fn of(&mut self, stored: &[u8]) -> &mut u64 {
         match key::decode(stored.get(PREFIX_BYTES..).unwrap_or_default()) {
             Ok(
@@ -124,7 +123,7 @@ impl Weights {
         }
     }
 
-    /// Adds a sample so many times.
+    /// Adds a sample scaled by `times`.
     fn add(&mut self, sample: Self, times: f64) {
         let scaled = |bytes: u64| (bytes as f64 * times) as u64;
         for (view, bytes) in sample.views {

@@ -1,4 +1,4 @@
-//! Failing writes and syncs of the log, of state batches and of artifacts.
+//! Write and sync failures in the log, state and artifact stores.
 
 use bytes::Bytes;
 use covey_state::GroupId;
@@ -29,7 +29,7 @@ fn after_a_failed_write_or_sync_the_log_stops_for_good() {
             matches!(failure, Error::Injected(at) if at == point),
             "{failure:?}"
         );
-        // The point fails once only: what follows is refused because of the first failure, in every group.
+        // The fail point fires once, but that failure makes every group reject later writes.
         let (gone, outcome) = done();
         db.drop_group(two.id(), gone);
         for refusal in [
@@ -51,11 +51,11 @@ fn after_a_failed_write_or_sync_the_log_stops_for_good() {
         assert_eq!(
             kept[..3],
             log_entries(log.id(), 0..3),
-            "{point}: what was acknowledged is there"
+            "{point}: acknowledged entries survive"
         );
         assert!(
             kept.len() == 3 || kept.len() == 6,
-            "{point}: a job is there as a whole or not at all"
+            "{point}: jobs are atomic"
         );
     }
 }
@@ -117,9 +117,9 @@ fn a_disk_that_is_behind_shows_in_the_backlog_and_at_last_in_a_refusal() {
         }
         was_long |= log.backlog().is_long();
         next += 1;
-        assert!(next < 100, "the queue has no end");
+        assert!(next < 100, "the queue is unbounded");
     };
-    assert!(was_long, "the backlog is long before anything is refused");
+    assert!(was_long, "the backlog is long before anything is rejected");
     assert!(
         matches!(
             refusal,
@@ -190,11 +190,11 @@ fn a_chunk_that_another_writer_has_renamed_and_not_synced_does_not_count_as_stor
     fail::cfg("artifacts::before_name_sync", "2*return").unwrap();
     assert!(matches!(store.put(b"weights"), Err(Error::Injected(_))));
     let digest = covey_state::Digest::of(b"weights");
-    assert!(store.contains(digest), "it has its name already");
+    assert!(store.contains(digest), "the file is already renamed");
     let second = store.put(b"weights");
     assert!(
         matches!(second, Err(Error::Injected(_))),
-        "nobody has synced its name: {second:?}"
+        "the directory is not synced yet: {second:?}"
     );
     assert_eq!(store.put(b"weights").unwrap(), digest);
     scenario.teardown();

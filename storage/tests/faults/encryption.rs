@@ -1,4 +1,4 @@
-//! The encryption of a data directory cut off at every step: there is always a whole one, the plain or the encrypted.
+//! Interrupts data directory encryption at every step. Either the plaintext or the encrypted copy is always complete.
 
 use covey_storage::{Encryption, Error};
 use fail::FailScenario;

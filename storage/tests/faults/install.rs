@@ -33,7 +33,7 @@ fn open(directory: &TempDir) -> StateDb {
     StateDb::open(directory.path(), StateDbConfig::default()).unwrap()
 }
 
-/// A snapshot of the new data in a directory of its own.
+/// Exports a snapshot of the new data to its own directory.
 fn exported(files: &TempDir) -> SnapshotManifest {
     let source = TempDir::new().unwrap();
     let group = open(&source).group(ID);
@@ -136,7 +136,7 @@ fn a_damaged_file_of_an_interrupted_install_costs_its_group_and_not_the_node() {
     bytes[0] ^= 1;
     std::fs::write(&file, bytes).unwrap();
     let db = open(&directory);
-    assert_eq!(db.group(ID).applied().unwrap(), None, "it has to be filled anew");
+    assert_eq!(db.group(ID).applied().unwrap(), None, "the group must be rebuilt");
     assert!(contents(&db.group(ID).read()).unwrap().is_empty());
     assert_eq!(
         contents(&db.group(NEIGHBOUR).read()).unwrap().len(),
@@ -154,7 +154,7 @@ fn no_other_group_waits_while_a_snapshot_is_taken_in() {
         let db = with_old_data(&directory);
         let (told, heard) = std::sync::mpsc::channel();
         let others = db.clone();
-        // A thread that holds a lock which others need makes them wait at this point.
+        // Any shared lock held at this point would block the other thread.
         fail::cfg_callback(*point, move || {
             let (others, done) = (others.clone(), std::sync::mpsc::channel());
             std::thread::spawn(move || {
@@ -172,12 +172,12 @@ fn no_other_group_waits_while_a_snapshot_is_taken_in() {
         let (read, refused) = heard
             .recv()
             .unwrap()
-            .unwrap_or_else(|_| panic!("{point}: the others wait"));
+            .unwrap_or_else(|_| panic!("{point}: other groups are blocked"));
         assert!(read > puts(3, 5).len(), "{point}");
         assert_eq!(
             refused,
             *point != "install::marked",
-            "{point}: only the group itself is refused"
+            "{point}: only the installing group rejects reads"
         );
         assert_whole_new(&db, point);
         scenario.teardown();
@@ -218,7 +218,7 @@ fn a_group_in_the_midst_of_a_failed_install_answers_nothing_until_it_is_whole() 
     assert_eq!(
         contents(&before).unwrap().len(),
         puts(2, 70).len(),
-        "an older view keeps showing its moment"
+        "an older view is unaffected"
     );
     assert!(contents(&db.group(NEIGHBOUR).read()).is_ok());
     // A second attempt needs no restart.

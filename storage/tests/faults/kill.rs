@@ -1,5 +1,4 @@
-//! A process killed with SIGKILL at each durable step: afterwards everything that it acknowledged exists, and nothing exists in
-//! part.
+//! Sends SIGKILL at each durable step, and checks that acknowledged writes survive and no write is partial.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -15,18 +14,18 @@ use tempfile::TempDir;
 use crate::data_dir::key;
 use crate::sample::{apply, contents, durably, log_entries, puts};
 
-/// They tell the child what to do, in which directory, and at which point to die; absent in the parent.
+/// Environment variables with the child's task, directory and kill point. Unset in the parent.
 const TASK: &str = "COVEY_KILL_TASK";
 const DIRECTORY: &str = "COVEY_KILL_DIRECTORY";
 const POINT: &str = "COVEY_KILL_POINT";
 
-/// How often a point is passed before it kills.
+/// How many times a fail point is skipped before it kills.
 const PASSED_FIRST: u64 = 3;
 
 const ID: GroupId = GroupId::new(5);
 const NEIGHBOUR: GroupId = GroupId::new(6);
 
-/// The child's part.
+/// Entry point of the child process.
 #[test]
 #[ignore = "subprocess"]
 fn child_that_is_killed_at_a_durable_step() {
@@ -39,12 +38,12 @@ fn child_that_is_killed_at_a_durable_step() {
         "state" => apply_until_killed(Path::new(&directory), &point),
         "export" => export_until_killed(Path::new(&directory), &point),
         "install" => install_until_killed(Path::new(&directory), &point),
-        unknown => panic!("there is no task {unknown}"),
+        unknown => panic!("unknown task {unknown}"),
     }
     scenario.teardown();
 }
 
-/// Makes this process die at the point, after the point was passed so often.
+/// Kills this process at the fail point, after skipping it `passed_first` times.
 fn die_at(point: &str, passed_first: u64) {
     let passed = AtomicU64::new(0);
     fail::cfg_callback(point, move || {
@@ -81,7 +80,7 @@ fn run(task: &str, directory: &Path, point: &str) -> BTreeMap<String, u64> {
         .output()
         .unwrap();
     let signal = std::os::unix::process::ExitStatusExt::signal(&output.status);
-    assert_eq!(signal, Some(9), "{point}: the child has to die at the point");
+    assert_eq!(signal, Some(9), "{point}: the child must die at the point");
     let said = String::from_utf8(output.stdout).unwrap();
     // The test's own name may precede the first of them on its line.
     let numbers = said.lines().filter_map(|line| {
@@ -92,7 +91,7 @@ fn run(task: &str, directory: &Path, point: &str) -> BTreeMap<String, u64> {
     numbers.collect()
 }
 
-/// Both with plain and with encrypted files, which have a keyring beside them.
+/// Enables encryption if the directory has a keyring.
 fn encryption_of(directory: &Path) -> Encryption {
     match Keyring::is_in(directory) {
         true => Encryption::with(Keyring::open(directory, &[key(1)]).unwrap()).unwrap(),
@@ -116,7 +115,7 @@ fn open_state(directory: &Path) -> StateDb {
     StateDb::open(&directory.join("state"), config).unwrap()
 }
 
-/// Two new directories: of plain and of encrypted files.
+/// Creates one plaintext and one encrypted directory.
 fn plain_and_encrypted() -> [TempDir; 2] {
     let directories = [TempDir::new().unwrap(), TempDir::new().unwrap()];
     Keyring::create(directories[1].path(), &key(1)).unwrap();
@@ -214,7 +213,7 @@ fn a_state_killed_at_any_step_holds_whole_batches_and_everything_flushed() {
         assert_eq!(
             contents(&group.read()).unwrap(),
             contents(&same.read()).unwrap(),
-            "{point}: marker and state tell the same story"
+            "{point}: marker and state agree"
         );
     }
 }
@@ -304,6 +303,6 @@ fn an_install_killed_at_any_step_leaves_the_old_or_the_new_group_and_its_neighbo
         let neighbour = contents(&db.group(NEIGHBOUR).read()).unwrap();
         assert_eq!(neighbour.len(), puts(3, 5).len(), "{point}");
         let left = std::fs::read_dir(path.join("installing")).unwrap().count();
-        assert_eq!(left, 0, "{point}: no file of the install is left");
+        assert_eq!(left, 0, "{point}: no staged files remain");
     }
 }

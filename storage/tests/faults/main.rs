@@ -1,17 +1,17 @@
-//! What happens when a durable step fails. Fail points belong to the whole process, so each test sets up a scenario,
-//! which keeps the others waiting.
+//! Failure injection at each durable step. Fail points are process-wide, so each test sets up a scenario, which serializes the
+//! tests.
 
-// Clippy takes only functions marked as tests for tests; what they call is test code too.
+// Clippy does not treat test helpers as test code.
 #![allow(clippy::unwrap_used)]
 
 mod commit;
 #[path = "../storage/data_dir.rs"]
-#[allow(dead_code)] // The other test program uses the rest.
+#[allow(dead_code)] // The other test binary uses the rest.
 mod data_dir;
 mod encryption;
 mod install;
 mod kill;
 mod rewrite;
 #[path = "../storage/sample.rs"]
-#[allow(dead_code)] // The other test program uses the rest.
+#[allow(dead_code)] // The other test binary uses the rest.
 mod sample;

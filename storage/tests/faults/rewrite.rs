@@ -42,7 +42,7 @@ fn a_rewrite_that_is_cut_off_at_any_step_loses_nothing_and_is_done_by_the_next_s
         for rest in ["db.rewrite", "db.rewriting", "db.new", "db.old"] {
             assert!(!directory.path().join(rest).exists(), "{point}: {rest}");
         }
-        // Until here, because the other test opens databases under the same fault.
+        // Hold the scenario until here, because the other test uses the same fail points.
         scenario.teardown();
     }
 }

@@ -16,7 +16,7 @@ fn a_chunk_comes_back_under_its_digest() {
     assert_eq!(
         store.put(b"weights").unwrap(),
         digest,
-        "storing again changes nothing"
+        "put is idempotent"
     );
     let reopened = ArtifactStore::open(directory.path()).unwrap();
     assert_eq!(reopened.get(digest).unwrap(), "weights");
@@ -54,7 +54,7 @@ fn a_chunk_that_is_put_again_while_its_removal_is_decided_stays() {
     let store = ArtifactStore::open(directory.path()).unwrap();
     let digest = store.put(b"weights").unwrap();
     let judged = store.put_at(digest).unwrap();
-    // Somebody else stores the same chunk, and is told that it is durable.
+    // Another writer stores the same chunk and gets an acknowledgment.
     store.put(b"weights").unwrap();
     store.remove(digest, judged).unwrap();
     assert_eq!(store.get(digest).unwrap(), "weights");
@@ -87,7 +87,7 @@ fn a_chunk_that_was_only_fetched_does_not_count_as_put() {
     store.put(b"weights").unwrap();
     let put_at = store.put_at(digest);
     assert!(put_at > Some(UNIX_EPOCH));
-    // It is fetched again, for instance because its file was damaged.
+    // It is fetched again, for instance because its file was corrupt.
     store.keep(b"weights").unwrap();
     assert_eq!(
         (store.put_at(digest), store.get(digest).unwrap()),

@@ -1,4 +1,4 @@
-//! One flipped bit, in whichever file, is detected, named and never served.
+//! A bit flip in any file is detected and reported, and the corrupt data is never served.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::sample::{apply, contents, noise, row, storage_error};
 
 const ID: GroupId = GroupId::new(2);
 const NEIGHBOUR: GroupId = GroupId::new(3);
-/// Larger than a block of a table, so that every value has a block to itself.
+/// Larger than a table block, so that every value has a block to itself.
 const LARGE: usize = 20_000;
 
 pub(crate) fn files_ending(directory: &Path, ending: &str) -> Vec<PathBuf> {
@@ -25,7 +25,7 @@ pub(crate) fn files_ending(directory: &Path, ending: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Flips one bit at the only place in the files that contains `needle`.
+/// Flips one bit in the only occurrence of `needle` in the files.
 pub(crate) fn flip_where(files: &[PathBuf], needle: &[u8]) {
     let mut flipped = 0;
     for path in files {
@@ -42,7 +42,7 @@ pub(crate) fn flip_where(files: &[PathBuf], needle: &[u8]) {
             flipped += 1;
         }
     }
-    assert_eq!(flipped, 1, "the needle stands in exactly one place of {files:?}");
+    assert_eq!(flipped, 1, "the needle must occur exactly once in {files:?}");
 }
 
 pub(crate) fn flip_value(put: impl FnOnce(&[u8]) -> Result<(), rocksdb::Error>, mut value: Vec<u8>) {
@@ -55,7 +55,7 @@ fn open_state(directory: &TempDir) -> StateDb {
     StateDb::open(directory.path(), StateDbConfig::default()).unwrap()
 }
 
-/// A row with a text as large as a block that does not compress.
+/// A row with an incompressible string as large as a block.
 fn large_row(number: u64) -> Row {
     let text = noise(ID, number, LARGE)
         .iter()
@@ -81,7 +81,7 @@ fn write_large_rows(directory: &TempDir) {
     apply(&group, changes.collect(), "applied");
 }
 
-/// The damaged row is refused however it is read, the others are served, and the group is not exported.
+/// Asserts that every read of the corrupt row fails, other rows are served, and exports fail.
 fn assert_row_3_is_refused(directory: &TempDir) {
     let group = open_state(directory).group(ID);
     let view = group.read();
@@ -118,7 +118,7 @@ fn a_flipped_bit_in_a_table_of_the_state_is_refused_and_named() {
     write_large_rows(&directory);
     drop(open_state(&directory));
     let Value::String(text) = &large_row(3).values[0] else {
-        unreachable!("the row holds a text")
+        unreachable!("the row holds a string")
     };
     let tables = files_ending(&directory.path().join("db"), ".sst");
     flip_where(&tables, &text.as_bytes()[100..140]);
@@ -175,7 +175,7 @@ fn a_damaged_block_of_an_erased_group_is_gone_after_a_rewrite_and_everything_els
     }
     drop(open_state(&directory));
     let Value::String(text) = &large_row(3).values[0] else {
-        unreachable!("the row holds a text")
+        unreachable!("the row holds a string")
     };
     let tables = || files_ending(&directory.path().join("db"), ".sst");
     flip_where(&tables(), &text.as_bytes()[100..140]);
@@ -201,7 +201,7 @@ fn a_damaged_block_of_an_erased_group_is_gone_after_a_rewrite_and_everything_els
                 .any(|window| *window == text.as_bytes()[200..240])
         })
         .count();
-    assert_eq!(damaged, 0, "the damaged block is in no file any more");
+    assert_eq!(damaged, 0, "no file contains the corrupt block");
     assert!(
         !directory.path().join("db.rewrite").exists(),
         "it is not rewritten again"
@@ -219,7 +219,7 @@ fn a_group_that_is_damaged_when_the_database_is_rewritten_is_left_out_and_the_ot
     );
     drop(open_state(&directory));
     let Value::String(text) = &large_row(3).values[0] else {
-        unreachable!("the row holds a text")
+        unreachable!("the row holds a string")
     };
     flip_where(
         &files_ending(&directory.path().join("db"), ".sst"),

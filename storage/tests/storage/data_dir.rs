@@ -1,4 +1,4 @@
-//! A data directory with something in every store, and what must be found of it.
+//! A test data directory with data in every store.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::sample::{apply, contents, durably, log_entries, noise, puts};
 const GROUP: GroupId = GroupId::new(4);
 const STORES: [&str; 4] = ["raft", "state", "artifacts", "snapshots"];
 
-/// A key of the operator.
+/// An operator key.
 pub(crate) fn key(byte: u8) -> OperatorKey {
     let mut keys = OperatorKey::parse_all(&hex::encode([byte; 32])).unwrap();
     keys.remove(0)
@@ -57,7 +57,7 @@ impl DataDir {
         ArtifactStore::open_with(&self.path("artifacts"), encryption.clone()).unwrap()
     }
 
-    /// Writes something into every store.
+    /// Writes sample data into every store.
     pub(crate) fn fill(&self, encryption: &Encryption) {
         let log = self.raftdb(encryption).unwrap().group(GROUP);
         durably(|done| log.save_vote(Bytes::from_static(b"vote"), done)).unwrap();
@@ -69,7 +69,7 @@ impl DataDir {
         self.artifacts(encryption).put(&chunk()).unwrap();
     }
 
-    /// Checks that everything is there. The databases write tables of what was only in their write-ahead logs before.
+    /// Asserts that all data is present. Opening the databases also flushes their WALs to tables.
     pub(crate) fn assert_whole(&self, encryption: &Encryption) {
         let log = self.raftdb(encryption).unwrap().group(GROUP);
         assert_eq!(log.vote().unwrap().as_deref(), Some(&b"vote"[..]));
@@ -83,7 +83,7 @@ impl DataDir {
         );
     }
 
-    /// Those of the written values that can be read in the files of the directory.
+    /// The sample values that appear on disk in plaintext.
     pub(crate) fn readable(&self) -> Vec<&'static str> {
         let values = [
             ("log entry", noise(GROUP, 5, 100)),
@@ -106,7 +106,7 @@ fn chunk() -> Bytes {
     noise(GROUP, 99, 150_000)
 }
 
-/// All files below a directory.
+/// Lists files recursively.
 pub(crate) fn files_below(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());

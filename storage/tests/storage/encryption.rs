@@ -1,4 +1,4 @@
-//! Encrypted stores: nothing that was written can be read from the disk, all of it can with the key, and damage is still named.
+//! Encrypted stores: no plaintext reaches the disk, the key unlocks all data, and corruption is still reported.
 
 use std::fs;
 use std::io::Read as _;
@@ -23,11 +23,11 @@ fn what_is_written_cannot_be_read_without_the_key_in_any_file_of_any_store() {
     let plain = DataDir::new();
     plain.fill(&Encryption::default());
     let all = ["log entry", "vote", "row", "name", "artifact"];
-    assert_eq!(plain.readable(), all, "the search finds what can be read");
+    assert_eq!(plain.readable(), all, "the search finds plaintext");
 
     let (home, encryption) = encrypted();
     assert_eq!(home.readable(), [""; 0]);
-    // Now in tables too, and with compactions behind it.
+    // Check again after flushes and compactions.
     home.assert_whole(&encryption);
     home.assert_whole(&encryption);
     let logs = home.raftdb(&encryption).unwrap();
@@ -85,19 +85,19 @@ fn without_its_key_a_directory_is_refused_and_left_as_it_is() {
             "{text}"
         );
     }
-    assert!(state() == before, "a refusal changes nothing");
+    assert!(state() == before, "a failed unlock changes nothing");
 }
 
 #[test]
 fn a_new_key_opens_everything_and_the_former_one_nothing_any_more() {
     let (home, _) = encrypted();
-    // At a start the former key must still be given, behind the new one.
+    // At startup, the previous key must be listed after the new one.
     let encryption = home.unlock(&[key(2), key(1)]).unwrap();
     let older = || encryption.keyring().unwrap().older_bytes(&home.path("")).unwrap();
-    assert!(older() > 150_000, "the artifact among others");
+    assert!(older() > 150_000, "includes the artifact");
     assert!(matches!(home.unlock(&[key(1)]), Err(Error::Locked { .. })));
     home.assert_whole(&encryption);
-    // While the node runs, it has the data keys, and goes on with open files and new ones.
+    // A running node already has the data keys, so open and new files keep working.
     let raftdb = home.raftdb(&encryption).unwrap();
     let keyring = encryption.keyring().unwrap();
     assert!(keyring.rotate(&key(3)).unwrap());
@@ -136,7 +136,7 @@ fn what_was_written_before_a_new_key_can_be_written_anew_with_a_new_data_key() {
     drop((logs, state));
     home.assert_whole(&encryption);
     assert_eq!(older("artifacts"), 0);
-    // RocksDB keeps small files of options and of its identity; its tables have what users have written.
+    // RocksDB also keeps small options and identity files. User data is in the tables.
     let tables = ["raft", "state/db"]
         .map(|store| files_below(&home.path(store)))
         .concat();
@@ -145,7 +145,7 @@ fn what_was_written_before_a_new_key_can_be_written_anew_with_a_new_data_key() {
         .filter(|path| path.extension().is_some_and(|ending| ending == "sst"));
     let newest = encryption.keyring().unwrap().newest().unwrap().to_string();
     for path in tables.clone() {
-        // The id of the data key stands behind the mark of the format.
+        // The data key ID follows the magic bytes.
         assert_eq!(
             hex::encode(&fs::read(path).unwrap()[8..16]),
             newest,
@@ -182,7 +182,7 @@ fn a_damaged_keyring_is_named() {
     let mut damaged = text.clone();
     damaged.replace_range(wrapped..=wrapped, digit);
     for (written, reason) in [
-        (damaged.as_str(), "is damaged"),
+        (damaged.as_str(), "corrupt: data key"),
         (&text[..20], "EOF"),
         (&text.replace("\"format\": 1", "\"format\": 2"), "newer release"),
     ] {
@@ -212,7 +212,7 @@ fn largest(directory: PathBuf, ending: &str) -> PathBuf {
 
 #[test]
 fn one_flipped_bit_is_named_in_the_header_of_a_file_and_behind_it() {
-    // The mark, the data key, the random number, the proof, and a record of the log.
+    // Offsets in the magic bytes, key ID, nonce, MAC and a log record.
     for at in [3, 12, 20, 60, 64 + 700] {
         let (home, encryption) = encrypted();
         let log = largest(home.path("raft"), ".log");
@@ -274,7 +274,7 @@ fn a_log_whose_header_a_power_loss_has_taken_counts_as_empty() {
     torn[4_096..].fill(7);
     fs::write(home.path("state/db/000999.log"), &torn).unwrap();
     home.assert_whole(&encryption);
-    // The log of the groups is synced with its header, so there this is damage.
+    // The Raft WAL is synced with its header, so there this is corruption.
     fs::write(home.path("raft/009999.log"), &torn).unwrap();
     assert!(home.raftdb(&encryption).err().unwrap().is_corruption());
 }

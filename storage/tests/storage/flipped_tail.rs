@@ -1,4 +1,4 @@
-//! Flipped bits in the headers of records at the end of a write-ahead log, which look like the effect of a crash.
+//! Bit flips in record headers at the end of a WAL, which resemble torn writes.
 
 use std::fs;
 use std::path::PathBuf;

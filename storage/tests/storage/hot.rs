@@ -1,4 +1,4 @@
-//! Hot records: every view reads through them what it reads without them, whatever was written before and after it was taken.
+//! The hot cache never changes what a view reads, regardless of writes before or after the view was taken.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -33,7 +33,7 @@ fn put(group: &GroupState, entity: i64, number: u64) {
     );
 }
 
-/// The newest rows of all entities, read at once.
+/// The newest rows of all entities, read in one batch.
 fn newest(reader: &dyn StateReader) -> Result<Vec<Option<Row>>, Fault> {
     let entities: Vec<EntityKey> = (0..ENTITIES).map(EntityKey::integer).collect();
     let mut rows = Vec::new();
@@ -48,7 +48,7 @@ fn newest(reader: &dyn StateReader) -> Result<Vec<Option<Row>>, Fault> {
     Ok(rows)
 }
 
-/// The view itself reads the database only.
+/// Compares cached reads with the view's own reads, which bypass the cache.
 fn assert_true_to_the_database(view: &GroupView) {
     let stored = newest(view).unwrap();
     if let Ok(hot) = newest(&view.hot()) {
@@ -67,7 +67,7 @@ fn the_row_of_an_erased_entity_does_not_stay_in_memory() {
     put(&erased, 0, 1);
     newest(&erased.read().session()).unwrap();
     apply(&erased, vec![Change::DeleteRange(key(0), key(1))], "applied");
-    assert!(state.memory().hot > of_other, "it is void, and still there");
+    assert!(state.memory().hot > of_other, "invalidated but not yet evicted");
     erased.scour(1).unwrap();
     assert_eq!(state.memory().hot, of_other);
     assert_eq!(newest(&other.read().hot()).unwrap(), kept);
@@ -87,7 +87,7 @@ fn what_a_session_has_read_is_hot_until_it_is_changed() {
     assert_eq!(view.hot().get(&key(0)).unwrap(), Some(row(1).into()));
     assert!(
         view.hot().get(&key(1)).is_err(),
-        "that it had no row is forgotten"
+        "the negative cache entry is evicted"
     );
 }
 

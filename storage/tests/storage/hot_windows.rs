@@ -1,4 +1,4 @@
-//! Hot sums of windows: a session reads through them what its view reads without them, whatever the log has brought meanwhile.
+//! Cached window sums never change what a session reads, regardless of the entries applied in between.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 use crate::sample::apply;
 
 const VIEW: ViewId = ViewId::new(2);
-/// When a tile of five minutes begins. All other times are counted from here.
+/// The start of a five-minute tile. All other times are relative to it.
 const HEAD: i64 = 1_000 * DAY + 7 * HOUR + 10 * MINUTE;
 
 const fn at(after: i64) -> Timestamp {
@@ -100,7 +100,7 @@ impl Replica {
         apply(&self.group, decision.changes, "applied");
     }
 
-    /// Tells when a payment happened, when that became known, and its amount; without one it is deleted.
+    /// Pushes a payment with its event time, created time and amount. `None` deletes it.
     fn tell(&mut self, payment: i64, (happened, known): (i64, i64), amount: Option<i64>) {
         let row = IncomingRow {
             key: vec![Value::Int64(1)],
@@ -125,7 +125,7 @@ impl Replica {
     }
 }
 
-/// The wanted windows as of a moment, which have to be the same with the hot sums and without them.
+/// Reads windows at a point in time, asserting that cached and uncached results match.
 fn read(view: &GroupView, wanted: &[usize], after: i64) -> Vec<Value> {
     let as_of = AsOf {
         moment: Moment::Before(at(after)),

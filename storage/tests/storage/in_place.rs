@@ -1,4 +1,4 @@
-//! Rows and tiles that a session reads where they lie are those that anybody else reads as records.
+//! In-place reads of rows and tiles match the decoded records.
 
 use std::ops::ControlFlow;
 
@@ -13,7 +13,7 @@ use crate::sample::{apply, row};
 
 const VIEW: ViewId = ViewId::new(2);
 
-/// A view that has nothing but records.
+/// A reader that always decodes full records.
 struct Records<'a>(&'a dyn StateReader);
 
 impl StateReader for Records<'_> {
@@ -26,7 +26,7 @@ impl StateReader for Records<'_> {
     }
 }
 
-/// Tiles as they are stored at version 1, since then, and with details.
+/// Tiles in the version 1, current and detailed formats.
 fn tile(number: i64) -> Tile {
     let mut tile = Tile {
         through: number.unsigned_abs(),
@@ -43,7 +43,7 @@ fn tile(number: i64) -> Tile {
     tile
 }
 
-/// What a reader shows of an entity: its history, and its tiles counted one after the other.
+/// Reads an entity's history and a summary of its tiles.
 fn seen(
     group: &dyn StateReader,
     entity: &EntityKey,
@@ -111,7 +111,7 @@ fn what_is_read_where_it_lies_is_what_the_records_hold() {
         [Value::Null, Value::Null, row(8).values[2].clone()]
     );
 
-    // More entities than are read at once, not in order, and one of them has no row.
+    // More than one batch of entities, unsorted, including one with no row.
     let keys: Vec<EntityKey> = (0..100)
         .map(|number| EntityKey::integer(number * 7 % 100))
         .collect();

@@ -65,7 +65,7 @@ fn a_group_arrives_key_by_key_and_replaces_what_was_there() {
     assert_eq!(
         contents(&old).unwrap().len(),
         1201,
-        "an older view keeps showing its moment"
+        "an older view is unaffected"
     );
 
     drop((old, target));

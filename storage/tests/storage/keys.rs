@@ -1,4 +1,4 @@
-//! Laws of the keys: bytes sort as keys do, and come back as the key they were.
+//! Property tests: the key encoding preserves order and round-trips.
 
 use std::cmp::Reverse;
 
@@ -11,7 +11,7 @@ use covey_state::{Digest, GroupId, Key, NodeId, RequestId, Timestamp, ViewId};
 use covey_storage::key::{decode, encode};
 use proptest::prelude::*;
 
-/// Texts that share prefixes and hold the bytes that escaping treats.
+/// Strings with shared prefixes and bytes that need escaping.
 fn text() -> impl Strategy<Value = String> {
     prop_oneof![
         4 => prop::collection::vec(prop::sample::select(vec!['\0', '\u{1}', 'a', 'b', '\u{ff}', '\u{10ffff}']), 0..4)

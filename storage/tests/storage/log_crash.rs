@@ -1,4 +1,4 @@
-//! A process killed while it appends: afterwards everything that it acknowledged exists, and the log has no hole.
+//! Kills a process while it appends, and checks that acknowledged entries survive and the log has no gaps.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::sample::noise;
 
-/// Tells the child where to append; absent in the parent.
+/// Environment variable with the child's directory. Unset in the parent.
 const DIRECTORY: &str = "COVEY_LOG_CRASH_DIRECTORY";
 const GROUPS: u64 = 3;
 const ROUNDS: usize = 8;
@@ -28,7 +28,7 @@ fn entry(group: GroupId, index: u64) -> LogEntry {
     }
 }
 
-/// The child's part: appends until it is killed, and prints each entry that is durable.
+/// The child process: appends until it is killed, and prints each entry that is durable.
 #[test]
 #[ignore = "subprocess"]
 fn child_that_appends_until_it_is_killed() {
@@ -99,7 +99,7 @@ fn run_and_kill(directory: &Path, lines: usize) -> BTreeMap<u64, u64> {
             child.kill().unwrap();
         }
     }
-    assert!(!child.wait().unwrap().success(), "the child ends by being killed");
+    assert!(!child.wait().unwrap().success(), "the child must be killed");
     assert!(seen >= lines, "the child ended after {seen} lines");
     durable
 }
@@ -109,7 +109,7 @@ fn a_killed_process_loses_nothing_that_it_acknowledged() {
     let directory = TempDir::new().unwrap();
     let mut durable = BTreeMap::new();
     for round in 0..ROUNDS {
-        // The number of lines differs each time, so that the kill meets the committer at another step.
+        // The number of lines differs each time, so that the kill hits the committer at a different step.
         durable.extend(run_and_kill(directory.path(), 37 + round * 101));
         let db = RaftDb::open(directory.path(), RaftDbConfig::default()).unwrap();
         for number in 1..=GROUPS {
@@ -121,7 +121,7 @@ fn a_killed_process_loses_nothing_that_it_acknowledged() {
                 last >= acknowledged,
                 "round {round}: group {number} ends at {last}, not {acknowledged}"
             );
-            assert_eq!(last % 2, 1, "a job is there as a whole or not at all");
+            assert_eq!(last % 2, 1, "jobs are atomic");
             let expected: Vec<_> = (bounds.first_index..=last)
                 .map(|index| entry(log.id(), index))
                 .collect();

@@ -1,4 +1,4 @@
-//! One flipped bit in the log is noticed and named: at its end when it is opened, elsewhere when it is read or checked.
+//! A bit flip in the log is reported on open if it is at the end, and otherwise on read or check.
 
 use bytes::Bytes;
 use covey_state::GroupId;
@@ -11,7 +11,7 @@ use crate::sample::{durably, noise};
 
 const ID: GroupId = GroupId::new(2);
 const NEIGHBOUR: GroupId = GroupId::new(3);
-/// Larger than a block of a table, so that every value has a block to itself.
+/// Larger than a table block, so that every value has a block to itself.
 const LARGE: usize = 20_000;
 
 fn open_log(directory: &TempDir) -> Result<RaftDb, Error> {
@@ -34,7 +34,7 @@ fn write_large_logs(directory: &TempDir) {
 /// Logs in tables, with a flipped bit in one entry of one of them.
 fn with_flipped_entry(directory: &TempDir, index: u64) -> RaftDb {
     write_large_logs(directory);
-    // Opening moves what the write-ahead log holds into a table.
+    // Opening flushes the WAL to a table.
     drop(open_log(directory).unwrap());
     flip_where(
         &files_ending(directory.path(), ".sst"),
@@ -69,7 +69,7 @@ fn a_flipped_bit_beside_the_end_of_a_log_stops_that_group_alone_because_votes_re
     assert_eq!(
         db.group(ID).bounds().unwrap().last,
         None,
-        "dropping the group gets rid of the damage"
+        "dropping the group clears the corruption"
     );
 }
 
@@ -81,7 +81,7 @@ fn a_flipped_bit_within_a_log_is_named_by_whoever_reads_it_and_by_the_check_afte
     assert_eq!(
         log.bounds().unwrap().last.unwrap().index,
         4,
-        "a vote needs no more"
+        "voting needs only the last entry"
     );
     assert_eq!(log.read(0..2, usize::MAX).unwrap().len(), 2);
     for error in [

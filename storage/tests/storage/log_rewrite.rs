@@ -1,4 +1,4 @@
-//! A damaged log database is rewritten, without the damage and with everything else.
+//! Rewriting a log database drops corrupt data and keeps everything else.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,10 +13,10 @@ use crate::sample::{durably, noise};
 
 const ID: GroupId = GroupId::new(2);
 const NEIGHBOUR: GroupId = GroupId::new(3);
-/// Larger than a block of a table, so that every value has a block to itself.
+/// Larger than a table block, so that every value has a block to itself.
 const LARGE: usize = 20_000;
 
-/// Logs of two groups in tables, one of them damaged. Small memtables, so that tables are soon compacted.
+/// Logs of two groups in tables, one of them corrupt. Small memtables, so that tables are soon compacted.
 fn damaged_log(home: &TempDir) -> (PathBuf, RaftDbConfig) {
     let path = home.path().join("raft");
     let config = RaftDbConfig {
@@ -34,13 +34,13 @@ fn damaged_log(home: &TempDir) -> (PathBuf, RaftDbConfig) {
             durably(|done| db.group(id).append((0..5).map(large).collect(), done)).unwrap();
         }
     }
-    // Opening moves what the write-ahead log holds into a table.
+    // Opening flushes the WAL to a table.
     drop(RaftDb::open(&path, config.clone()).unwrap());
     flip_where(&files_ending(&path, ".sst"), &noise(ID, 2, LARGE)[100..140]);
     (path, config)
 }
 
-/// Whether a part of the damaged entry is still in some file.
+/// Whether any file still contains part of the corrupt entry.
 fn has_damage(path: &Path) -> bool {
     let needle = noise(ID, 2, LARGE)[200..240].to_vec();
     files_ending(path, ".sst").iter().any(|table| {
@@ -74,7 +74,7 @@ fn a_damaged_block_that_a_compaction_meets_stops_the_log_and_the_next_start_writ
     }
     assert!(has_damage(&path));
     let db = RaftDb::open(&path, config).unwrap();
-    assert!(!has_damage(&path), "the damaged block is in no file any more");
+    assert!(!has_damage(&path), "no file contains the corrupt block");
     assert!(db.failure().is_none());
     assert_eq!(db.groups().unwrap(), [NEIGHBOUR]);
     let kept = db.group(NEIGHBOUR);
@@ -113,5 +113,5 @@ fn a_log_that_is_damaged_when_the_database_is_rewritten_does_not_pass_for_one_th
         Ok(())
     })
     .unwrap();
-    assert_eq!(db.group(ID).vote().unwrap(), None, "it may begin anew");
+    assert_eq!(db.group(ID).vote().unwrap(), None, "the group can be re-created");
 }

@@ -1,4 +1,4 @@
-//! The size of a log, and where it has to be purged to become smaller.
+//! Log size estimates and purge indexes.
 
 use bytes::Bytes;
 use covey_state::GroupId;
@@ -32,7 +32,7 @@ fn a_log_tells_where_to_cut_it_before_and_after_it_was_closed() {
         );
         assert_eq!(log.cut(u64::MAX), None);
         let through = log.cut(10 * MEBIBYTE).unwrap();
-        // Parts of a log that was opened are larger than those of one that was written.
+        // A recovered log has coarser segments.
         assert!((13..=17).contains(&through), "{through}");
         assert_eq!(db.sizes(), [(id, log.bytes())]);
     }

@@ -1,6 +1,6 @@
 //! The guarantees of the stores, on real files.
 
-// Clippy takes only functions marked as tests for tests; what they call is test code too.
+// Clippy does not treat test helpers as test code.
 #![allow(clippy::unwrap_used)]
 
 mod artifacts;

@@ -1,4 +1,4 @@
-//! The guarantees of the log database while nothing fails.
+//! Log database guarantees in the absence of failures.
 
 use std::sync::mpsc;
 
@@ -63,13 +63,13 @@ fn entries_are_readable_before_they_are_durable() {
     assert_eq!(read_all(&log), log_entries(log.id(), 0..5));
     assert!(
         outcome.try_recv().is_err(),
-        "nothing is durable while the committer is held up"
+        "nothing is durable while the committer is blocked"
     );
     release.send(()).unwrap();
     outcome.recv().unwrap().unwrap();
 }
 
-/// Holds up the committer inside a callback until the sender is used.
+/// Blocks the committer inside a callback until the sender is used.
 fn block_committer(db: &RaftDb) -> mpsc::Sender<()> {
     let (release, released) = mpsc::channel::<()>();
     let (blocked, is_blocked) = mpsc::channel();
@@ -218,7 +218,7 @@ fn many_groups_share_the_memory_for_recent_entries() {
     append(&log, 0..10);
     assert!(
         log.read_memory(0..10, usize::MAX).unwrap().is_some(),
-        "one group has it all"
+        "a single group gets the whole budget"
     );
     let _others: Vec<_> = (2..=10).map(|number| db.group(group(number))).collect();
     append(&log, 10..20);
@@ -355,10 +355,10 @@ fn readers_never_see_a_hole_or_a_mixture_while_the_log_is_rewritten_and_purged()
                         };
                         assert!(
                             entries.windows(2).all(|pair| pair[0].index + 1 == pair[1].index),
-                            "a hole"
+                            "gap in the log"
                         );
-                        // Later rounds rewrite the end of the log, so along a log the round never falls.
-                        assert!(entries.is_sorted_by_key(|entry| entry.bytes.clone()), "a mixture");
+                        // Later rounds rewrite the end of the log, so rounds never decrease along it.
+                        assert!(entries.is_sorted_by_key(|entry| entry.bytes.clone()), "rounds are out of order");
                         reads += 1;
                     }
                     reads

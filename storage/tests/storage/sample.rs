@@ -9,7 +9,7 @@ use covey_state::entity::EntityKey;
 use covey_state::{Change, Fault, GroupId, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
 use covey_storage::{Done, Error, GroupState, GroupView, LogEntry};
 
-/// A callback, and where its outcome arrives.
+/// A callback and a receiver for its result.
 pub(crate) fn done() -> (Done, mpsc::Receiver<Result<(), Error>>) {
     let (sender, receiver) = mpsc::channel();
     (
@@ -22,12 +22,12 @@ pub(crate) fn done() -> (Done, mpsc::Receiver<Result<(), Error>>) {
 pub(crate) fn durably(submit: impl FnOnce(Done) -> Result<(), Error>) -> Result<(), Error> {
     let (done, outcome) = done();
     submit(done)?;
-    outcome.recv().expect("the committer answers every job it took")
+    outcome.recv().expect("the committer completes every accepted job")
 }
 
-/// Bytes that do not compress and that differ for every group and index.
+/// Incompressible bytes, unique to each group and index.
 pub(crate) fn noise(group: GroupId, index: u64, length: usize) -> Bytes {
-    // Far apart for every group and index, or one value would be a part of another.
+    // Spread the seeds so that no value is a substring of another.
     let mut state = ((group.get() << 32) | index.wrapping_add(1)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let bytes = (0..length).map(|_| {
         // SplitMix64, one byte per step.
@@ -65,7 +65,7 @@ pub(crate) fn row(number: u64) -> Row {
     }
 }
 
-/// Changes that put something into three tables; `seed` sets the values apart.
+/// Changes that write to three tables, with values derived from `seed`.
 pub(crate) fn puts(seed: u64, entities: i64) -> Vec<Change> {
     let mut changes = vec![Change::Put(
         Key::Clock,
@@ -94,7 +94,7 @@ pub(crate) fn apply(group: &GroupState, changes: Vec<Change>, applied: &'static 
     batch.commit(Bytes::from_static(applied.as_bytes())).unwrap();
 }
 
-/// Everything a view shows, over all tables.
+/// All records in a view, across tables.
 pub(crate) fn contents(view: &GroupView) -> Result<BTreeMap<Key, Record>, Fault> {
     let nobody = || EntityKey(Vec::new());
     let newest = covey_state::row::RowVersion {

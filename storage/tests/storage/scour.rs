@@ -1,4 +1,4 @@
-//! What was deleted is in no file any more once a group has been scoured, and everything else still is.
+//! Forced compaction removes deleted data from disk and keeps everything else.
 
 use std::fs;
 use std::path::Path;
@@ -49,7 +49,7 @@ fn a_scoured_state_has_no_file_with_a_deleted_value() {
     let db = StateDb::open(directory.path(), StateDbConfig::default()).unwrap();
     let group = db.group(GroupId::new(1));
     apply(&group, vec![latest(1, SECRET), latest(2, OTHER)], "1");
-    // It is at the bottom of the database, where no compaction would come by.
+    // Move it to the bottom level, which automatic compaction would not revisit.
     group.scour(1).unwrap();
     assert!(holds(directory.path(), SECRET));
     let gone = Key::Latest(EntityKey::integer(1), ViewId::new(1));
@@ -74,7 +74,7 @@ fn a_group_that_has_left_the_node_stays_in_no_file() {
     let (left, stays) = (GroupId::new(1), GroupId::new(2));
     apply(&db.group(left), vec![latest(1, SECRET)], "1");
     apply(&db.group(stays), vec![latest(1, OTHER)], "1");
-    // Both are at the bottom of the database, where no compaction would come by.
+    // Move both to the bottom level, which automatic compaction would not revisit.
     db.group(left).scour(7).unwrap();
     db.group(left).clear().unwrap();
     drop(db);
@@ -96,7 +96,7 @@ fn a_group_that_comes_back_does_not_count_as_scoured_because_its_former_files_we
     before.scour(7).unwrap();
     before.clear().unwrap();
     assert_eq!(db.group(GroupId::new(1)).scoured().unwrap(), 0);
-    // A pass that was under way when the group left says nothing of its next life either.
+    // A compaction started before the erasure does not count for the re-created group either.
     assert!(before.scour(7).is_err());
     assert_eq!(db.group(GroupId::new(1)).scoured().unwrap(), 0);
 }
@@ -114,7 +114,7 @@ fn a_view_from_before_a_deletion_is_known_because_it_keeps_the_value_in_the_file
     let later = group.read();
     assert!(db.is_seen_from_before(moment));
     group.scour(2).unwrap();
-    assert!(holds(directory.path(), SECRET), "the view still shows it");
+    assert!(holds(directory.path(), SECRET), "the view still pins it");
     drop(view);
     assert!(!db.is_seen_from_before(moment), "a later view does not matter");
     drop(later);

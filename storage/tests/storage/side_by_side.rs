@@ -1,4 +1,4 @@
-//! Groups that write at the same time. RocksDB then inserts their batches in parallel, by other code than that for a single writer.
+//! Concurrent group writes, which use RocksDB's parallel memtable insert path.
 
 use std::sync::Barrier;
 
@@ -11,7 +11,7 @@ use crate::sample::{apply, contents, puts};
 const GROUPS: u64 = 8;
 const BATCHES: u64 = 300;
 
-/// A batch as a group writes it when something expires: a range goes, and records come before and behind it.
+/// A typical expiry batch: a range delete, with puts before and after the range.
 fn changes(batch: u64) -> Vec<Change> {
     let job = |number: u64| Key::Job(format!("job-{number:04}"));
     let mut changes = puts(batch, 2);
@@ -20,7 +20,7 @@ fn changes(batch: u64) -> Vec<Change> {
     changes
 }
 
-/// Writes all batches, and returns what the group has to hold then.
+/// Writes all batches and returns the expected state.
 fn write(group: &GroupState) -> MemoryState {
     let mut map = MemoryState::default();
     for changes in (0..BATCHES).map(changes) {

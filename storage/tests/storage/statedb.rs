@@ -1,4 +1,4 @@
-//! The guarantees of the state database: it behaves like the map in memory on which the laws are tested.
+//! The state database behaves like the in-memory map used by the property tests.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -198,14 +198,14 @@ fn change() -> impl Strategy<Value = Change> {
             Change::Put(key, record)
         }),
         1 => key().prop_map(Change::Delete),
-        1 => (key(), key()).prop_filter_map("a range is of one table", |(one, two)| {
+        1 => (key(), key()).prop_filter_map("a range must be within one table", |(one, two)| {
             let (from, to) = if one <= two { (one, two) } else { (two, one) };
             (from.table() == to.table()).then_some(Change::DeleteRange(from, to))
         }),
     ]
 }
 
-/// At most `limit` entries from `from` on, as a scan shows them.
+/// Scans at most `limit` entries starting at `from`.
 fn scan(view: &dyn StateReader, from: &Key, limit: usize) -> Vec<(Key, Record)> {
     let mut seen = Vec::new();
     view.scan(from, &mut |key, record| {

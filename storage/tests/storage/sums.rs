@@ -1,4 +1,4 @@
-//! Checksums of ranges: equal for equal contents, and different exactly where the contents differ.
+//! Range checksums differ exactly where the contents differ.
 
 use bytes::Bytes;
 use covey_state::entity::EntityKey;
@@ -22,7 +22,7 @@ fn replica() -> (TempDir, StateDb) {
     (directory, db)
 }
 
-/// All ranges of at most so many keys, taken in pages of three.
+/// Checksums all ranges of at most `keys` keys, three ranges per page.
 fn pages(view: &GroupView, keys: u64) -> Vec<RangeSum> {
     let split = Split::Every {
         keys,
@@ -37,7 +37,7 @@ fn pages(view: &GroupView, keys: u64) -> Vec<RangeSum> {
     all
 }
 
-/// Sums over the same ranges as those of another replica.
+/// Checksums the same ranges as another replica.
 fn same_ranges(view: &GroupView, theirs: &[RangeSum]) -> Vec<RangeSum> {
     let ends = theirs.iter().map(|range| range.end.clone()).collect();
     view.sums(&Position::default(), &Split::At(ends)).unwrap().ranges
@@ -53,9 +53,9 @@ fn equal_replicas_have_equal_sums_however_they_are_cut() {
     let (here, there) = (here.group(ID).read(), there.group(ID).read());
     for keys in [1, 7, 1_000] {
         let ranges = pages(&here, keys);
-        assert_eq!(same_ranges(&there, &ranges), ranges, "{keys} keys a range");
+        assert_eq!(same_ranges(&there, &ranges), ranges, "{keys} keys per range");
         let total: u64 = ranges.iter().map(|range| range.keys).sum();
-        assert_eq!(total, 1 + 3 * ENTITIES.cast_unsigned(), "{keys} keys a range");
+        assert_eq!(total, 1 + 3 * ENTITIES.cast_unsigned(), "{keys} keys per range");
         assert!(ranges.iter().all(|range| range.keys <= keys));
     }
 }
@@ -102,7 +102,7 @@ fn named(one: &GroupView, other: &GroupView, ranges: &[RangeSum], at: usize) -> 
         .checked_sub(1)
         .map(|before| ranges[before].end.clone())
         .unwrap_or_default();
-    // The replica with more keys splits the range into single ones.
+    // The replica with more keys splits the range into single keys.
     let single = Split::Every {
         keys: 1,
         bytes: u64::MAX,

@@ -1,4 +1,4 @@
-//! Write-ahead logs that end too early, as after a crash in the midst of a write.
+//! Truncated write-ahead logs, as left by a crash mid-write.
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ fn write_ahead_logs(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The write-ahead log in a directory that holds one.
+/// The only write-ahead log in a directory.
 fn write_ahead_log(directory: &Path) -> PathBuf {
     let mut files = write_ahead_logs(directory);
     assert_eq!(files.len(), 1, "{files:?}");
@@ -66,7 +66,7 @@ fn a_torn_record_at_the_end_of_the_log_is_dropped_as_a_whole() {
     }
 }
 
-/// The state after a number of batches, which each touch three tables.
+/// The changes of one batch, which touch three tables.
 fn changes(batch: u64) -> Vec<Change> {
     let mut changes = crate::sample::puts(batch, 2);
     changes.push(Change::Put(Key::Job("counter".to_owned()), Record::Number(batch)));
@@ -81,7 +81,7 @@ fn commit(db: &StateDb, number: u64) {
         .unwrap();
 }
 
-/// Opens a state, and checks that it holds all batches up to the one that its marker names, and no other. Returns that number.
+/// Opens a state and checks that it holds exactly the batches up to its applied marker. Returns their number.
 fn batches_in(directory: &Path, config: StateDbConfig) -> u64 {
     let group = StateDb::open(directory, config).unwrap().group(ID);
     let applied = group.applied().unwrap().map_or(0, |marker| {
@@ -120,7 +120,7 @@ fn copy(file: &Path, into: &Path) {
     fs::copy(file, into.join(file.file_name().unwrap())).unwrap();
 }
 
-/// Configurations with memtables that are soon full, without and with encryption.
+/// Plaintext and encrypted configurations with small memtables.
 fn small_memtables() -> [StateDbConfig; 2] {
     let encrypted = DataDir::new().unlock(&[key(1)]).unwrap();
     [Encryption::default(), encrypted].map(|encryption| StateDbConfig {
@@ -152,7 +152,7 @@ fn a_log_that_has_lost_whole_records_is_not_continued_by_the_next_one() {
             for file in fs::read_dir(&files).unwrap() {
                 copy(&file.unwrap().path(), &left_files);
             }
-            // The disk gets the next log, and no more of the first one.
+            // The next WAL reaches the disk, but the rest of the first does not.
             copy(&commit_until_next_log(&db, &files, kept).1, &left_files);
             assert_eq!(batches_in(left.path(), config.clone()), kept);
         }

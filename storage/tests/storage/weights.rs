@@ -1,4 +1,4 @@
-//! The bytes of the state are told apart by view, and samples come close to all of it.
+//! Storage usage is reported per view, and sampling approximates a full scan.
 
 use covey_state::entity::EntityKey;
 use covey_state::{Change, GroupId, Key, Record, ViewId};
@@ -21,10 +21,10 @@ fn samples_of_files_weigh_views_nearly_as_all_of_their_rows_do() {
     apply(&group, changes, "1");
     let weigh = |keys| db.weigh(keys, &|| true).unwrap().unwrap();
     let in_memory = weigh(0);
-    assert!(!in_memory.is_sampled, "what is in no file is read whole");
+    assert!(!in_memory.is_sampled, "memtables are scanned in full");
     assert_eq!(in_memory.views[&large], 4 * in_memory.views[&small]);
 
-    // This writes the files.
+    // Flush to files.
     group.scour(1).unwrap();
     assert_eq!(weigh(usize::MAX), in_memory);
     let sampled = weigh(0);

@@ -63,7 +63,7 @@ impl Files {
             && self.expected.values().all(|file| file.bytes == 0)
     }
 
-    /// Files for what the manifest promises, which are written into the directory in this way.
+    /// Prepares to write the manifest's files to `dir` with the given encryption.
     pub(super) fn new(
         manifest: &SnapshotManifest,
         dir: &SnapshotDir,
@@ -73,7 +73,7 @@ impl Files {
         if let Some(file) = manifest.files.iter().find(|file| !plain(&file.name)) {
             return Err(Error::decode(
                 "snapshot manifest",
-                format!("`{}` is no file name", file.name),
+                format!("`{}` is not a valid file name", file.name),
             ));
         }
         let expected = manifest
@@ -91,12 +91,12 @@ impl Files {
         })
     }
 
-    /// Takes a chunk, which continues the open file or begins the next one.
+    /// Writes a chunk, which continues the open file or begins the next one.
     pub(super) async fn write(&mut self, chunk: wire::SnapshotChunk) -> Result<(), Error> {
         let wrong = |reason: String| Err(Error::decode("snapshot chunk", reason));
         if crc32c::crc32c(&chunk.data) != chunk.crc32c {
             return wrong(format!(
-                "the checksum at {} of `{}` does not fit",
+                "checksum mismatch at offset {} of `{}`",
                 chunk.offset, chunk.file
             ));
         }
@@ -135,7 +135,7 @@ impl Files {
         let promised = self.expected.remove(name).ok_or_else(|| {
             Error::decode(
                 "snapshot chunk",
-                format!("`{name}` is not in the manifest or came twice"),
+                format!("`{name}` is not in the manifest or was sent twice"),
             )
         })?;
         let path = self.directory.join(name);
@@ -187,7 +187,7 @@ impl Files {
         match self.expected.into_keys().next() {
             Some(name) => Err(Error::decode(
                 "snapshot",
-                format!("the file `{name}` did not come"),
+                format!("file `{name}` was not received"),
             )),
             None => Ok(()),
         }

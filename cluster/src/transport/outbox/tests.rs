@@ -1,4 +1,4 @@
-//! Tests which messages overtake others, which are refused, and how long the caller waits for an answer.
+//! Tests message priorities, queue limits and response timeouts.
 
 use covey_proto::peer::v1 as wire;
 
@@ -117,7 +117,7 @@ async fn a_slow_way_is_not_taken_for_a_dead_peer_as_long_as_something_moves() {
         assert!(futures::poll!(&mut waiting).is_pending());
         tokio::time::advance(nearly).await;
     }
-    // From now on nothing moves.
+    // No more progress from here on.
     assert!(waiting.await.is_none());
 }
 

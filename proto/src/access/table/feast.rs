@@ -5,7 +5,7 @@ use covey_state::access::ObjectKind::{Service, View};
 
 use super::{Row, all, known, open, row};
 
-/// The names stand in the bodies, so these need the right to all objects of a kind. Laid out by hand.
+/// Object names are in the request body, so these require permission on all objects of a kind. Formatted manually.
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     row("get-online-features", &[all(Read, Service), all(Read, View)]),

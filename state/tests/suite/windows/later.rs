@@ -1,4 +1,4 @@
-//! The functions, conditions and steps that came after release 0.1, against the simplest computation.
+//! Compares the functions, conditions and steps added after release 0.1 with a naive computation.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,10 +27,10 @@ const FUNCTIONS: [Function; 6] = [
     Function::TopK,
     Function::LastN,
 ];
-/// How many values the lists have.
+/// Length of list aggregates.
 const LISTED: u16 = 3;
 
-/// The conditions of the windows, each with what it says.
+/// A window condition and the equivalent predicate.
 type Rule = (&'static str, fn(Option<f64>, Option<i64>) -> bool);
 const RULES: [Rule; 3] = [
     ("", |_, _| true),
@@ -40,7 +40,7 @@ const RULES: [Rule; 3] = [
     }),
 ];
 
-/// Windows of every kind of tile, with steps that are finer or as wide.
+/// Windows for every tile width, with steps up to that width.
 const WINDOWS: [(i64, Option<i64>); 8] = [
     (10 * SECOND, Some(SECOND)),
     (7 * MINUTE, Some(MINUTE)),
@@ -52,7 +52,7 @@ const WINDOWS: [(i64, Option<i64>); 8] = [
     (20 * DAY, None),
 ];
 
-/// A view of the same columns with the later windows.
+/// A view with the same columns and the window types added after release 0.1.
 pub(super) fn later_windows() -> FeatureView {
     let mut aggregates = Vec::new();
     for (number, (window, step_micros)) in WINDOWS.into_iter().enumerate() {
@@ -60,7 +60,7 @@ pub(super) fn later_windows() -> FeatureView {
             for function in FUNCTIONS.into_iter().chain([Function::Sum, Function::Last]) {
                 let column = if (number + rule) % 2 == 0 { "x" } else { "n" };
                 aggregates.push(Aggregate {
-                    conditions: from_text(text).expect("it is a condition"),
+                    conditions: from_text(text).expect("valid condition"),
                     quantile_permille: if function == Function::Quantile { 900 } else { 0 },
                     step_micros,
                     count: if function.yields_list() { LISTED } else { 0 },
@@ -85,7 +85,7 @@ fn counted(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
     let rule = RULES
         .iter()
         .find(|(known, _)| *known == text)
-        .expect("it is one of them")
+        .expect("known condition")
         .1;
     let counts = |row: &&Row| {
         let n = match row.values[1] {
@@ -136,13 +136,13 @@ fn counted(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
     }
 }
 
-/// The list of a window over these values, the newest first.
+/// Computes a list aggregate over values sorted newest first.
 fn listed(aggregate: &Aggregate, newest: &[&Value]) -> Value {
     let mut values: Vec<Value> = newest.iter().map(|value| (*value).clone()).collect();
     if aggregate.function == Function::TopK {
         let count = |value: &Value| newest.iter().filter(|other| **other == value).count();
         let number = |value: &Value| match value {
-            // Numbers of the sample have few digits.
+            // Sample values are small.
             Value::Int64(number) => *number as f64,
             other => other.as_number().unwrap_or_default(),
         };
@@ -162,7 +162,7 @@ fn listed(aggregate: &Aggregate, newest: &[&Value]) -> Value {
     list.map_or(Value::Null, Value::List)
 }
 
-/// The sample variance, exact for whole numbers that are not too large, as most are here; `None` for fewer than two values.
+/// Sample variance, or `None` for fewer than two values. Exact for small integers, like most used here.
 fn variance(values: &[f64]) -> Option<f64> {
     let count = values.len() as i128;
     if count < 2 {
@@ -226,7 +226,7 @@ proptest! {
         (facts, order) in facts(),
         per_command in 1usize..20,
     ) {
-        // The first rows came when the group was at version 1 and the view had only early windows.
+        // The first rows arrive at version 1, while the view has only the original windows.
         let facts = rounded(facts);
         let mut world = taken(&every_window(), &facts, &order, (per_command, 8));
         let mut later = every_window();
@@ -234,7 +234,7 @@ proptest! {
         let view = samples::installed(later, 2);
         world.ask(Command::InstallSchema(view.clone())).expect("windows may be added");
         let again = facts.iter().enumerate().map(|(position, fact)| row(fact, position)).collect();
-        world.ask(samples::push(again)).expect("the rows are good");
+        world.ask(samples::push(again)).expect("rows are valid");
         let card = EntityKey::text("c0");
         let rows = rows_of(&world, &card);
         let as_of = AsOf { moment: Moment::Before(START), through: None };
@@ -265,7 +265,7 @@ fn many_values_are_merged_from_tiles_as_from_rows() {
         let rows = rows
             .map(|(position, fact)| row(fact, place * 2_000 + position))
             .collect();
-        world.ask(samples::push(rows)).expect("the rows are good");
+        world.ask(samples::push(rows)).expect("rows are valid");
     }
     let view = samples::installed(later_windows(), 1);
     let moment = Moment::Before(START.plus_micros(SECOND));
@@ -285,13 +285,13 @@ fn many_values_are_merged_from_tiles_as_from_rows() {
         .map(Aggregate::name)
         .zip(&values)
         .collect();
-    let number = |name: &str| named[name].as_number().expect("it is a number");
-    // All rows are in the windows of twenty days: 5,000 different values, and 90% of all values are at most 4,499 or so.
+    let number = |name: &str| named[name].as_number().expect("numeric value");
+    // The 20-day windows cover all rows: 5,000 distinct values, with a p90 of about 4,499.
     let (distinct, high) = (number("w6_0_distinct_count"), number("w6_0_quantile"));
     assert!((4_500.0..5_500.0).contains(&distinct), "{distinct}");
     assert!((4_300.0..4_600.0).contains(&high), "{high}");
-    assert_eq!(named["w6_0_top_k"], &Value::Null, "more values than are kept");
-    // Without the first row, whose value comes again.
+    assert_eq!(named["w6_0_top_k"], &Value::Null, "too many distinct values");
+    // Excludes the first row, but its value occurs again.
     assert_eq!(number("w7_1_distinct_count"), distinct);
 }
 

@@ -1,4 +1,4 @@
-//! Windows from sums that an earlier read has left against the same windows from tiles.
+//! Compares windows computed from cached sums with windows computed from tiles.
 
 use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
@@ -17,7 +17,7 @@ use super::{assert_same_bits, every_window, facts, taken};
 use crate::samples;
 use crate::world::{START, World};
 
-/// A map that does not change, keeps the sums of one entity, and counts its scans.
+/// An immutable map that caches the sums of one entity and counts scans.
 struct Keeping {
     world: World,
     view: InstalledView,
@@ -55,7 +55,7 @@ impl Keeping {
         }
     }
 
-    /// How many scans the windows up to a length take, some time after the start. Their values have to be those from tiles.
+    /// Reads the windows up to `longest` at `after` past the start, checks them against tiles and returns the scan count.
     fn scans(&self, longest: i64, after: i64) -> usize {
         let mut asked = self.view.definition.clone();
         let windows = asked.aggregates.iter().enumerate();
@@ -64,13 +64,13 @@ impl Keeping {
         asked.aggregates.retain(|window| window.window_micros <= longest);
         let (moment, through) = (Moment::Before(START.plus_micros(after)), None);
         let (map, as_of) = (&self.world.map, AsOf { moment, through });
-        let plan = WindowPlan::new(map, &self.view, &wanted, &[]).expect("memory can be read");
+        let plan = WindowPlan::new(map, &self.view, &wanted, &[]).expect("in-memory read");
         let mut windows = Windows::new(self, &card, &plan, through).walking();
-        let summed = windows.at(&plan.cover(moment)).expect("memory can be read");
-        let tiled = aggregates(map, &self.view, &card, as_of, &wanted).expect("memory can be read");
+        let summed = windows.at(&plan.cover(moment)).expect("in-memory read");
+        let tiled = aggregates(map, &self.view, &card, as_of, &wanted).expect("in-memory read");
         assert_eq!(summed.len(), tiled.len());
-        assert_same_bits(&summed, &tiled, &asked).expect("the sums change no bit");
-        let newest = latest_row(map, &card, &self.view, as_of).expect("memory can be read");
+        assert_same_bits(&summed, &tiled, &asked).expect("results are bit-identical");
+        let newest = latest_row(map, &card, &self.view, as_of).expect("in-memory read");
         assert_eq!(
             windows.newest().map(Row::version),
             newest.as_ref().map(Row::version)
@@ -101,9 +101,9 @@ proptest! {
 #[test]
 fn an_entity_that_was_read_a_moment_ago_takes_no_scan_for_any_of_its_services() {
     let map = Keeping::new(crowded(&every_window()), samples::installed(every_window(), 1));
-    // All rows are known by then, and five minutes begin.
+    // A five-minute boundary at which all rows are visible.
     let at = START.plus_micros(HOUR).floor_to(5 * MINUTE).micros() - START.micros();
     assert!(map.scans(90 * DAY, at + 1) > 1 && map.scans(DAY, at + 2) > 1);
     assert_eq!((map.scans(90 * DAY, at + MINUTE), map.scans(DAY, at + 1)), (0, 0));
-    assert!(map.scans(DAY, at + 5 * MINUTE + 1) > 1, "another tile is whole");
+    assert!(map.scans(DAY, at + 5 * MINUTE + 1) > 1, "another tile is complete");
 }

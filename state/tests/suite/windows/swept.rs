@@ -1,4 +1,4 @@
-//! One pass over the rows of an entity against a read from tiles for each moment.
+//! Compares a single pass over an entity's rows with one tile read per timestamp.
 
 use proptest::prelude::*;
 
@@ -13,15 +13,15 @@ use super::{Fact, assert_same_bits, every_window, facts, read, taken};
 use crate::samples;
 use crate::world::{START, World};
 
-/// For each moment the newest row and the aggregates.
+/// The latest row and the aggregates for each timestamp.
 type Swept = Vec<(Option<Row>, Vec<Value>)>;
 
 fn swept(world: &World, view: &InstalledView, moments: &[Moment], through: Option<u64>) -> Option<Swept> {
     let wanted: Vec<usize> = (0..view.definition.aggregates.len()).collect();
-    let plan = WindowPlan::new(&world.map, view, &wanted, &[0, 1]).expect("memory can be read");
+    let plan = WindowPlan::new(&world.map, view, &wanted, &[0, 1]).expect("in-memory read");
     let sweep = Sweep::read(&world.map, (&EntityKey::text("c0"), &plan), moments, through);
     let mut found = Vec::new();
-    let visited = sweep.expect("memory can be read")?.visit(&mut |_, row, values| {
+    let visited = sweep.expect("in-memory read")?.visit(&mut |_, row, values| {
         found.push((row.cloned(), values.clone()));
         Ok(())
     });
@@ -42,7 +42,7 @@ fn assert_as_from_tiles(
         let as_of = AsOf { moment, through };
         prop_assert_eq!(
             row,
-            latest_row(&world.map, &card, &view, as_of).expect("memory can be read")
+            latest_row(&world.map, &card, &view, as_of).expect("in-memory read")
         );
         assert_same_bits(&values, &read(world, &view, &card, as_of), &view.definition)?;
     }
@@ -76,7 +76,7 @@ proptest! {
     }
 }
 
-/// A row every ten seconds, of which every other one became known twenty minutes later.
+/// One row every ten seconds. Every other row arrives twenty minutes late.
 pub(super) fn crowded(definition: &FeatureView) -> World {
     let fact = |number: i32| -> Fact {
         let (count, late) = (i64::from(number), i64::from(number % 2) * 20 * MINUTE);
@@ -103,7 +103,7 @@ fn many_beginnings_and_many_late_rows_change_no_bit() {
         .rev()
         .map(|number| Moment::Before(START.plus_micros(-number * 23 * SECOND)));
     let moments: Vec<Moment> = moments.collect();
-    assert_as_from_tiles(&crowded(&definition), definition, &moments, None).expect("they are the same");
+    assert_as_from_tiles(&crowded(&definition), definition, &moments, None).expect("sweep matches tiles");
 }
 
 #[test]
@@ -132,6 +132,6 @@ fn an_event_that_was_corrected_after_the_first_moment_is_left_to_tiles() {
     ]);
     let from = |at: Timestamp| swept(&world, &view, &[at, START].map(Moment::Before), None);
     assert_eq!(from(corrected), None);
-    let after = from(corrected.plus_micros(1)).expect("history alone has it all");
+    let after = from(corrected.plus_micros(1)).expect("history is sufficient");
     assert_eq!(after[0].1[0], Value::Float64(2.0));
 }

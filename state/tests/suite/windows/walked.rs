@@ -1,4 +1,4 @@
-//! Windows that are counted from single rows against the same windows from tiles.
+//! Compares windows computed by a row scan with windows computed from tiles.
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -31,18 +31,18 @@ impl StateReader for Counting<'_> {
     }
 }
 
-/// How many scans the windows up to a length take with a walk, whose values have to be those from tiles.
+/// Computes the windows up to `longest` from rows, checks them against tiles and returns the scan count.
 fn scans(world: &World, view: &InstalledView, longest: i64, as_of: AsOf) -> usize {
     let windows = view.definition.aggregates.iter().enumerate();
     let wanted = windows.filter_map(|(place, window)| (window.window_micros <= longest).then_some(place));
     let (wanted, card): (Vec<usize>, _) = (wanted.collect(), EntityKey::text("c0"));
     let map = Counting(world, Cell::new(0));
-    let plan = WindowPlan::new(&map, view, &wanted, &[]).expect("memory can be read");
+    let plan = WindowPlan::new(&map, view, &wanted, &[]).expect("in-memory read");
     let walked = Windows::new(&map, &card, &plan, as_of.through)
         .walking()
         .at(&plan.cover(as_of.moment));
-    let walked: Vec<Value> = walked.expect("memory can be read");
-    let tiled = aggregates(&world.map, view, &card, as_of, &wanted).expect("memory can be read");
+    let walked: Vec<Value> = walked.expect("in-memory read");
+    let tiled = aggregates(&world.map, view, &card, as_of, &wanted).expect("in-memory read");
     let is_same = walked
         .iter()
         .zip(&tiled)
