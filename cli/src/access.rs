@@ -1,4 +1,4 @@
-//! The options that every client verb shares: which cluster to connect to, and how to print results.
+//! The options that every client command shares: which cluster to connect to, and how to print results.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use crate::contexts::{Context, Contexts, unknown};
 use crate::error::{CliError, chain};
 use crate::output::Output;
 
-/// The timeout of a call that scans much data and reports no progress meanwhile.
+/// The timeout of a long scan that reports no progress.
 const LONG: Duration = Duration::from_secs(6 * 3600);
 
-/// How long a node on this machine is waited for that does not listen yet: it may have been started a moment ago.
+/// How long to wait for a local node to start listening, in case it was just started.
 const STARTING: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// Where a node serves clients if nobody says otherwise.
+/// The default client endpoint of a node.
 const ENDPOINT: &str = "http://127.0.0.1:7400";
 
 /// How to reach the cluster and how to print what it says; the same for every client verb.
@@ -87,26 +87,25 @@ pub struct Access {
 }
 
 impl Access {
-    /// Connects to the cluster that the options or the context name.
+    /// Connects to the cluster specified by the options or the context.
     pub async fn connect(&self) -> Result<Client, CliError> {
         let known = Contexts::load();
         let context = match (&self.endpoint, &self.context) {
-            // A broken file does not matter to somebody who names the endpoint.
+            // An invalid contexts file is ignored if the endpoint is given explicitly.
             (Some(endpoint), None) => known.unwrap_or_default().of_endpoint(endpoint),
             (_, name) => known?.chosen(name.as_deref())?.cloned(),
         };
         self.connect_to(&self.completed(context)).await
     }
 
-    /// Connects to the cluster of a context, with nothing but its own token and certificate.
+    /// Connects to the cluster of a context, using only its own token and certificate.
     pub(crate) async fn connect_to_context(&self, name: &str) -> Result<Client, CliError> {
         let known = Contexts::load()?;
         let context = known.contexts.get(name).ok_or_else(|| unknown(name))?;
         self.connect_to(context).await
     }
 
-    /// The options, with what they do not name from the context. The token and the certificate of a cluster are not shown to another
-    /// one.
+    /// Fills in unset options from the context. A context's token and certificate are never sent to a different endpoint.
     pub(crate) fn completed(&self, context: Option<Context>) -> Context {
         let of_context = || context.as_ref().map(|context| context.endpoint.clone());
         let endpoint = self.endpoint.clone().or_else(of_context);
@@ -124,15 +123,16 @@ impl Access {
         }
     }
 
-    /// The name behind `--user`; not that of the variable, which stands for all commands.
+    /// The value of `--user` if it was given on the command line. The environment variable is ignored, because it applies to all
+    /// commands.
     pub(crate) fn typed_user(&self) -> Option<String> {
         let is_option = |word: &str| word == "--user" || word.starts_with("--user=");
         let is_typed = std::env::args_os().any(|word| word.to_str().is_some_and(is_option));
         self.user.clone().filter(|_| is_typed)
     }
 
-    /// Connects to a cluster. The client does not retry: errors are reported at once, and the user decides whether to repeat the
-    /// command.
+    /// Connects to a cluster. The client does not retry: errors are reported immediately, and the user decides whether to rerun
+    /// the command.
     pub(crate) async fn connect_to(&self, to: &Context) -> Result<Client, CliError> {
         let account = || std::env::var("USER").ok().filter(|name| !name.is_empty());
         let user = self.user.clone().or_else(account);
@@ -149,7 +149,7 @@ impl Access {
                 client = client.tls(Identity::open(Files { ca, own })?);
             }
             (None, Some(_)) => {
-                let next = "name the certificate of the cluster's authority with --ca";
+                let next = "specify the cluster's CA certificate with --ca";
                 return Err(CliError::usage("--cert needs --ca", next));
             }
             (None, None) => {}
@@ -158,7 +158,7 @@ impl Access {
     }
 }
 
-/// Connects, also to a node on this machine that begins to listen within [`STARTING`].
+/// Connects, waiting up to [`STARTING`] for a local node to start listening.
 async fn connected(client: Builder, endpoint: &str) -> Result<Client, ConnectError> {
     let begun = Instant::now();
     loop {
@@ -167,7 +167,7 @@ async fn connected(client: Builder, endpoint: &str) -> Result<Client, ConnectErr
         if !is_local(endpoint) || begun.elapsed() > STARTING || !connected.as_ref().is_err_and(is_refused) {
             return connected;
         }
-        // sleep: no event tells when the node listens.
+        // sleep: no event signals that the node is listening.
         sleep(LOOK_EVERY).await;
     }
 }
@@ -187,19 +187,19 @@ impl From<ConnectError> for CliError {
         match &error {
             ConnectError::Endpoint { .. } => Self::usage(
                 format!("--endpoint {}", chain(&error)),
-                "give it as http://HOST:PORT, for instance http://127.0.0.1:7400",
+                "use the format http://HOST:PORT, for example http://127.0.0.1:7400",
             ),
             ConnectError::Authority { .. } => Self::usage(
                 chain(&error),
-                "name the certificate of the cluster's authority with --ca or COVEY_CA",
+                "specify the cluster's CA certificate with --ca or COVEY_CA",
             ),
             ConnectError::Unreachable { .. } if chain(&error).contains("certificate") => Self::refused(
                 chain(&error),
-                "--ca has to be the authority of this cluster, and --endpoint an address that the node's certificate names",
+                "--ca must be this cluster's CA certificate, and --endpoint must be an address in the node's certificate",
             ),
             ConnectError::Unreachable { .. } => Self::unavailable(
                 chain(&error),
-                "start a node with `covey start`, or name one that runs with --endpoint or COVEY_ENDPOINT",
+                "start a node with `covey start`, or specify a running one with --endpoint or COVEY_ENDPOINT",
             ),
         }
     }

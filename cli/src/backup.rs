@@ -1,15 +1,15 @@
-//! Backups as they lie in a folder, of a disk or of an S3-compatible store: written by `covey backup`, read by `covey restore`.
+//! The backup layout, on disk or in an S3-compatible store. Written by `covey backup` and read by `covey restore`.
 //!
 //! ```text
-//! FOLDER/
-//!   files/ab/ab41…                contents under their SHA-256, shared by all backups: files of the artifact store, pieces of groups, pages of logs
-//!   files-5e0c…/ab/ab41…          the same, encrypted with the key that has this name
+//! DIRECTORY/
+//!   files/ab/ab41…                content-addressed (SHA-256), shared by all backups: artifacts, group chunks, log pages
+//!   files-5e0c…/ab/ab41…          the same, encrypted with the key that has this ID
 //!   2026-12-20T21-40-16Z/         one backup
-//!     backup.json                 what it holds; see [`Manifest`]
-//!     g0/000000-records.sst …     in backups of the first form: the files of each group
+//!     backup.json                 its [`Manifest`]
+//!     g0/000000-records.sst …     format 1 only: the files of each group
 //! ```
 //!
-//! Invariant: a backup has its name only when all of it is there and durable; before that, `.unfinished` stands behind the name.
+//! Invariant: a backup gets its final name only once it is complete and durable. Until then, it has the suffix `.unfinished`.
 
 mod check;
 mod moment;
@@ -29,16 +29,16 @@ pub use moment::Moment;
 use sealed::Keys;
 use store::Store;
 
-/// The form of new backups.
+/// The format version of new backups.
 pub const FORMAT: u32 = 2;
-/// The oldest form that is read: each backup has the files of its groups to itself, and nothing is encrypted.
+/// The oldest supported format, in which group files are not shared between backups and nothing is encrypted.
 const FORMAT_FIRST: u32 = 1;
-/// What stands behind the name of a backup that is not complete.
+/// The name suffix of an incomplete backup.
 const UNFINISHED: &str = ".unfinished";
 const MANIFEST: &str = "backup.json";
 const FILES: &str = "files";
 
-/// What a backup holds.
+/// Describes the contents of a backup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// See [`FORMAT`].
@@ -47,52 +47,52 @@ pub struct Manifest {
     pub cluster: (String, String),
     /// The version of the cluster's data.
     pub cluster_version: u32,
-    /// When it was begun, in RFC 3339: everything that was acknowledged before is in it.
+    /// The start time, in RFC 3339. The backup includes every write acknowledged before it.
     pub begun_at: String,
     /// Its groups, by number.
     pub groups: BTreeMap<u64, Group>,
-    /// The files of the artifact store that its groups refer to: bytes by SHA-256.
+    /// The artifact files that its groups reference: size by SHA-256.
     pub files: BTreeMap<String, u64>,
     /// Referenced files of which the cluster had no reachable copy: name and owner by SHA-256.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub missing: BTreeMap<String, String>,
-    /// The name of the key that its files are encrypted with; none if they are not. This description never is.
+    /// The ID of the key that encrypts its files, if any. The manifest itself is never encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
-    /// The bytes that earlier backups of the folder did not have.
+    /// The number of bytes not already stored by earlier backups in the directory.
     #[serde(default)]
     pub added: u64,
-    /// The moment to which the logs bring all groups, in microseconds since 1970; none if they could not be read.
+    /// The timestamp to which the logs roll all groups forward, in Unix microseconds. `None` if the logs could not be read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_micros: Option<i64>,
-    /// The name of the backup whose groups the logs go on from, if they reach back so far.
+    /// The earlier backup that the logs continue from, if they reach back that far.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continues: Option<String>,
 }
 
-/// What a backup holds of a group.
+/// The backup of one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Group {
-    /// The last entry of its log that is included.
+    /// The index of the last included log entry.
     pub index: u64,
-    /// The same in the form in which nodes store it, hexadecimal.
+    /// That log position in its on-disk encoding, as hex.
     pub applied: String,
     /// Its files in order.
     pub files: Vec<GroupFile>,
-    /// The pages of its log from the copy in the backup before up to this copy.
+    /// The log pages from the previous backup's snapshot to this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log_before: Vec<Piece>,
-    /// The pages of its log from this copy up to the cut.
+    /// The log pages from this snapshot to the cut.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub log_after: Vec<Piece>,
 }
 
-/// A file with a part of a group.
+/// One file of a group's snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupFile {
     /// Its name within the group.
     pub name: String,
-    /// The part of the group whose keys it holds.
+    /// The table whose keys it holds.
     pub table: String,
     /// The number of keys.
     pub keys: u64,
@@ -100,22 +100,22 @@ pub struct GroupFile {
     pub bytes: u64,
     /// SHA-256 of its content, hexadecimal.
     pub sha256: String,
-    /// The pieces that its content is made of, in order. None in backups of the first form, where it lies in the folder of the group.
+    /// Its chunks, in order. Empty in format 1, where the file is stored whole in the group's directory.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pieces: Vec<Piece>,
 }
 
-/// A piece of a file.
+/// A chunk of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Piece {
-    /// SHA-256 of it, hexadecimal.
+    /// SHA-256 of its content, hexadecimal.
     pub sha256: String,
     /// Its length.
     pub bytes: u64,
 }
 
 impl Manifest {
-    /// The length of everything in the backup, files that it shares with others included.
+    /// The total size of the backup, including files shared with other backups.
     pub fn bytes(&self) -> u64 {
         let groups = self.groups.values().flat_map(|group| &group.files);
         let pages = self.pages().map(|page| page.bytes);
@@ -142,20 +142,20 @@ pub(crate) fn describe_missing((sha256, description): (&String, &String)) -> Str
 /// A complete backup.
 #[derive(Debug, Clone)]
 pub struct Backup {
-    /// What keeps its files.
+    /// The storage backend.
     store: Store,
-    /// The folder with all backups.
+    /// The directory that holds all backups.
     root: PathBuf,
-    /// Its name in there.
+    /// The backup's name within `root`.
     pub name: String,
-    /// What it holds.
+    /// Its manifest.
     pub manifest: Manifest,
-    /// What its files are read with.
+    /// The decryption keys.
     keys: Keys,
 }
 
 impl Backup {
-    /// Opens the backup at `path`, or the newest one in the folder `path`.
+    /// Opens the backup at `path`, or the newest one in the directory `path`.
     pub fn open(path: &Path) -> Result<Self, CliError> {
         let store = Store::of(path)?;
         if !Self::is_in(&store, path)? {
@@ -163,7 +163,7 @@ impl Backup {
             return newest.ok_or_else(|| {
                 CliError::refused(
                     format!("`{}` holds no backup", path.display()),
-                    "name the folder that `covey backup create` wrote to, or one backup in it",
+                    "specify the directory that `covey backup create` wrote to, or a backup in it",
                 )
             });
         }
@@ -179,7 +179,7 @@ impl Backup {
         )
     }
 
-    /// Every backup in a folder, the newest last.
+    /// All backups in a directory, oldest first.
     pub fn all(root: &Path) -> Result<Vec<Self>, CliError> {
         Self::all_in(&Store::of(root)?, root)
     }
@@ -196,7 +196,7 @@ impl Backup {
         Ok(backups)
     }
 
-    /// Whether a folder is that of a complete backup.
+    /// Whether a directory holds a complete backup.
     pub(crate) fn is_in(store: &Store, folder: &Path) -> Result<bool, CliError> {
         store.has(&folder.join(MANIFEST))
     }
@@ -214,7 +214,7 @@ impl Backup {
         let manifest: Manifest = serde_json::from_str(&text).map_err(|error| unusable(error.to_string()))?;
         if !(FORMAT_FIRST..=FORMAT).contains(&manifest.format) {
             return Err(unusable(format!(
-                "its format is {}, and this release reads those up to {FORMAT}",
+                "its format is {}, but this release only reads formats up to {FORMAT}",
                 manifest.format
             )));
         }
@@ -227,7 +227,7 @@ impl Backup {
         })
     }
 
-    /// The same backup, read with the right one of these keys if it is encrypted.
+    /// Sets the decryption keys. Fails if the backup is encrypted with a key that is not among them.
     pub fn with_keys(self, keys: Keys) -> Result<Self, CliError> {
         match &self.manifest.key {
             Some(needed) if !keys.has(needed) => Err(CliError::refused(
@@ -235,13 +235,13 @@ impl Backup {
                     "backup `{}` is encrypted with the key {needed}, which was not given",
                     self.name
                 ),
-                "name its file with --backup-key-file",
+                "specify the key file with --backup-key-file",
             )),
             _ => Ok(Self { keys, ..self }),
         }
     }
 
-    /// What a file of the backup holds, whether it is encrypted or not.
+    /// Opens a file of the backup, decrypting it if necessary.
     pub fn read(&self, path: &Path) -> std::io::Result<Box<dyn Read>> {
         let named = |error: std::io::Error| {
             std::io::Error::new(error.kind(), format!("`{}`: {error}", path.display()))
@@ -253,7 +253,7 @@ impl Backup {
         })
     }
 
-    /// What a file of a group holds.
+    /// Opens a group's file.
     pub fn read_of_group<'a>(
         &'a self,
         group: u64,
@@ -265,18 +265,18 @@ impl Backup {
         }
     }
 
-    /// Where a file of a group is in a backup of the first form.
+    /// The path of a group's file in a format 1 backup.
     fn whole_file(&self, group: u64, file: &GroupFile) -> PathBuf {
         let folder = self.root.join(&self.name).join(format!("g{group}"));
         folder.join(&file.name)
     }
 
-    /// Where a file of the artifact store is.
+    /// The path of a content-addressed file.
     pub fn stored_file(&self, sha256: &str) -> PathBuf {
         stored_file(&self.root, self.manifest.key.as_deref(), sha256)
     }
 
-    /// Where everything is that it may share with other backups.
+    /// The paths of all files that it may share with other backups.
     pub(crate) fn shared(&self) -> impl Iterator<Item = PathBuf> {
         let files = self.manifest.groups.values().flat_map(|group| &group.files);
         let pieces = files
@@ -288,7 +288,7 @@ impl Backup {
     }
 }
 
-/// Where a file of the artifact store is, in a folder with backups, if it is encrypted with the key of this name, or not at all.
+/// The path of a content-addressed file under `root`. `key` is the ID of its encryption key, if any.
 fn stored_file(root: &Path, key: Option<&str>, sha256: &str) -> PathBuf {
     let files = key.map_or_else(|| FILES.to_owned(), |key| format!("{FILES}-{key}"));
     let shelf = &sha256[..2.min(sha256.len())];

@@ -1,29 +1,29 @@
-//! The bugs that a binary built with `covey/planted-bugs` can switch on, with the faults and workloads that should reveal each.
+//! The bugs that a binary built with `covey/planted-bugs` can enable, with the faults and workloads that should reveal each.
 
 use crate::fault::FaultKind;
 use crate::workload::WorkloadKind;
 
-/// A bug that can be put back. What each does is written in the storage crate, where they are.
+/// A planted bug. The storage crate implements and documents them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum PlantedBug {
     /// Writes are acknowledged before they are synced
     AckBeforeFsync,
-    /// A vote is given and not stored
+    /// A vote is granted but not persisted
     ForgetVote,
-    /// A replica that starts again takes in the last entry once more
+    /// A restarted replica applies its last entry again
     ApplyTwiceAfterRestart,
-    /// A node that starts again votes at once
+    /// A restarted node votes immediately
     LeaseAfterRestart,
-    /// Changes are stored without the position that they bring the state to
+    /// Changes are stored without the applied index
     DropAppliedIndex,
-    /// A snapshot lacks the answers that were given to requests
+    /// Snapshots omit the responses used for deduplication
     SnapshotWithoutDedup,
-    /// A leader answers linearizable reads without asking whether it still leads
+    /// A leader serves linearizable reads without confirming its leadership
     SkipReadIndex,
 }
 
 impl PlantedBug {
-    /// The environment variable that switches a bug on.
+    /// The environment variable that enables a bug.
     pub const VARIABLE: &str = "COVEY_PLANTED_BUG";
 
     /// All bugs.
@@ -37,7 +37,7 @@ impl PlantedBug {
         Self::SkipReadIndex,
     ];
 
-    /// The bug's name, as the environment variable takes it.
+    /// The bug's name, as used in the environment variable.
     pub fn name(self) -> &'static str {
         match self {
             Self::AckBeforeFsync => "ack-before-fsync",
@@ -75,7 +75,7 @@ impl PlantedBug {
         }
     }
 
-    /// The workloads whose promises the bug breaks.
+    /// The workloads whose guarantees the bug violates.
     pub fn workloads(self) -> &'static [WorkloadKind] {
         match self {
             Self::AckBeforeFsync | Self::ForgetVote | Self::LeaseAfterRestart => &[

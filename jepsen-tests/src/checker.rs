@@ -1,7 +1,7 @@
-//! A linearizability checker: is there one order of all operations that explains every answer and respects real time?
+//! A linearizability checker: is there one order of all operations that explains every response and respects real time?
 //!
 //! The algorithm is that of Wing and Gong with Lowe's cache, as in Porcupine. It walks the history as a linked list of calls and
-//! returns. It appends a call to the order if the model allows its answer in the current state. It backtracks when it meets the
+//! returns. It appends a call to the order if the model allows its response in the current state. It backtracks when it meets the
 //! return of an operation that is not in the order yet. It never tries the same set of operations in the same state twice.
 //! Sources: J. Wing and C. Gong, *Testing and Verifying Concurrent Objects* (1993); G. Lowe, *Testing for linearizability*
 //! (2017); A. Athalye, *Porcupine*. Objects are independent of each other, so a history is checked key by key ([`check_each`]).
@@ -36,16 +36,15 @@ pub trait Model {
     type State: Clone + Eq + Hash;
     /// The request of a client.
     type Call;
-    /// The answer to a request.
+    /// The response to a request.
     type Answer;
 
     /// The state before the first operation.
     fn initial(&self) -> Self::State;
 
-    /// The state after `call` in `state`, or `None` if the object cannot give this answer in this state.
+    /// The state after `call` in `state`, or `None` if the object cannot return this response in this state.
     ///
-    /// Without an answer (the outcome is unknown) it is the state after the call has taken effect; in this case there always is
-    /// one.
+    /// Without a response (the outcome is unknown), it is the state after the call takes effect, which always exists.
     fn step(
         &self,
         state: &Self::State,
@@ -61,12 +60,12 @@ pub struct Operation<C, A> {
     pub call: C,
     /// A time at which the request had not been sent yet.
     pub called_at: u64,
-    /// The answer and a time by which it had arrived; `None` if the outcome is unknown.
+    /// The response and a time by which it had arrived; `None` if the outcome is unknown.
     pub end: Option<(A, u64)>,
 }
 
 impl<C, A> Operation<C, A> {
-    /// An operation with an answer.
+    /// A completed operation.
     pub fn answered(call: C, called_at: u64, answer: A, ended_at: u64) -> Self {
         Self {
             call,
@@ -101,9 +100,9 @@ pub type History<M> = Vec<Operation<<M as Model>::Call, <M as Model>::Answer>>;
 /// Limits of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The duration of the check; for [`check_each`], of all keys together.
+    /// The time limit. For [`check_each`], it covers all keys.
     pub time: Duration,
-    /// How many pairs of a set of ordered operations and a state are cached, for one key.
+    /// The maximum number of cached (linearized set, state) pairs per key.
     pub states: usize,
 }
 
@@ -139,18 +138,18 @@ impl Verdict {
 pub struct Violation {
     /// The operations of the order.
     pub order: Vec<usize>,
-    /// The operation that cannot follow them: it returned before every other remaining operation, and its answer does not fit.
+    /// The operation that cannot follow them: it returned before every other remaining operation, and its response is invalid.
     pub stuck_at: usize,
 }
 
 /// The limit that ended a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Exhausted {
-    /// The time of [`Limits::time`].
+    /// [`Limits::time`] was exceeded.
     #[error("the check ran out of time")]
     Time,
-    /// The cache of [`Limits::states`].
-    #[error("the check ran out of states to remember")]
+    /// [`Limits::states`] was exceeded.
+    #[error("the check exceeded its state cache limit")]
     States,
 }
 

@@ -1,7 +1,7 @@
-//! A client of the cluster. It chooses a node for each request, and classifies every write as done, not done, or unknown.
+//! A client of the cluster. It chooses a node for each request, and classifies every write as succeeded, failed or unknown.
 //!
-//! Invariant: a write counts as failed only if it certainly did not happen: it was never sent, or the cluster refused it with a
-//! code that is a definite answer. In all other cases its outcome is unknown (see the section on outcomes in README.md).
+//! Invariant: a write counts as failed only if it certainly did not happen: it was never sent, or the cluster rejected it with a
+//! definite error code. In all other cases its outcome is unknown (see the section on outcomes in README.md).
 
 mod artifacts;
 mod calls;
@@ -20,31 +20,30 @@ pub(crate) use calls::{EVENT_TIME, Numbered, column, integer, integer_of, moment
 use crate::fleet::Fleet;
 use crate::history::{Answer, Call, Event, Outcome, Recorder};
 
-/// The deadline that a request gives to the server.
+/// The deadline sent to the server.
 const DEADLINE: Duration = Duration::from_secs(4);
-/// How much longer the client waits for the answer.
+/// How much longer the client waits for the response.
 const GRACE: Duration = Duration::from_secs(1);
 /// The timeout for connecting.
 const CONNECT_LIMIT: Duration = Duration::from_millis(500);
 
-/// Why a request has no successful answer.
+/// Why a request did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Trouble {
     /// The request certainly did not take effect.
     NotDone(String),
-    /// The request may have taken effect, or may still do so; repeating it can show which.
+    /// The request may have taken effect, or may still do so; a retry can show which.
     Unknown(String),
-    /// The request may have taken effect, but a repeat cannot show it: the cluster has forgotten the request id and will refuse
-    /// it.
+    /// The request may have taken effect, but a retry cannot show it: its ID has expired, so the cluster will reject it.
     Forgotten(String),
-    /// A condition of the request did not hold.
+    /// A precondition of the request did not hold.
     Mismatch,
     /// The requested object does not exist.
     Missing,
 }
 
 impl Trouble {
-    /// The meaning of a gRPC status for a write.
+    /// Classifies the gRPC status of a write.
     fn of(status: &Status) -> Self {
         let why = format!("{:?}: {}", status.code(), status.message());
         let code = status
@@ -99,7 +98,7 @@ impl Trouble {
         Outcome::Failed { why }
     }
 
-    /// Whether repeating the request can show its outcome.
+    /// Whether retrying the request can show its outcome.
     pub(crate) fn is_unknown(&self) -> bool {
         matches!(self, Self::Unknown(_))
     }
@@ -112,7 +111,7 @@ pub(crate) struct Client {
     fleet: Arc<Fleet>,
     recorder: Arc<Recorder>,
     channels: Vec<Option<Channel>>,
-    /// Its random numbers, seeded from the seed of the run.
+    /// Its RNG, derived from the run's seed.
     pub(crate) random: Xoshiro256PlusPlus,
     /// The number of the node that gets its next request.
     node: usize,
@@ -142,7 +141,7 @@ impl Client {
         self.number
     }
 
-    /// Its name, under which it numbers its writes.
+    /// Its name, used as the producer ID of its writes.
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
@@ -188,7 +187,7 @@ impl Client {
             }
             Err(_) => {
                 self.channels[self.node - 1] = None;
-                Err(Trouble::Unknown("the node did not answer".to_owned()))
+                Err(Trouble::Unknown("the node did not respond".to_owned()))
             }
         }
     }
@@ -210,10 +209,10 @@ impl Client {
         let address = format!("http://{}", self.fleet.api(self.node));
         let endpoint = Endpoint::from_shared(address).map_err(|error| not_sent(&error))?;
         let endpoint = endpoint.connect_timeout(CONNECT_LIMIT);
-        // A paused node accepts the TCP connection but does not answer the HTTP/2 preface.
+        // A paused node accepts the TCP connection but does not respond to the HTTP/2 preface.
         let connected = tokio::time::timeout(2 * CONNECT_LIMIT, endpoint.connect()).await;
         let channel = connected
-            .map_err(|_| not_sent(&"no connection in time"))?
+            .map_err(|_| not_sent(&"connection timed out"))?
             .map_err(|error| not_sent(&error))?;
         self.channels[place] = Some(channel.clone());
         Ok(channel)
@@ -240,7 +239,7 @@ mod tests {
     fn a_request_that_the_cluster_has_forgotten_may_have_been_carried_out() {
         let refused = |code| Trouble::of(&coded(Status::failed_precondition("no"), code));
         let forgotten = refused("too_old");
-        assert!(!forgotten.is_unknown(), "no repeat tells more");
+        assert!(!forgotten.is_unknown(), "a retry cannot reveal the outcome");
         assert!(matches!(forgotten.of_write(), Outcome::Unknown { .. }));
         assert!(matches!(
             refused("wrong_state").of_write(),

@@ -83,7 +83,7 @@ fn items(history: &[Event], kinds: &[WorkloadKind]) -> Vec<String> {
     keys
 }
 
-/// The values of all features of some items, as held by a node's own replicas.
+/// Reads all features of `items` from a node's local replicas.
 async fn held(
     fleet: &Fleet,
     number: usize,
@@ -99,7 +99,7 @@ async fn held(
         consistency: Some(consistency(Kind::Local(Local {}))),
         packed: false,
     };
-    let what = format!("node {number} tells what it holds");
+    let what = format!("node {number} serves a local read");
     let reply = until(&what, LIMIT, async || {
         let mut features = FeaturesClient::new(fleet.channel(number).ok()?);
         features.get_online_features(request.clone()).await.ok()
@@ -133,11 +133,11 @@ async fn equally_far(fleet: &Fleet) -> Option<()> {
     (!applied.is_empty() && applied.values().all(whole)).then_some(())
 }
 
-/// Lets the cluster compare all data of all groups' replicas. The error describes the differences.
+/// Has the cluster compare all data of all groups' replicas. The error describes the differences.
 pub(crate) async fn compare_groups(fleet: &Fleet) -> Result<()> {
     for group in 0..=fleet.config().groups {
         let verdict = timeout(COMPARE_LIMIT, verdict(fleet, group)).await;
-        let verdict = verdict.with_context(|| format!("group {group} is not compared in time"))??;
+        let verdict = verdict.with_context(|| format!("comparing group {group} timed out"))??;
         let found: Vec<String> = verdict
             .replicas
             .iter()
@@ -172,7 +172,7 @@ async fn verdict(fleet: &Fleet, group: u64) -> Result<v1::GroupVerdict> {
         }
     }
     match last {
-        Some(status) => Err(status).with_context(|| format!("group {group} is not compared")),
-        None => bail!("the comparison of group {group} broke off"),
+        Some(status) => Err(status).with_context(|| format!("cannot compare group {group}")),
+        None => bail!("the comparison of group {group} ended without a verdict"),
     }
 }

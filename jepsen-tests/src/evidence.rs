@@ -1,4 +1,4 @@
-//! The files that a run leaves: the verdict with its reasons, the faults, the timeline, and an entry in the results of all runs.
+//! The output files of a run: the verdict with its reasons, the faults, the timeline, and an entry in the results of all runs.
 
 mod results;
 mod timeline;
@@ -18,11 +18,11 @@ use crate::judge::Findings;
 /// The result of a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// Whether all promises were kept, in a run that could have broken them.
+    /// Whether all guarantees held and the run was conclusive.
     pub passed: bool,
-    /// Reasons why the run proves nothing; empty if it is conclusive.
+    /// Reasons why the run is inconclusive, if any.
     pub vacuous: Vec<String>,
-    /// Problems other than broken promises of the workloads, for instance that the cluster did not recover.
+    /// Failures other than workload anomalies, such as a cluster that did not recover.
     pub trouble: Vec<String>,
     /// The seed of the faults and of the clients' choices.
     pub seed: u64,
@@ -40,25 +40,25 @@ pub struct Verdict {
     pub faults: BTreeMap<FaultKind, FaultCount>,
 }
 
-/// How often a kind of fault was tried, and how often it took effect.
+/// How often a kind of fault was injected, and how often it took effect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultCount {
-    /// How often it was tried.
+    /// How often it was injected.
     pub injected: u64,
     /// How often it took effect.
     pub took_effect: u64,
 }
 
-/// The conditions that a run must meet to prove anything.
+/// The conditions that a run must meet to be conclusive.
 #[derive(Debug, Clone)]
 pub struct Demand {
-    /// The kinds of faults of which each must have taken effect.
+    /// The fault kinds that must each have taken effect.
     pub faults: Vec<FaultKind>,
-    /// The smallest number of answered operations per second, for each workload.
+    /// The minimum number of successful operations per second, for each workload.
     pub ok_per_second: f64,
 }
 
-/// Counts for each kind how many faults were tried and how many took effect.
+/// Counts for each kind how many faults were injected and how many took effect.
 pub fn count(injected: &[Injected]) -> BTreeMap<FaultKind, FaultCount> {
     let mut counts: BTreeMap<FaultKind, FaultCount> = BTreeMap::new();
     for fault in injected {
@@ -69,7 +69,7 @@ pub fn count(injected: &[Injected]) -> BTreeMap<FaultKind, FaultCount> {
     counts
 }
 
-/// Descriptions of the promises that Covey broke and that must hold even during a fault.
+/// Describes violations of guarantees that must hold even during a fault.
 pub(crate) fn broken(injected: &[Injected]) -> Vec<String> {
     let broken = injected.iter().filter(|fault| fault.broken);
     broken
@@ -78,7 +78,8 @@ pub(crate) fn broken(injected: &[Injected]) -> Vec<String> {
 }
 
 impl Demand {
-    /// Reasons why the run proves nothing: a kind of fault that never took effect, or a workload with too few answers.
+    /// Reasons why the run is inconclusive: a fault kind that never took effect, or a workload with too few successful
+    /// operations.
     pub fn unmet(
         &self,
         counts: &BTreeMap<FaultKind, FaultCount>,
@@ -88,7 +89,7 @@ impl Demand {
         let mut unmet = Vec::new();
         for kind in &self.faults {
             if counts.get(kind).is_none_or(|count| count.took_effect == 0) {
-                unmet.push(format!("no fault of the kind `{}` took effect", kind.name()));
+                unmet.push(format!("no `{}` fault took effect", kind.name()));
             }
         }
         for found in findings {
@@ -99,7 +100,7 @@ impl Demand {
             let ok = found.ok as f64;
             if ok < self.ok_per_second * seconds {
                 unmet.push(format!(
-                    "`{}` had {} answered operations in {seconds:.0} s, fewer than {} a second",
+                    "`{}` had {} successful operations in {seconds:.0} s, fewer than {} per second",
                     found.workload, found.ok, self.ok_per_second
                 ));
             }
@@ -119,7 +120,7 @@ impl Verdict {
         self
     }
 
-    /// The verdict as a text of a few lines.
+    /// A short, multi-line summary of the verdict.
     pub fn summary(&self) -> String {
         let mut lines = Vec::new();
         for found in &self.findings {

@@ -1,6 +1,6 @@
 //! The kinds of faults, and the schedule of a run. Pure: the same seed always gives the same schedule.
 //!
-//! The faults of one lane follow each other. The lanes run in parallel, so a node can be killed while another one is partitioned.
+//! Faults within a lane are sequential. The lanes run in parallel, so a node can be killed while another one is partitioned.
 //! The exception is the turnover, which runs once, after all other faults.
 
 use std::time::Duration;
@@ -21,15 +21,15 @@ const CALM_MS: std::ops::Range<u64> = 1_000..4_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
-    /// SIGKILL to one node, which is started again
+    /// SIGKILL to one node, which is then restarted
     Kill,
     /// SIGKILL to all nodes at once
     Blackout,
     /// SIGSTOP to one node
     Pause,
-    /// A node's disk becomes full; it is started again when there is room
+    /// A node's disk fills up; the node is restarted once space is freed
     DiskFull,
-    /// Power is cut to one node or to all: what was not synced is gone, the last writes are torn
+    /// One or all nodes lose power: unsynced data is lost and the last writes are torn
     PowerLoss,
     /// Syncs take 20 to 120 ms on one node's disk, or on all
     SlowDisk,
@@ -43,17 +43,17 @@ pub enum FaultKind {
     Bridge,
     /// Some of the packets between all nodes are lost
     Loss,
-    /// Packets between nodes are under way for 40 to 120 ms, as between regions
+    /// Packets between nodes are delayed by 40 to 120 ms, as between regions
     Latency,
-    /// A node's wall clock jumps, and comes back
+    /// A node's wall clock jumps and is later corrected
     Clock,
-    /// The wall clocks of all nodes go on by 25 hours at once, and stay there
+    /// All wall clocks advance permanently by 25 hours
     NextDay,
-    /// A node hands over everything it leads, and takes part again
+    /// A node is drained of leadership, then reactivated
     Drain,
     /// A new node joins, gets replicas, is decommissioned and removed
     Replace,
-    /// Nodes take snapshots of groups, and their logs are cut
+    /// Nodes take snapshots of groups, and their logs are truncated
     Snapshot,
     /// After all other faults, every node is replaced by an empty one, back to back
     Turnover,
@@ -63,15 +63,15 @@ pub enum FaultKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Lane {
-    /// Faults of processes and of their disks.
+    /// Process and disk faults.
     Processes,
     /// Slow disks.
     Disks,
-    /// Faults of the network.
+    /// Network faults.
     Network,
-    /// Changes of clocks.
+    /// Clock faults.
     Clocks,
-    /// Membership changes and other actions of operators.
+    /// Membership changes and other operator actions.
     Members,
 }
 
@@ -162,7 +162,7 @@ impl Lane {
     ];
 }
 
-/// Makes a schedule of these kinds for a run of this length. Within a lane every kind occurs before any is repeated.
+/// Generates a schedule of these kinds for a run of this length. Within a lane every kind occurs before any is repeated.
 pub fn plan(seed: u64, kinds: &[FaultKind], length: Duration) -> Vec<Step> {
     let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
     let end_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
@@ -212,17 +212,17 @@ pub struct Injected {
     pub step: Step,
     /// When it actually began, in microseconds of the history's clock.
     pub began_us: u64,
-    /// When its damage was repaired, in microseconds of the history's clock.
+    /// When it was healed, in microseconds of the history's clock.
     pub ended_us: u64,
     /// The affected nodes.
     pub nodes: Vec<usize>,
-    /// What was done.
+    /// A description of the fault.
     pub what: String,
     /// The evidence that it took effect, or the reason why it did not.
     pub effect: String,
     /// Whether it took effect.
     pub took_effect: bool,
-    /// Whether Covey broke a promise that must hold even during this fault; `effect` then describes it.
+    /// Whether Covey violated a guarantee that must hold even during this fault; `effect` then describes it.
     #[serde(default)]
     pub broken: bool,
 }

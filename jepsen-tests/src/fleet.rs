@@ -1,6 +1,6 @@
 //! The cluster under test: processes of the binary, each with a separate data directory, address and log.
 //!
-//! Invariant: dropping the fleet ends every process and removes every network that was created for it.
+//! Invariant: dropping the fleet kills every process and removes every network that was created for it.
 
 mod clocks;
 mod delay;
@@ -30,11 +30,11 @@ pub(crate) use process::Process;
 use crate::bug::PlantedBug;
 use crate::waiting::until;
 
-/// Limit of nodes in a fleet, including those that join later.
+/// Maximum nodes in a fleet, including those that join later.
 pub const NODES_MAX: usize = 9;
 /// The timeout of a request to a node.
 const ASK_LIMIT: Duration = Duration::from_secs(3);
-/// Time limit for a started node to answer.
+/// Time limit for a started node to respond.
 const START_LIMIT: Duration = Duration::from_secs(90);
 /// Time limit for the cluster to settle.
 pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(180);
@@ -52,15 +52,15 @@ pub struct FleetConfig {
     pub groups: u64,
     /// The number of log entries between two snapshots of a group.
     pub snapshot_every: u64,
-    /// Whether the leader may answer linearizable reads from its lease.
+    /// Whether the leader may serve linearizable reads from its lease.
     pub lease_reads: bool,
     /// How the nodes are connected.
     pub network: NetworkKind,
     /// Where the nodes store their data.
     pub disk: DiskKind,
-    /// Whether the nodes' clocks can be moved.
+    /// Whether the nodes' clocks can be shifted.
     pub clocks: bool,
-    /// The planted bug that the nodes switch on; the binary must have been built for it.
+    /// The planted bug to enable; the binary must have been built for it.
     pub bug: Option<PlantedBug>,
 }
 
@@ -76,7 +76,7 @@ impl Fleet {
     /// Starts the nodes and waits until every one of them has a replica of every group.
     pub async fn start(config: FleetConfig) -> Result<Self> {
         std::fs::create_dir_all(&config.directory)
-            .with_context(|| format!("cannot make {}", config.directory.display()))?;
+            .with_context(|| format!("cannot create {}", config.directory.display()))?;
         let network = Network::make(config.network, NODES_MAX).await?;
         let clocks = config.clocks.then(|| Clocks::make(&config.directory, NODES_MAX));
         let nodes = (1..=NODES_MAX).map(|number| Mutex::new(Process::plan(&config, &network, number)));
@@ -107,10 +107,10 @@ impl Fleet {
         &self.network
     }
 
-    /// The clocks of the nodes; an error if they cannot be moved.
+    /// The clocks of the nodes; an error if they cannot be shifted.
     pub(crate) fn clocks(&self) -> Result<&Clocks> {
         let clocks = self.clocks.as_ref();
-        clocks.context("the clocks of this fleet cannot be moved")
+        clocks.context("clock faults are not enabled for this fleet")
     }
 
     /// The initial number of nodes, which are the ones that clients use.
@@ -133,7 +133,7 @@ impl Fleet {
         self.channel_with_timeout(number, ASK_LIMIT)
     }
 
-    /// The same with another request timeout.
+    /// Like `channel`, with a custom request timeout.
     pub(crate) fn channel_with_timeout(&self, number: usize, timeout: Duration) -> Result<Channel> {
         let endpoint = Endpoint::from_shared(format!("http://{}", self.api(number)))?;
         Ok(endpoint
@@ -142,7 +142,7 @@ impl Fleet {
             .connect_lazy())
     }
 
-    /// The state of the cluster as this node reports it; `None` if it does not answer.
+    /// The state of the cluster as this node reports it; `None` if it does not respond.
     pub(crate) async fn status_of(&self, number: usize) -> Option<v1::ClusterStatus> {
         let mut client = ClusterClient::new(self.channel(number).ok()?);
         let asked = client.get_status(v1::GetStatusRequest {});
@@ -150,7 +150,7 @@ impl Fleet {
         Some(answered.ok()?.ok()?.into_inner())
     }
 
-    /// The state of the cluster as the first node that answers reports it.
+    /// The cluster status from the first node that responds.
     pub(crate) async fn status(&self) -> Option<v1::ClusterStatus> {
         for number in 1..=self.size() {
             if let Some(status) = self.status_of(number).await {
@@ -160,9 +160,9 @@ impl Fleet {
         None
     }
 
-    /// Waits until a node answers.
+    /// Waits until a node responds.
     pub(crate) async fn answers(&self, number: usize) -> Result<()> {
-        let what = format!("node {number} answers");
+        let what = format!("node {number} responds");
         until(&what, START_LIMIT, async || {
             let mut client = v1::admin_client::AdminClient::new(self.channel(number).ok()?);
             client.get_node(v1::GetNodeRequest {}).await.ok()
@@ -186,7 +186,7 @@ impl Fleet {
                 && status.groups_moving == 0
                 && status.groups_without_leader == 0
         };
-        let what = format!("{count} nodes take part and every group is settled");
+        let what = format!("{count} nodes are active and every group is settled");
         let seen = until(&what, SETTLE_LIMIT, async || self.status().await.filter(settled)).await;
         match seen {
             Ok(status) => Ok(status),
@@ -209,8 +209,8 @@ impl Fleet {
         nodes.into_iter().find(here).map(|node| node.id)
     }
 
-    /// The id of a node if it is a member of the cluster, else nothing. `None` while this is not known: the nodes that answer may
-    /// not have heard yet that it joined.
+    /// The node's ID if it is a cluster member, otherwise an empty list. `None` if this is unknown, because the responding nodes
+    /// may not have seen it join yet.
     pub(crate) async fn member_at(&self, number: usize) -> Option<Vec<String>> {
         let api = self.api(number);
         let here = |node: &v1::Node| node.api_addr == api && node.state() != v1::NodeState::Removed;
@@ -233,7 +233,7 @@ impl Fleet {
         log_path(&self.config.directory, number)
     }
 
-    /// Ends all processes.
+    /// Kills all processes.
     pub async fn stop(&self) {
         for node in &self.nodes {
             node.lock().await.kill().await;

@@ -1,8 +1,8 @@
-//! The history of a run: what clients requested, how they were answered, and when; one line of JSON for each operation.
+//! The history of a run: each client operation's request, outcome and timing, as one line of JSON.
 //!
-//! The verdict depends on the history alone, so it can be judged again long after the run (`covey-jepsen check`). Times are
+//! The verdict depends on the history alone, so it can be checked again long after the run (`covey-jepsen check`). Times are
 //! microseconds of one monotonic clock, counted from the start of the run. The time of a call is taken before the request is
-//! sent, the time of its end after the answer has arrived.
+//! sent, the time of its end after the response has arrived.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -105,7 +105,7 @@ pub enum Fresh {
     OwnWrites,
     /// The data may be at most this many milliseconds old.
     Bounded(u64),
-    /// Any staleness is allowed, but the answer must report it correctly.
+    /// Any staleness is allowed, but the response must report it correctly.
     Local,
 }
 
@@ -113,9 +113,9 @@ pub enum Fresh {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "kebab-case")]
 pub enum Outcome {
-    /// It was answered.
+    /// The operation completed.
     Ok {
-        /// The answer.
+        /// The response.
         answer: Answer,
     },
     /// The operation certainly did not take effect.
@@ -130,11 +130,11 @@ pub enum Outcome {
     },
 }
 
-/// The answer of an object.
+/// The response to an operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "was", rename_all = "kebab-case")]
 pub enum Answer {
-    /// The request was carried out.
+    /// The request succeeded.
     Done,
     /// The object did not have the expected value, and did not change.
     Mismatch,
@@ -142,7 +142,7 @@ pub enum Answer {
     Value {
         /// The value.
         value: u64,
-        /// The staleness that the answer reports, in microseconds.
+        /// The staleness that the response reports, in microseconds.
         staleness_us: u64,
     },
     /// The items of a list.
@@ -185,7 +185,7 @@ pub enum Answer {
     },
 }
 
-/// How long writes took to be acknowledged.
+/// Write latency statistics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Acknowledgements {
     /// The number of acknowledged writes.
@@ -205,7 +205,7 @@ pub struct Recorder {
 struct Written {
     file: BufWriter<File>,
     events: Vec<Event>,
-    /// The first error of the file, which is returned at the end.
+    /// The first write error, which is returned at the end.
     fault: Option<std::io::Error>,
 }
 
@@ -232,14 +232,14 @@ impl Recorder {
     /// Records an operation.
     pub fn record(&self, event: Event) {
         let mut written = self.lock();
-        let line = serde_json::to_string(&event).expect("an event has text keys and finite numbers only");
+        let line = serde_json::to_string(&event).expect("an event has string keys and finite numbers only");
         if let Err(fault) = writeln!(written.file, "{line}") {
             written.fault.get_or_insert(fault);
         }
         written.events.push(event);
     }
 
-    /// The number of answered operations of a workload since the start of the run.
+    /// The number of successful operations of a workload since the start of the run.
     pub fn answered(&self, workload: &str) -> usize {
         let written = self.lock();
         let answered = written
@@ -249,7 +249,7 @@ impl Recorder {
         answered.count()
     }
 
-    /// The number, the shortest time and the median time of writes that began and were acknowledged in an interval of the run.
+    /// Latency statistics of the writes that started and were acknowledged within an interval.
     pub fn acknowledgements(&self, part: Range<u64>) -> Acknowledgements {
         let written = self.lock();
         let ours = written.events.iter().filter(|event| {
@@ -288,7 +288,7 @@ pub fn read(path: &Path) -> Result<Vec<Event>> {
         .enumerate()
         .map(|(index, line)| {
             serde_json::from_str(&line?)
-                .with_context(|| format!("{}:{}: no operation", path.display(), index + 1))
+                .with_context(|| format!("{}:{}: invalid operation", path.display(), index + 1))
         })
         .collect()
 }

@@ -1,6 +1,6 @@
-//! Finds the errors in a history. Pure: the same history always gets the same verdict.
+//! Finds the anomalies in a history. Pure: the same history always gets the same verdict.
 //!
-//! Where possible, a workload is judged twice: by the linearizability checker, and directly by properties that hold regardless of
+//! Where possible, a workload is checked twice: by the linearizability checker, and directly by properties that hold regardless of
 //! the order of operations (no acknowledged write is missing, nothing is applied twice, no money is lost).
 
 mod append;
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::history::{Answer, Event, Outcome};
 use crate::workload::WorkloadKind;
 
-/// The number of anomalies of a workload that are described; all are counted.
+/// Maximum anomalies described per workload. All are counted.
 const DESCRIBED_MAX: usize = 20;
 
 /// The findings in the history of one workload.
@@ -26,7 +26,7 @@ pub struct Findings {
     pub workload: String,
     /// The number of operations.
     pub operations: usize,
-    /// Operations that were answered.
+    /// Operations that succeeded.
     pub ok: usize,
     /// Operations that certainly did not take effect.
     pub failed: usize,
@@ -34,9 +34,9 @@ pub struct Findings {
     pub unknown: usize,
     /// Acknowledged writes that are missing.
     pub lost: usize,
-    /// Writes that were applied twice, or although they were refused.
+    /// Writes that were applied twice, or although they were rejected.
     pub duplicated: usize,
-    /// Answers that no order of the operations explains, or that are older than promised.
+    /// Responses that are not linearizable, or that exceed their staleness bound.
     pub stale: usize,
     /// Objects on which the checker could not decide.
     pub undecided: usize,
@@ -78,7 +78,7 @@ impl Findings {
     }
 }
 
-/// Judges the operations of one workload.
+/// Checks the operations of one workload.
 pub fn judge(kind: WorkloadKind, history: &[Event]) -> Findings {
     let events: Vec<&Event> = history
         .iter()
@@ -105,7 +105,7 @@ pub fn judge(kind: WorkloadKind, history: &[Event]) -> Findings {
     findings
 }
 
-/// The answer of an operation; `None` if it has none.
+/// The response to an operation; `None` if it has none.
 fn answer(event: &Event) -> Option<&Answer> {
     match &event.outcome {
         Outcome::Ok { answer } => Some(answer),

@@ -1,4 +1,4 @@
-//! Injects real faults into real Covey processes, and checks everything that clients were told meanwhile.
+//! Injects real faults into real Covey processes, and checks every response that clients receive.
 //!
 //! The module [`checker`] can be used separately: it decides whether a history of operations on an object is linearizable, for
 //! any [`checker::Model`]. The other modules belong to `covey-jepsen`, which uses only Covey's binary and its public API.

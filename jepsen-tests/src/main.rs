@@ -1,4 +1,4 @@
-//! `covey-jepsen`: injects faults into a cluster of real processes, and reports whether Covey kept its promises.
+//! `covey-jepsen`: injects faults into a cluster of real processes, and reports whether Covey's guarantees held.
 
 mod options;
 
@@ -15,7 +15,7 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("no runtime: {error}");
+            eprintln!("cannot start the runtime: {error}");
             return ExitCode::FAILURE;
         }
     };
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
             _ = tokio::signal::ctrl_c() => {}
             _ = terminate.recv() => {}
         }
-        bail!("stopped; the nodes have been ended")
+        bail!("interrupted; all nodes were stopped")
     });
     match outcome {
         Ok(true) => ExitCode::SUCCESS,

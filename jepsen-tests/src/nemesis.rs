@@ -1,7 +1,7 @@
 //! Injects the scheduled faults into a fleet, and collects evidence that each took effect.
 //!
-//! Invariant: at the end of a run all damage is repaired: every process runs, every packet passes, all clocks agree, and every
-//! node is active.
+//! Invariant: all faults are healed by the end of a run: every process is running, no packets are dropped, all clocks agree, and
+//! every node is active.
 
 mod clock;
 mod latency;
@@ -36,9 +36,9 @@ pub(crate) struct Effect {
     took: bool,
 }
 
-/// Marks an error as Covey's fault: Covey broke a promise that must hold even during a fault. This fails the run.
+/// Marks an error as a violation of a guarantee that must hold even during a fault. This fails the run.
 #[derive(Debug, thiserror::Error)]
-#[error("a promise was broken")]
+#[error("a guarantee was violated")]
 pub(crate) struct Broken;
 
 /// Injects the faults. The lanes run in parallel; a lane that is late skips the faults that would begin after `length`.
@@ -66,7 +66,7 @@ pub(crate) async fn carry_out(
     injected
 }
 
-/// Repairs what failed faults have left behind. Returns the time until the cluster had settled.
+/// Cleans up after failed faults. Returns the time until the cluster had settled.
 pub(crate) async fn restore(fleet: &Fleet) -> Result<Duration> {
     let began = Instant::now();
     for number in 1..=fleet.size() {
@@ -212,7 +212,7 @@ impl Nemesis {
     }
 }
 
-/// The number of the node that leads a group, as the first node that answers reports it.
+/// The number of the node that leads a group, according to the first node that responds.
 async fn leader_of(fleet: &Fleet, group: u64) -> Option<usize> {
     for number in 1..=fleet.size() {
         let mut client = ClusterClient::new(fleet.channel(number).ok()?);

@@ -16,7 +16,7 @@ use covey_jepsen::workload::WorkloadKind;
 /// A soak stops after this many consecutive runs have aborted without a verdict.
 const ABORTS_MAX: usize = 3;
 
-/// Breaks a cluster of real Covey processes, and checks everything that clients were told meanwhile
+/// Injects faults into a cluster of real Covey processes and checks every client response
 #[derive(Debug, Parser)]
 #[command(name = "covey-jepsen", version)]
 pub(crate) struct Options {
@@ -26,31 +26,31 @@ pub(crate) struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Start a cluster, break it for a while, heal it, and judge what happened
+    /// Start a cluster, inject faults, heal it, and check the history
     Run(Run),
-    /// Run again and again with other seeds
+    /// Run repeatedly with different seeds
     Soak(Soak),
-    /// Put back bugs into a binary that was built for it, and tell how soon each is found
+    /// Enable planted bugs in a binary built with them, and report how quickly each is found
     Bugs(bugs::Bugs),
-    /// Judge the history of an earlier run again
+    /// Recheck the history of an earlier run
     Check {
-        /// The directory with its evidence
+        /// Output directory of the run
         directory: PathBuf,
     },
-    /// Print what a run of a seed breaks, and when, where all of its kinds of faults are possible
+    /// Print the fault schedule for a seed, assuming that all fault kinds are supported
     Plan(Schedule),
 }
 
-/// What is broken, when, and for how long.
+/// The fault schedule options.
 #[derive(Debug, Clone, Args)]
 struct Schedule {
-    /// Kinds of faults, separated by commas; a run leaves out of `all` what is not possible here
+    /// Comma-separated fault kinds; `all` skips those that are not supported here
     #[arg(long, value_delimiter = ',', default_value = "all")]
     faults: Vec<String>,
-    /// How long clients and faults are at work
+    /// How long clients and faults are active
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Determines the faults and the clients' choices [default: another one each time]
+    /// Seed for the faults and the clients' choices [default: different for each run]
     #[arg(long)]
     seed: Option<u64>,
 }
@@ -59,37 +59,37 @@ struct Schedule {
 struct Run {
     #[command(flatten)]
     schedule: Schedule,
-    /// Leave out kinds of faults that are not possible here, and say so
+    /// Skip and report fault kinds that are not supported here
     #[arg(long)]
     where_possible: bool,
-    /// What clients do, separated by commas, or `all`
+    /// Comma-separated workloads, or `all`
     #[arg(long, value_delimiter = ',', default_value = "all")]
     workloads: Vec<String>,
-    /// The binary under test [default: `covey` beside this one]
+    /// The binary under test [default: `covey` next to this one]
     #[arg(long, env = "COVEY_BINARY")]
     covey: Option<PathBuf>,
-    /// What nodes are connected by
+    /// Network between the nodes
     #[arg(long, value_enum, default_value_t = NetworkKind::Auto)]
     network: NetworkKind,
-    /// What nodes store on
+    /// Storage for the nodes
     #[arg(long, value_enum, default_value_t = DiskKind::Directory)]
     disk: DiskKind,
-    /// Nodes of the cluster
+    /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=7))]
     nodes: u8,
-    /// Data groups, a power of two
+    /// Number of data groups, a power of two
     #[arg(long, default_value_t = 4)]
     groups: u64,
     /// Entries between two snapshots of a group
     #[arg(long, default_value_t = 300)]
     snapshot_every: u64,
-    /// Have nodes answer linearizable reads from their leases
+    /// Have nodes serve linearizable reads from their leases
     #[arg(long)]
     lease_reads: bool,
-    /// Clients of each workload
+    /// Clients per workload
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=32))]
     clients: u8,
-    /// Where the evidence goes; must be empty or not be there
+    /// Output directory; must be empty or not exist
     #[arg(long)]
     output: PathBuf,
     /// Record each run, passed or failed, in this file under the commit given by --commit
@@ -107,7 +107,7 @@ struct Run {
 struct Soak {
     #[command(flatten)]
     run: Run,
-    /// How long to go on
+    /// Duration of the soak
     #[arg(long, default_value_t = 1.0)]
     hours: f64,
 }
@@ -236,7 +236,7 @@ impl Run {
         }
         let named = self.workloads.iter();
         named
-            .map(|name| WorkloadKind::named(name).with_context(|| format!("--workloads: `{name}` is none")))
+            .map(|name| WorkloadKind::named(name).with_context(|| format!("--workloads: unknown workload `{name}`")))
             .collect()
     }
 
@@ -247,7 +247,7 @@ impl Run {
         };
         ensure!(
             covey.is_file(),
-            "{} is not there: build it with `cargo build --workspace`, or name another with --covey",
+            "{} does not exist: build it with `cargo build --workspace`, or specify another binary with --covey",
             covey.display()
         );
         Ok(std::path::absolute(covey)?)

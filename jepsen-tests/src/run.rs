@@ -24,7 +24,7 @@ use crate::workload::{self, Workload, WorkloadKind};
 
 /// The pause of a client between two operations, in milliseconds.
 const THINK_MS: std::ops::Range<u64> = 5..60;
-/// The smallest number of answered operations per second that a run needs, for each workload.
+/// The minimum number of successful operations per second that a run needs, for each workload.
 const OK_PER_SECOND: f64 = 0.5;
 /// The minimum time for which clients run during the turnover.
 const TURNOVER_MIN: Duration = Duration::from_secs(1);
@@ -53,8 +53,7 @@ pub struct RunConfig {
     pub output: PathBuf,
 }
 
-/// Selects the faults that are possible with this machine, network and disk. The second list has the reason for each of the
-/// others.
+/// Selects the faults that this machine, network and disk support. Also returns why each of the others was skipped.
 pub async fn possible(faults: &[FaultKind], config: &FleetConfig) -> (Vec<FaultKind>, Vec<String>) {
     let cuts = crate::fleet::can_cut(config.network).await;
     let delays = faults.contains(&FaultKind::Latency) && crate::fleet::can_delay(config.network).await;
@@ -70,22 +69,22 @@ pub async fn possible(faults: &[FaultKind], config: &FleetConfig) -> (Vec<FaultK
             FaultKind::Clock | FaultKind::NextDay if !Clocks::can_move() => {
                 Some("libfaketime is not installed")
             }
-            FaultKind::Latency if cuts && !delays => Some("the kernel has no queues of packets (NFQUEUE)"),
+            FaultKind::Latency if cuts && !delays => Some("the kernel has no packet queues (NFQUEUE)"),
             _ if kind.lane() == Lane::Network && !cuts => Some("it needs network namespaces"),
             _ => None,
         };
-        left_out.extend(why.map(|why| format!("`{}` is left out: {why}", kind.name())));
+        left_out.extend(why.map(|why| format!("`{}` is skipped: {why}", kind.name())));
         why.is_none()
     });
     (kept.collect(), left_out)
 }
 
-/// Carries out a run. The verdict and all evidence are written to the output directory.
+/// Executes a run. The verdict and all evidence are written to the output directory.
 pub async fn run(config: &RunConfig) -> Result<Verdict> {
     let output = &config.output;
     let is_empty = !output.exists() || std::fs::read_dir(output)?.next().is_none();
     ensure!(is_empty, "{} is not empty", output.display());
-    std::fs::create_dir_all(output).with_context(|| format!("cannot make {}", output.display()))?;
+    std::fs::create_dir_all(output).with_context(|| format!("cannot create {}", output.display()))?;
     let fleet = Arc::new(Fleet::start(config.fleet.clone()).await?);
     workload::prepare(&fleet, &config.workloads, config.length).await?;
     let recorder = Arc::new(Recorder::create(&output.join(HISTORY))?);
@@ -201,7 +200,7 @@ impl Run {
     }
 }
 
-/// Judges a history, and writes the verdict and the timeline.
+/// Checks a history, and writes the verdict and the timeline.
 async fn conclude(
     output: &Path,
     (mut verdict, faults): (Verdict, &[FaultKind]),
@@ -213,7 +212,7 @@ async fn conclude(
         let findings: Vec<Findings> = kinds.iter().map(|kind| judge(*kind, &history)).collect();
         (findings, history)
     });
-    let (findings, history) = judging.await.context("the judge has panicked")?;
+    let (findings, history) = judging.await.context("the checker panicked")?;
     let demand = Demand {
         faults: faults.to_vec(),
         ok_per_second: OK_PER_SECOND,
@@ -227,7 +226,7 @@ async fn conclude(
     Ok(verdict)
 }
 
-/// Judges the history of an earlier run again, and rewrites its verdict and its timeline.
+/// Rechecks the history of an earlier run, and rewrites its verdict and its timeline.
 pub async fn judge_again(output: &Path) -> Result<Verdict> {
     let read = |name: &str| {
         let path = output.join(name);
@@ -259,14 +258,14 @@ impl Work {
                 let shared = (fleet.clone(), recorder.clone());
                 let mut client = Client::new(kind.name(), number, random.r#gen(), shared);
                 let prepared = work.prepare(&mut client).await;
-                prepared.with_context(|| format!("the workload `{}` cannot begin", kind.name()))?;
+                prepared.with_context(|| format!("cannot prepare workload `{}`", kind.name()))?;
                 clients.push((work.clone(), client));
             }
         }
         Ok(Self(clients))
     }
 
-    /// Lets all clients work until `stop` is set.
+    /// Runs all clients until `stop` is set.
     async fn work_until(self, stop: Arc<AtomicBool>) -> Result<Self> {
         let mut tasks = JoinSet::new();
         for (work, mut client) in self.0 {
@@ -289,7 +288,7 @@ impl Work {
         Ok(Self(clients))
     }
 
-    /// Lets all clients settle their open writes and do their final reads. Returns the errors.
+    /// Has all clients resolve their pending writes and do their final reads. Returns the errors.
     async fn finish(self) -> Vec<anyhow::Error> {
         let mut tasks = JoinSet::new();
         for (work, mut client) in self.0 {

@@ -22,13 +22,13 @@ where
             return Ok(seen);
         }
         if Instant::now() >= deadline {
-            bail!("still waiting after {limit:?} until {what}");
+            bail!("timed out after {limit:?} waiting until {what}");
         }
         pause(LOOK_EVERY).await;
     }
 }
 
-/// Repeats a request until it succeeds; the error contains the description `what` and the last failure.
+/// Retries a request until it succeeds; the error contains the description `what` and the last failure.
 pub(crate) async fn answered<T, F, L>(what: &str, limit: Duration, mut ask: F) -> Result<T>
 where
     F: FnMut() -> L,
@@ -43,8 +43,8 @@ where
         }
         pause(LOOK_EVERY).await;
     }
-    let refusal = refusal.unwrap_or_else(|| anyhow!("nobody was asked"));
-    Err(refusal).with_context(|| format!("still waiting after {limit:?} until {what}"))
+    let refusal = refusal.unwrap_or_else(|| anyhow!("no attempt was made"));
+    Err(refusal).with_context(|| format!("timed out after {limit:?} waiting until {what}"))
 }
 
 /// Waits for a given time: the duration of a fault, or the pause between two attempts.

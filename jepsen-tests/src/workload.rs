@@ -1,6 +1,6 @@
-//! The workloads: what clients do while the cluster has faults. Each has promises that its history must keep.
+//! Client workloads that run during faults. Each has guarantees that its history must satisfy.
 //!
-//! A workload only produces histories. [`crate::judge`] decides from the history alone whether the promises were kept.
+//! A workload only produces histories. [`crate::judge`] checks the guarantees from the history alone.
 
 mod append;
 mod artifact;
@@ -35,17 +35,17 @@ pub enum WorkloadKind {
     Register,
     /// The history of an alias as a list: linearizable, and its chain has no gap
     Append,
-    /// Rows of features, written by many and read linearizably
+    /// Feature rows with many writers: linearizable
     Rows,
-    /// Rows that are in when they were acknowledged, each once
+    /// Every acknowledged row is present exactly once
     Set,
     /// Counts and sums of windows: exact
     Window,
     /// Two rows of a group in one push: both or none, in every snapshot
     Bank,
-    /// Reads of followers: never older than the bound, and one's own writes
+    /// Follower reads: bounded staleness and read-your-writes
     Follower,
-    /// Predictions that see one's own writes
+    /// Predictions: read-your-writes
     Predict,
     /// Model files: every acknowledged or referenced file downloads intact
     Artifact,
@@ -117,7 +117,7 @@ pub(crate) trait Workload: Send + Sync {
         false
     }
 
-    /// Settles open writes and does the final reads, after all faults have been repaired.
+    /// Resolves pending writes and does the final reads, after all faults have been repaired.
     async fn finish(&self, client: &mut Client) -> Result<()>;
 }
 

@@ -3,7 +3,7 @@
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a failed unwrap is a failed test"
 )]
 
 use std::path::Path;
@@ -11,19 +11,19 @@ use std::process::Command;
 
 use covey_jepsen::evidence::Verdict;
 
-/// The binary under test is in the same folder as `covey-jepsen`. Cargo builds it automatically only for the tests
+/// The binary under test is in the same directory as `covey-jepsen`. Cargo builds it automatically only for the tests
 /// of its own crate.
 fn covey() -> std::path::PathBuf {
     let covey = Path::new(env!("CARGO_BIN_EXE_covey-jepsen")).with_file_name("covey");
     assert!(
         covey.is_file(),
-        "{} is not there; build it with `cargo build --workspace`",
+        "{} does not exist; build it with `cargo build --workspace`",
         covey.display()
     );
     covey
 }
 
-/// The faults that certainly take effect within two minutes. Others may not, and then a run proves nothing: a flipped bit may
+/// The faults that certainly take effect within two minutes. Others may not, and then a run is inconclusive: a flipped bit may
 /// never be read, and there may be no write while the network is slow. `make jepsen` runs long enough for both.
 const FAULTS: &str = "kill,blackout,pause,disk-full,power-loss,partition,one-way,bridge,loss,clock,next-day,drain,replace,\
                       snapshot,turnover";

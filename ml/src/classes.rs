@@ -1,6 +1,6 @@
-//! Classes that have names: the texts of a label column, and the numbers that stand for them while a model learns.
+//! Label encoding: maps the class names in a string label column to indices for training.
 //!
-//! Invariant: a class has the place of its name among all names sorted by bytes, so it is the same for any number of workers.
+//! Invariant: classes are indexed in byte order of their names, so indices do not depend on the number of workers.
 
 use std::collections::BTreeMap;
 
@@ -10,27 +10,28 @@ use crate::boosting::settings::CLASSES_MAX;
 use crate::error::{Error, Result};
 use crate::frame::texts::Texts;
 
-/// Bytes of the name of a class.
+/// Maximum length of a class name, in bytes.
 pub const NAME_BYTES_MAX: usize = 256;
 
-/// How many rows of some partitions have each class.
+/// Row counts per class.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClassCounts(BTreeMap<String, u64>);
 
 impl ClassCounts {
-    /// Counts the labels of one partition. Those that are missing do not count.
+    /// Counts the labels of one partition, ignoring missing ones.
     ///
     /// # Errors
-    /// [`Error::Limit`] if there are too many classes, or a name is too long: such a column holds no classes.
+    /// [`Error::Limit`] if there are too many classes or a name is too long, which indicates that the column is not a class
+    /// label.
     pub fn of(labels: &Texts) -> Result<ClassCounts> {
         let mut counts = ClassCounts::default();
         for label in labels.iter().flatten() {
             match counts.0.get_mut(label) {
                 Some(count) => *count += 1,
                 None => {
-                    limit("bytes of a label", label.len(), NAME_BYTES_MAX)?;
+                    limit("label length in bytes", label.len(), NAME_BYTES_MAX)?;
                     counts.0.insert(label.to_owned(), 1);
-                    limit("number of different labels", counts.0.len(), CLASSES_MAX as usize)?;
+                    limit("number of distinct labels", counts.0.len(), CLASSES_MAX as usize)?;
                 }
             }
         }
@@ -40,21 +41,21 @@ impl ClassCounts {
     /// Adds the counts of another partition.
     ///
     /// # Errors
-    /// [`Error::Limit`] if there are too many classes in all.
+    /// [`Error::Limit`] if there are too many classes in total.
     pub fn add(&mut self, other: &ClassCounts) -> Result<()> {
         for (name, count) in &other.0 {
             *self.0.entry(name.clone()).or_default() += count;
         }
-        limit("number of different labels", self.0.len(), CLASSES_MAX as usize)
+        limit("number of distinct labels", self.0.len(), CLASSES_MAX as usize)
     }
 
-    /// The classes in their order, each with its rows.
+    /// The sorted classes with their row counts.
     pub(crate) fn classes(&self) -> Vec<(String, Option<u64>)> {
         let classes = self.0.iter();
         classes.map(|(name, rows)| (name.clone(), Some(*rows))).collect()
     }
 
-    /// The names of the classes in their order.
+    /// The sorted class names.
     ///
     /// # Errors
     /// [`Error::TooFew`] if no row has a label, and [`Error::OneClass`] if all have the same.
@@ -75,7 +76,7 @@ impl ClassCounts {
     }
 }
 
-/// The numbers of some labels: NaN for a missing one, and the number after all others for one that is none of these classes.
+/// Encodes labels as class indices. A missing label becomes NaN, and an unknown one becomes `classes.len()`.
 pub fn numbers(labels: &Texts, classes: &[String]) -> Vec<f64> {
     let number = |label: Option<&str>| match label {
         None => f64::NAN,
@@ -86,15 +87,15 @@ pub fn numbers(labels: &Texts, classes: &[String]) -> Vec<f64> {
     labels.iter().map(number).collect()
 }
 
-/// Refuses names that are no classes in their order.
+/// Checks that `classes` is a valid, sorted class list.
 pub(crate) fn check(classes: &[String]) -> Result<()> {
-    limit("number of different labels", classes.len(), CLASSES_MAX as usize)?;
+    limit("number of distinct labels", classes.len(), CLASSES_MAX as usize)?;
     if classes.len() >= 2 && classes.windows(2).all(|pair| pair[0] < pair[1]) {
         return Ok(());
     }
     Err(Error::Artifact {
         what: "model",
-        reason: "its classes are not sorted by their names, or only one".to_owned(),
+        reason: "expected at least two classes, sorted by name".to_owned(),
     })
 }
 
@@ -132,7 +133,7 @@ mod tests {
         assert_eq!(
             found[..2],
             [2.0, 1.0],
-            "a class that is not known comes after all"
+            "an unknown class is indexed last"
         );
         assert!(found[2].is_nan());
     }
@@ -142,7 +143,7 @@ mod tests {
         let ids: Texts = (0..2_000).map(|id| Some(format!("order {id}"))).collect();
         assert_eq!(
             ClassCounts::of(&ids).unwrap_err().to_string(),
-            "number of different labels is 1001, over the limit of 1000"
+            "number of distinct labels is 1001, over the limit of 1000"
         );
         let one = ClassCounts::of(&labels(&["fraud", "fraud"])).unwrap();
         let refused = one.names("naive_bayes").unwrap_err().to_string();

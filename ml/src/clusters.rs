@@ -1,10 +1,9 @@
-//! k-means by all nodes: greedy k-means++ over a sample of the rows, then Lloyd's rounds, for which each partition sends the sums of its
-//! clusters.
+//! Distributed k-means: greedy k-means++ on a sample, then Lloyd iterations in which each partition sends its cluster sums.
 //!
-//! The rounds end as those of scikit-learn: when no row changes its cluster, or the centres hardly move. A centre without rows stays.
+//! As in scikit-learn, iteration stops when no row changes cluster or the centres barely move. An empty cluster keeps its centre.
 //!
-//! Invariant: the centres depend only on the partitions and their order. What a worker keeps from round to round makes it faster, and
-//! changes nothing.
+//! Invariant: the centres depend only on the partitions and their order. State that workers cache between rounds affects only
+//! speed.
 
 pub(crate) mod centres;
 pub(crate) mod members;
@@ -18,13 +17,13 @@ use crate::preprocess::encode::{Design, DesignRow};
 use members::between;
 use sums::ClusterSums;
 
-/// Rows among which the first centres are chosen, and at least so many for each centre.
+/// Sample size for choosing the initial centres, and its minimum per cluster.
 const SAMPLE_ROWS: u64 = 10_000;
 const SAMPLE_ROWS_EACH: u64 = 10;
-/// The rounds end when the squares of all movements are less than this share of the mean variance of a column.
+/// Iteration stops when the total squared centre shift is below this fraction of the mean column variance.
 const TOLERANCE: f64 = 1e-4;
 
-/// A clustering between two rounds. Another coordinator can go on from it alone.
+/// The k-means state between rounds. It is sufficient for another coordinator to resume.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Clustering {
     clusters: usize,
@@ -38,7 +37,7 @@ pub struct Clustering {
 }
 
 impl Clustering {
-    /// Begins to cluster so many rows.
+    /// Starts clustering `rows` rows.
     ///
     /// # Errors
     /// [`Error::TooFew`] if there are fewer rows than clusters.
@@ -59,7 +58,7 @@ impl Clustering {
         })
     }
 
-    /// The draw of the rows among which the first centres are chosen, as long as there are none.
+    /// The sample from which to choose the initial centres, or `None` once they are chosen.
     pub fn draw(&self) -> Option<Draw> {
         let (seed, share) = (self.seed, self.share);
         self.centres.is_empty().then_some(Draw { seed, share })
@@ -75,7 +74,7 @@ impl Clustering {
         self.rounds
     }
 
-    /// Rounds allowed.
+    /// Maximum number of rounds.
     pub fn rounds_max(&self) -> u32 {
         self.iterations_max
     }
@@ -85,10 +84,10 @@ impl Clustering {
         self.inertia
     }
 
-    /// Chooses the first centres among the drawn rows, partition by partition.
+    /// Chooses the initial centres from the sampled rows, given in partition order.
     ///
     /// # Errors
-    /// [`Error::TooFew`] if fewer rows than clusters were drawn.
+    /// [`Error::TooFew`] if fewer rows than clusters were sampled.
     pub fn begin(&mut self, drawn: &[Design]) -> Result<()> {
         let rows = drawn
             .iter()
@@ -108,17 +107,17 @@ impl Clustering {
         Ok(())
     }
 
-    /// Moves the centres to the means of their rows. Returns whether that was all.
+    /// Moves the centres to the means of their rows. Returns whether clustering is finished.
     ///
     /// # Errors
-    /// [`Error::Fit`] if the rows are too far apart, and [`Error::Shape`] if the sums are of other centres.
+    /// [`Error::Fit`] if the rows are too far apart, and [`Error::Shape`] if the sums do not match the centres.
     pub fn step(&mut self, sums: &ClusterSums) -> Result<bool> {
         sums.check(&self.centres)?;
         let inertia = sums.inertia(&self.centres);
         if !inertia.is_finite() {
             return Err(Error::Fit {
                 algorithm: "k_means",
-                reason: "rows are too far apart for numbers".to_owned(),
+                reason: "distances between rows overflow".to_owned(),
             });
         }
         self.inertia = Some(inertia);
@@ -133,7 +132,7 @@ impl Clustering {
             }
         }
         self.rounds += 1;
-        // The distances from the last centres are measured, unless they are known.
+        // One more round measures the inertia of the final centres, unless they did not move.
         self.is_still = moved <= TOLERANCE * sums.variance() || self.rounds >= self.iterations_max;
         Ok(moved == 0.0)
     }
@@ -147,7 +146,7 @@ fn too_few(rows: u64, clusters: usize) -> Error {
     }
 }
 
-/// Which rows are drawn.
+/// A deterministic row sample.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Draw {
     seed: u64,
@@ -155,15 +154,15 @@ pub struct Draw {
 }
 
 impl Draw {
-    /// Whether each of the rows of a partition is drawn.
+    /// Whether each row of a partition is sampled.
     pub fn takes(&self, rows: usize) -> Vec<bool> {
         let takes = |row: usize| is_in(hash(self.seed, u32::MAX, row as u64), self.share);
         (0..rows).map(takes).collect()
     }
 }
 
-/// The first centres by k-means++ (Arthur and Vassilvitskii, 2007): each further one is a row drawn in proportion to its squared distance
-/// from the nearest centre so far. Of several that are drawn, the one counts that brings all rows nearest, as in scikit-learn.
+/// Chooses initial centres with k-means++ (Arthur and Vassilvitskii, 2007), which samples rows in proportion to their squared
+/// distance from the nearest centre. As in scikit-learn, the best of several candidates is used.
 fn choose(rows: &[DesignRow<'_>], clusters: usize, seed: u64) -> Vec<usize> {
     let uniform = |centre: usize, draw: usize| {
         (hash(seed, centre as u32, draw as u64) >> 11) as f64 / (1_u64 << 53) as f64
@@ -202,7 +201,7 @@ mod tests {
     use super::sums::Clustered;
     use super::*;
 
-    /// Points in a row of clumps that overlap, each with a category.
+    /// Overlapping blobs of points along a line. Each point has a category.
     fn rows(count: usize) -> (Vec<[f64; 2]>, Vec<[u32; 1]>) {
         let spread = |row: usize, factor: f64| (row as f64 * factor).fract();
         let numbers = (0..count).map(|row| {

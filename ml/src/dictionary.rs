@@ -1,24 +1,24 @@
-//! Finds texts by their hashes, where a column has many rows and few different ones.
+//! String interning for low-cardinality columns.
 //!
-//! Invariant: nothing depends on the hashes but the time that it takes: places are those of the first appearance.
+//! Invariant: indices follow the order of first appearance, so hashes affect only speed.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use crate::frame::texts::Texts;
 
-/// With fewer rows for each known text, to look it up by halving is as quick as to learn them all first.
+/// With fewer rows per known string, binary search is as fast as building a hash table.
 const ROWS_EACH_MIN: usize = 4;
 
-/// Different texts, each with its place.
+/// Maps distinct strings to indices.
 #[derive(Debug, Default)]
 pub(crate) struct Dictionary<'a> {
     texts: Vec<&'a str>,
-    /// For each hash, by its last bits, a place plus 1; 0 where there is none. At most half of them are taken.
+    /// Hash table keyed by the low hash bits. A slot holds an index plus 1, or 0 if empty. At most half full.
     slots: Vec<u32>,
 }
 
 impl<'a> Dictionary<'a> {
-    /// The place of a text, which is the next one if it is new.
+    /// Returns the index of a string, inserting it if it is new.
     pub(crate) fn learn(&mut self, text: &'a str) -> usize {
         if self.slots.len() <= 2 * self.texts.len() {
             self.grow();
@@ -31,7 +31,7 @@ impl<'a> Dictionary<'a> {
         self.slots[slot] as usize - 1
     }
 
-    /// The place of a text that is known.
+    /// Returns the index of a string, if present.
     pub(crate) fn find(&self, text: &str) -> Option<usize> {
         if self.slots.is_empty() {
             return None;
@@ -39,12 +39,12 @@ impl<'a> Dictionary<'a> {
         (self.slots[self.slot(text)] as usize).checked_sub(1)
     }
 
-    /// The texts by their places.
+    /// The strings in index order.
     pub(crate) fn into_texts(self) -> Vec<&'a str> {
         self.texts
     }
 
-    /// Where a text is, or would be.
+    /// The slot that holds, or would hold, a string.
     fn slot(&self, text: &str) -> usize {
         let mut hasher = DefaultHasher::new();
         text.hash(&mut hasher);
@@ -65,7 +65,7 @@ impl<'a> Dictionary<'a> {
     }
 }
 
-/// How often each text appears, in no particular order.
+/// The count of each string, in no particular order.
 pub(crate) fn counts(values: &Texts) -> Vec<(&str, u64)> {
     let (mut dictionary, mut counts) = (Dictionary::default(), Vec::new());
     for text in values.iter().flatten() {
@@ -78,7 +78,7 @@ pub(crate) fn counts(values: &Texts) -> Vec<(&str, u64)> {
     dictionary.into_texts().into_iter().zip(counts).collect()
 }
 
-/// The place of each value among sorted names; nothing for one that is missing or none of them.
+/// The index of each value in the sorted `names`, or `None` if it is missing or unknown.
 pub(crate) fn places<'a>(names: &'a [String], values: &'a Texts) -> impl Iterator<Item = Option<usize>> + 'a {
     let mut dictionary = Dictionary::default();
     if values.len() >= ROWS_EACH_MIN * names.len() {

@@ -1,11 +1,9 @@
-//! Drift statistics: pure functions over shares, over raw samples, and over the counts of a reference
-//! profile.
+//! Drift statistics over proportions, raw samples and reference profile counts.
 //!
-//! Names and definitions follow Evidently and SciPy, so that figures can be compared with theirs: natural
-//! logarithms, the Jensen-Shannon *distance*, Evidently's filling of empty bins. Golden values are in the
-//! tests.
+//! Names and definitions follow Evidently and SciPy, so that results are comparable: natural logarithms, the Jensen-Shannon
+//! *distance*, and Evidently's filling of empty bins. The tests hold golden values.
 //!
-//! Invariant: no function here draws random numbers or remembers anything.
+//! Invariant: all functions are deterministic and stateless.
 
 pub mod binning;
 pub mod distance;

@@ -1,21 +1,21 @@
-//! The errors of this crate: one enum, every variant a refusal that names the field and the value.
+//! The crate's error type. Every variant names the offending field and value.
 //!
-//! A variant always describes wrong data or settings of the caller, never a broken invariant.
+//! Errors describe invalid data or settings from the caller, never a broken invariant.
 
 use crate::frame::ValueKind;
 
 /// The result of every fallible function of this crate.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// A refusal. Deterministic: the same input is refused in the same words on every node.
+/// An ML error. The same input produces the same message on every node.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum Error {
     /// A job names an algorithm that does not exist.
-    #[error("`{name}` is none of {known}")]
+    #[error("`{name}` is not one of {known}")]
     UnknownAlgorithm {
         /// The name.
         name: String,
-        /// The algorithms that exist.
+        /// The supported algorithms.
         known: String,
     },
     /// A job sets a hyper-parameter that its algorithm does not have.
@@ -26,22 +26,22 @@ pub enum Error {
         /// The parameter.
         name: String,
     },
-    /// A count that is no whole number.
-    #[error("{value} is not a whole number")]
+    /// A count is not an integer.
+    #[error("{value} is not an integer")]
     NotWhole {
         /// The hyper-parameter.
         name: &'static str,
         /// The value.
         value: f64,
     },
-    /// A column that was asked for is missing.
+    /// A requested column is missing.
     #[error("column {name:?} is missing from the frame")]
     MissingColumn {
-        /// The name asked for.
+        /// The requested name.
         name: String,
     },
     /// A column has the wrong kind of values.
-    #[error("column {name:?} must hold {expected} values and holds {actual} values")]
+    #[error("column {name:?} must hold {expected} values but holds {actual} values")]
     ColumnKind {
         /// The column.
         name: String,
@@ -50,13 +50,13 @@ pub enum Error {
         /// The kind found.
         actual: ValueKind,
     },
-    /// Two columns of a frame, or two features, have one name.
+    /// Two columns of a frame, or two features, have the same name.
     #[error("column {name:?} appears twice")]
     DuplicateColumn {
         /// The repeated name.
         name: String,
     },
-    /// The columns of a frame are not equally long, or two frames to be joined differ.
+    /// The columns of a frame differ in length, or two frames to be joined differ.
     #[error("column {name:?} has {actual} rows where {expected} are expected")]
     ColumnLength {
         /// The column.
@@ -66,26 +66,26 @@ pub enum Error {
         /// Rows found.
         actual: usize,
     },
-    /// A row range reaches past the end of a frame.
+    /// A row range extends past the end of a frame.
     #[error("row range {start}..{end} does not fit a frame of {rows} rows")]
     RowRange {
         /// First row.
         start: usize,
         /// One past the last row.
         end: usize,
-        /// Rows of the frame.
+        /// Number of rows in the frame.
         rows: usize,
     },
-    /// A label or weight value cannot be used.
+    /// A label or weight value is invalid.
     #[error("column {name:?} row {row} holds {value}: {expected}")]
     Value {
         /// The column.
         name: String,
-        /// The row, counted from 0 in its partition.
+        /// The zero-based row index within the partition.
         row: usize,
         /// The value found.
         value: f64,
-        /// What would be accepted.
+        /// A description of the valid values.
         expected: &'static str,
     },
     /// A setting is outside its range.
@@ -95,32 +95,32 @@ pub enum Error {
         name: &'static str,
         /// Its value as given.
         value: String,
-        /// What would be accepted.
+        /// A description of the valid values.
         expected: &'static str,
     },
-    /// A named limit was passed.
+    /// A named limit was exceeded.
     #[error("{what} is {actual}, over the limit of {limit}")]
     Limit {
-        /// What is counted.
+        /// The limited quantity.
         what: String,
         /// The count.
         actual: u64,
         /// The limit.
         limit: u64,
     },
-    /// There is too little data to do the work.
+    /// There is not enough data.
     #[error("{what}: {actual} found, at least {needed} needed")]
     TooFew {
-        /// What is counted.
+        /// The counted quantity.
         what: &'static str,
         /// The count.
         actual: u64,
-        /// The least count that would do.
+        /// The required minimum.
         needed: u64,
     },
     /// All labels are equal, but the algorithm has to separate two classes.
     #[error(
-        "one class only: all {rows} rows have the label {label}, and {algorithm} needs both; train on more rows, or on a longer time"
+        "one class only: all {rows} rows have the label {label}, and {algorithm} needs both; train on more rows or a longer time range"
     )]
     OneClass {
         /// Rows with a label.
@@ -132,17 +132,17 @@ pub enum Error {
     },
     /// No feature has a value in any row.
     #[error(
-        "none of its {rows} rows has a value of any feature; features are those from before an example's time, so examples that \
-         bring their own need a later `timestamp`, or these as request features"
+        "none of its {rows} rows has a value for any feature; only feature values from before an example's time are used, so examples that \
+         carry their own values need a later `timestamp`, or must pass them as request features"
     )]
     NothingKnown {
-        /// Rows of the training data.
+        /// Number of training rows.
         rows: u64,
     },
-    /// Two things that must describe the same shape do not.
+    /// A size mismatch.
     #[error("{what} has size {actual} where {expected} is expected")]
     Shape {
-        /// What differs.
+        /// The item with the wrong size.
         what: &'static str,
         /// Size expected.
         expected: usize,
@@ -152,31 +152,31 @@ pub enum Error {
     /// A number that must be finite is not.
     #[error("{what} is not finite")]
     NotFinite {
-        /// What was computed or read.
+        /// The name of the value.
         what: &'static str,
     },
-    /// A partial answers another task than the one that is due.
-    #[error("a partial of task {actual} was given where task {expected} is due")]
+    /// A partial result belongs to the wrong task.
+    #[error("expected a partial result for task {expected}, got task {actual}")]
     UnexpectedPartial {
-        /// The task due.
+        /// The expected task.
         expected: &'static str,
-        /// The task answered.
+        /// The task of the partial result.
         actual: &'static str,
     },
-    /// A partial was computed at a trial point of another round.
-    #[error("a partial of round {actual} was given where round {expected} is due")]
+    /// A partial result was computed at another round's trial point.
+    #[error("expected a partial result for round {expected}, got round {actual}")]
     StalePartial {
-        /// The round due.
+        /// The expected round.
         expected: u32,
-        /// The round answered.
+        /// The round of the partial result.
         actual: u32,
     },
-    /// The bytes of an artifact cannot be read.
+    /// An artifact is invalid.
     #[error("{what} cannot be read: {reason}")]
     Artifact {
-        /// What was being read.
+        /// The kind of artifact.
         what: &'static str,
-        /// Why it was refused.
+        /// Why it was rejected.
         reason: String,
     },
     /// A model has no exact explanations.
@@ -185,13 +185,13 @@ pub enum Error {
         /// What is missing, or which part has no explanation.
         reason: String,
     },
-    /// Rows that have no room in memory cannot be read, or their bins not be kept. The only error that another node may not have.
-    #[error("rows cannot be read from disk, or not be written to it: {reason}")]
+    /// Disk I/O failed for rows or bins that do not fit in memory. This is the only error that may differ between nodes.
+    #[error("cannot read or write rows on disk: {reason}")]
     Store {
-        /// What went wrong.
+        /// The underlying error.
         reason: String,
     },
-    /// A library algorithm refused the data.
+    /// A library algorithm rejected the data.
     #[error("{algorithm} cannot be fitted: {reason}")]
     Fit {
         /// The algorithm.

@@ -1,10 +1,9 @@
-//! How well predictions match labels, as sums that partitions can report and a coordinator can add.
+//! Evaluation metrics as per-partition sums that a coordinator can merge.
 //!
-//! The exact figures over gathered rows are in `metrics`; here only the area under the ROC curve is binned:
-//! scores that share one of 4,096 bins count as ties, so it differs from the exact one by at most the share
-//! of such pairs.
+//! `metrics` computes exact values over collected rows. Here, only ROC AUC is approximate: scores in the same one of 4,096 bins
+//! count as ties, so the error is at most the fraction of such pairs.
 //!
-//! Invariant: merging in partition order gives the same bits for any number of workers.
+//! Invariant: merging in partition order is bit-identical for any number of workers.
 
 pub mod classes;
 
@@ -19,10 +18,10 @@ use crate::model::Answers;
 use crate::preprocess::sums::NumericSums;
 use classes::{ClassRows, ClassSums};
 
-/// Score bins of the binned area under the ROC curve.
+/// Number of score bins for ROC AUC.
 const SCORE_BINS: usize = 4_096;
 
-/// Sums for a probability against labels of 0 and 1.
+/// Sums for binary classification metrics.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ProbabilitySums {
     rows: u64,
@@ -34,7 +33,7 @@ pub struct ProbabilitySums {
     positives_by_score: Vec<u64>,
 }
 
-/// Sums for a number against numeric labels.
+/// Sums for regression metrics.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NumberSums {
     squared_error: f64,
@@ -45,15 +44,15 @@ pub struct NumberSums {
 /// Sums of one kind of output.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum EvaluationSums {
-    /// Of a classifier.
+    /// Binary classification.
     Probability(ProbabilitySums),
-    /// Of a regressor.
+    /// Regression.
     Number(NumberSums),
-    /// Of a clustering: rows per cluster.
+    /// Clustering: rows per cluster.
     Cluster(BTreeMap<u64, u64>),
-    /// Of a classifier for several classes.
+    /// Multiclass classification.
     Class(ClassSums),
-    /// Of a classifier for two classes with names.
+    /// Binary classification with named classes.
     Two(ProbabilitySums, ClassSums),
 }
 
@@ -70,7 +69,7 @@ impl EvaluationSums {
             });
         }
         Ok(match output {
-            // A class that a model does not know belongs to neither side.
+            // An unknown class is neither positive nor negative.
             Output::Probability if !answers.shares.is_empty() && labels.iter().any(|label| *label > 1.0) => {
                 EvaluationSums::Class(ClassSums::of(labels, &answers.shares))
             }
@@ -105,7 +104,7 @@ impl EvaluationSums {
 
     /// Adds the sums of the next partition, in partition order.
     pub fn merge(&mut self, next: &EvaluationSums) -> Result<()> {
-        // Without rows a partition does not know how many classes there are.
+        // An empty partition does not know the number of classes.
         if next.is_empty() {
             return Ok(());
         }
@@ -157,7 +156,7 @@ impl EvaluationSums {
         }
     }
 
-    /// The metrics by name. A metric that the rows do not define (no rows, one class) is left out.
+    /// The metrics by name. Undefined metrics (no rows, one class) are omitted.
     pub fn metrics(&self) -> BTreeMap<String, f64> {
         let mut named: Vec<(&str, f64)> = Vec::new();
         match self {
@@ -179,7 +178,7 @@ impl EvaluationSums {
         finite.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
-    /// The metrics of single classes that have names.
+    /// Per-class metrics for named classes.
     pub fn class_metrics(&self, names: &[String]) -> BTreeMap<String, f64> {
         match self {
             EvaluationSums::Class(sums) | EvaluationSums::Two(_, sums) => sums.by_name(names),
@@ -189,7 +188,7 @@ impl EvaluationSums {
         }
     }
 
-    /// The rows of each class or cluster; nothing for numbers. A class of two is predicted if it has more than half of the probability.
+    /// Row counts per class. Empty for regression and clustering. Binary classifiers use a threshold of 0.5.
     pub fn classes(&self) -> Vec<ClassRows> {
         match self {
             EvaluationSums::Class(sums) | EvaluationSums::Two(_, sums) => sums.classes().to_vec(),
@@ -250,7 +249,7 @@ impl ProbabilitySums {
         named.push(("auc_binned", self.auc()));
     }
 
-    /// The rows of label 0 and of label 1, which is predicted from a probability of a half on.
+    /// Row counts for labels 0 and 1. A probability of at least 0.5 predicts 1.
     fn classes(&self) -> [ClassRows; 2] {
         let above = |by_score: &[u64]| by_score[SCORE_BINS / 2..].iter().sum::<u64>();
         let (false_hits, hits) = (above(&self.negatives_by_score), above(&self.positives_by_score));
@@ -269,7 +268,7 @@ impl ProbabilitySums {
         ]
     }
 
-    /// The share of (positive, negative) pairs in the right order, ties half; NaN with one class.
+    /// The fraction of correctly ranked (positive, negative) pairs, counting ties as half. NaN with one class.
     fn auc(&self) -> f64 {
         let mut negatives_below: u128 = 0;
         let mut twice_ordered: u128 = 0;

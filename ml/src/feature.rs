@@ -1,4 +1,4 @@
-//! What a model reads: the named, typed inputs in their order. This list is the signature of a model.
+//! A model's signature: its ordered list of named, typed inputs.
 //!
 //! Invariant: a `Numeric` feature is read from a float column and a `Categorical` one from a text column,
 //! never converted silently.
@@ -13,7 +13,7 @@ use crate::frame::ValueKind;
 pub enum FeatureKind {
     /// A number: standardised.
     Numeric,
-    /// A text: one-hot encoded.
+    /// A string: one-hot encoded.
     Categorical,
 }
 
@@ -54,7 +54,7 @@ impl FeatureSpec {
     }
 }
 
-/// Refuses an empty list and repeated names.
+/// Rejects an empty list or duplicate names.
 pub(crate) fn check_features(features: &[FeatureSpec]) -> Result<()> {
     if features.is_empty() {
         return Err(Error::TooFew {

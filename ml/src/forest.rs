@@ -1,10 +1,10 @@
-//! Ensembles of decision trees as other libraries train them, with the arithmetic of each library.
+//! Decision tree ensembles trained by other libraries, reproducing each library's arithmetic.
 //!
-//! This is the plain form: it says what an answer is, and [`Forest::margins`] computes it in the simplest way. The fast
-//! kernels are made from it and have to give the same bits.
+//! This is the reference representation, and [`Forest::margins`] is the reference implementation. The optimized kernels are
+//! compiled from it and must be bit-identical.
 //!
-//! Invariant: a forest that passed [`Forest::check`] scores every row of its number of columns without a panic, because the
-//! children of a node come after it and every position lies within its array.
+//! Invariant: a forest that passed [`Forest::check`] scores any row of the right width without panicking, because children follow
+//! their parent and all indices are in bounds.
 
 pub mod calibration;
 pub mod categories;
@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
 use transform::Transform;
 use tree::{Leaf, Rule, Tree};
 
-/// The numbers that a library computes with.
+/// The floating-point precision that a library uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Precision {
     /// Inputs are rounded to `f32`, and leaf values are added as `f32`, in the order of the trees.
@@ -33,21 +33,21 @@ pub enum Precision {
 /// An ensemble. The margin of an output is `(start + sum of its leaves) / divisor * scale + offset`, in this order.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Forest {
-    /// The numbers that the library computes with.
+    /// The library's floating-point precision.
     pub precision: Precision,
     /// The number of input columns.
     pub columns: usize,
     /// The trees, in the order in which their leaves are added.
     pub trees: Vec<Tree>,
-    /// What each output begins with; its length is the number of outputs.
+    /// The base score of each output. Its length is the number of outputs.
     pub start: Vec<f64>,
-    /// What the sums are divided by: the number of rounds if the library averages, else 1.
+    /// The divisor of the sums: the number of rounds if the library averages, otherwise 1.
     pub divisor: f64,
-    /// What the quotients are multiplied by.
+    /// The factor applied after the division.
     pub scale: f64,
-    /// What is added to each output at the end; as long as `start`.
+    /// Added to each output last. Has the same length as `start`.
     pub offset: Vec<f64>,
-    /// From margins to answers.
+    /// Converts margins to predictions.
     pub transform: Transform,
 }
 
@@ -71,10 +71,10 @@ impl Forest {
         self.start.len()
     }
 
-    /// The margins of one row, the slow and simple way. Missing numbers are NaN.
+    /// Reference implementation of one row's margins. Missing values are NaN.
     ///
     /// # Panics
-    /// If the row does not have as many values as the forest has columns, or `check` was not asked.
+    /// If the row has the wrong number of columns, or the forest has not passed `check`.
     pub fn margins(&self, row: &[f64]) -> Vec<f64> {
         assert_eq!(row.len(), self.columns, "a row has one value per column");
         let rounded: Vec<f64> = match self.precision {
@@ -93,7 +93,7 @@ impl Forest {
         sums
     }
 
-    /// The answers of one row: its margins, transformed.
+    /// The predictions of one row: its margins, transformed.
     ///
     /// # Panics
     /// As [`Forest::margins`].
@@ -103,7 +103,7 @@ impl Forest {
         answers
     }
 
-    /// From the sum of an output's leaves to its margin. A step that changes nothing is left out, so that no sign is lost.
+    /// Converts an output's leaf sum to its margin. Identity steps are skipped to preserve the sign of zero.
     pub(crate) fn finish(&self, sum: f64, offset: f64) -> f64 {
         let single = self.precision == Precision::Single;
         let round = |value: f64| if single { f64::from(value as f32) } else { value };
@@ -120,7 +120,7 @@ impl Forest {
         margin
     }
 
-    /// Refuses a forest that could not be walked.
+    /// Validates the structure of the forest.
     ///
     /// # Errors
     /// [`Error::Artifact`] with the tree and the node.
@@ -131,7 +131,7 @@ impl Forest {
         };
         if self.start.is_empty() || self.offset.len() != self.start.len() {
             return Err(broken(format!(
-                "it has {} starts and {} offsets",
+                "it has {} base scores and {} offsets",
                 self.start.len(),
                 self.offset.len()
             )));
@@ -145,7 +145,7 @@ impl Forest {
     }
 }
 
-/// The child that a value leads to.
+/// Whether a value goes to the left child.
 pub(crate) fn goes_left(value: f64, node: &tree::Split) -> bool {
     let missing = value.is_nan() || (node.zero_is_missing && value.abs() <= tree::ZERO);
     if missing {
@@ -157,7 +157,7 @@ pub(crate) fn goes_left(value: f64, node: &tree::Split) -> bool {
     }
 }
 
-/// What a leaf adds to its outputs.
+/// The output of a linear leaf, or `None` for a constant leaf.
 pub(crate) fn leaf_value(leaf: &Leaf, values: &[f64], row: &[f64]) -> Option<f64> {
     let Leaf::Linear { constant, terms, .. } = leaf else {
         return None;
@@ -168,7 +168,7 @@ pub(crate) fn leaf_value(leaf: &Leaf, values: &[f64], row: &[f64]) -> Option<f64
         if value.is_nan() {
             return Some(values[leaf.first() as usize]);
         }
-        // LightGBM, the only library with such leaves, takes the smallest numbers for 0.
+        // LightGBM, the only library with such leaves, treats tiny values as 0.
         let value = if value.abs() <= tree::ZERO { 0.0 } else { value };
         sum += weight * value;
     }
@@ -212,7 +212,7 @@ mod tests {
         forest.check().unwrap();
         assert_eq!(forest.predict(&[0.1]), [1.0], "0.1 is below 0.1 as f32");
         forest.precision = Precision::Single;
-        assert_eq!(forest.predict(&[0.1]), [2.0], "rounded, it is the same number");
+        assert_eq!(forest.predict(&[0.1]), [2.0], "the values are equal after rounding");
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! A columnar batch of rows: the only form in which data enters this crate.
 //!
-//! It is not a query engine: it can slice, pick and join rows, and nothing else.
+//! It is not a query engine: it can slice, filter and concatenate rows, and nothing else.
 //!
 //! Invariants: every column has as many values as the frame has rows; names are unique. Integers, booleans
-//! and timestamps arrive as floats; a missing number is NaN and a missing text is `None`.
+//! and timestamps arrive as floats; a missing number is NaN and a missing string is `None`.
 
 pub mod texts;
 
@@ -21,7 +21,7 @@ use texts::Texts;
 pub enum ValueKind {
     /// Numbers, NaN where missing.
     Float,
-    /// Texts, `None` where missing.
+    /// Strings, `None` where missing.
     Text,
 }
 
@@ -39,7 +39,7 @@ impl fmt::Display for ValueKind {
 pub enum ColumnValues {
     /// Numbers. NaN and the infinities count as missing wherever a feature is read.
     Float(Vec<f64>),
-    /// Texts.
+    /// Strings.
     Text(Texts),
 }
 
@@ -65,7 +65,7 @@ impl ColumnValues {
         }
     }
 
-    /// No values yet, with room for so many.
+    /// Creates an empty column of the same kind with capacity for `rows` values.
     fn with_capacity(&self, rows: usize) -> ColumnValues {
         match self {
             ColumnValues::Float(_) => ColumnValues::Float(Vec::with_capacity(rows)),
@@ -107,7 +107,7 @@ impl Column {
         }
     }
 
-    /// A column of texts.
+    /// A column of strings.
     pub fn text(name: impl Into<String>, values: Vec<Option<String>>) -> Column {
         Column {
             name: name.into(),
@@ -145,7 +145,7 @@ impl AsRef<Frame> for Frame {
 }
 
 impl Frame {
-    /// A frame of equally long, differently named columns.
+    /// Creates a frame. Columns must have equal lengths and unique names.
     pub fn new(columns: Vec<Column>) -> Result<Frame> {
         let rows = columns.first().map_or(0, |column| column.values.len());
         for column in &columns {
@@ -171,18 +171,17 @@ impl Frame {
         self.rows
     }
 
-    /// The columns in their order.
+    /// The columns in order.
     pub fn columns(&self) -> &[Column] {
         &self.columns
     }
 
-    /// The column of that name.
+    /// Looks up a column by name.
     pub fn column(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.name == name)
     }
 
-    /// The column of that name, looked for first at `position`: constant time when the caller keeps the
-    /// order.
+    /// Looks up a column by name, trying `position` first. Takes constant time if the hint is correct.
     pub(crate) fn column_near(&self, name: &str, position: usize) -> Result<&Column> {
         let near = self.columns.get(position).filter(|column| column.name == name);
         near.or_else(|| self.column(name))
@@ -191,17 +190,17 @@ impl Frame {
             })
     }
 
-    /// The numbers of the column of that name.
+    /// The values of the named float column.
     pub fn floats(&self, name: &str) -> Result<&[f64]> {
         self.column_near(name, 0)?.floats()
     }
 
-    /// The texts of the column of that name.
+    /// The values of the named string column.
     pub fn texts(&self, name: &str) -> Result<&Texts> {
         self.column_near(name, 0)?.texts()
     }
 
-    /// The rows of a range, copied.
+    /// Copies a range of rows.
     pub fn slice(&self, range: Range<usize>) -> Result<Frame> {
         if range.start > range.end || range.end > self.rows {
             return Err(Error::RowRange {
@@ -216,7 +215,7 @@ impl Frame {
         })
     }
 
-    /// The rows whose flag is set; the frame itself when that is all of them.
+    /// The rows selected by a mask. Borrows the frame if all rows are selected.
     pub fn keep(&self, kept: &[bool]) -> Result<Cow<'_, Frame>> {
         if kept.len() != self.rows {
             return Err(Error::Shape {
@@ -235,7 +234,7 @@ impl Frame {
         }))
     }
 
-    /// The rows of several frames with the same columns, one after another.
+    /// Concatenates frames that have the same columns.
     pub fn concat<F: AsRef<Frame>>(frames: &[F]) -> Result<Frame> {
         let Some(first) = frames.first() else {
             return Ok(Frame::default());
@@ -276,7 +275,7 @@ impl Column {
         }
     }
 
-    /// The texts of this column.
+    /// The strings of this column.
     pub fn texts(&self) -> Result<&Texts> {
         match &self.values {
             ColumnValues::Text(values) => Ok(values),
@@ -284,7 +283,7 @@ impl Column {
         }
     }
 
-    /// Refuses a column that holds other values.
+    /// Checks the column's value kind.
     pub(crate) fn check_kind(&self, expected: ValueKind) -> Result<()> {
         if self.values.kind() == expected {
             return Ok(());
@@ -301,9 +300,9 @@ impl Column {
     }
 }
 
-/// A name that several columns have.
+/// Finds a duplicate column name.
 fn repeated(columns: &[Column]) -> Option<&str> {
-    /// With so few columns it is quicker to compare each with all before it than to sort the names.
+    /// Up to this many columns, pairwise comparison is faster than sorting.
     const FEW: usize = 32;
     if columns.len() <= FEW {
         let mut columns = columns

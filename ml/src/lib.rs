@@ -3,7 +3,7 @@
 //!
 //! This crate is pure: no clock, environment, files, network or threads of its own, and no unseeded randomness; data come in as
 //! `Frame`s and go out as plain values. The same input gives the same bytes on every node and, because transcendental functions
-//! come from `libm` and sums are computed in a fixed order, on every machine. The exceptions (linfa's trees) say so.
+//! come from `libm` and sums are computed in a fixed order, on every machine. The exceptions (linfa's trees) are documented.
 //!
 //! Reading order: `frame`, `feature`, `preprocess`, `linear`, `logistic`, `algorithm`, `training`, `model`;
 //! then `metrics`, `profile`, `drift`, `search`.

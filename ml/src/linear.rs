@@ -36,7 +36,7 @@ impl Coefficients {
     }
 }
 
-/// What one partition contributes.
+/// One partition's contribution.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GramSums {
     /// Rows added.
@@ -107,7 +107,7 @@ pub(crate) fn add_all(sums: &mut [f64], more: &[f64]) -> Result<()> {
     Ok(())
 }
 
-/// Refuses labels or weights that are not one per row.
+/// Checks that there is one label and one weight per row.
 pub(crate) fn check_lengths(design: &Design, labels: &[f64], weights: &[f64]) -> Result<()> {
     for (what, actual) in [("label vector", labels.len()), ("weight vector", weights.len())] {
         if actual != design.rows() {

@@ -1,19 +1,18 @@
-//! Algorithms that are fitted on one node over the whole training set: those of linfa, turned into our own parameters, and k-means,
-//! which is as linfa's and faster.
+//! Single-node algorithms that fit the whole training set: linfa's, converted to our parameters, and a faster equivalent of its
+//! k-means.
 //!
-//! What linfa 0.8 does not guarantee, and how this module deals with it:
-//! - class counts are summed in f32, exact only to 2²⁴ rows: more rows are refused;
-//! - trees and forests break ties between equally frequent classes by hash order, which differs between
-//!   processes, so **their bytes are not claimed to be reproducible**. Labels are only 0 and 1, sums over two
-//!   classes do not depend on their order, so ties in a node are the only cause. Leaf values are counted by
-//!   ourselves, and a forest averages them instead of voting, so prediction has no ties;
-//! - a tree scans all rows for every column at every node, and considers a cut only where the last row before
-//!   it lies in the node: it suits some 10⁴ rows and continuous columns best;
+//! Limitations of linfa 0.8:
+//! - Class counts are summed in f32, which is exact only up to 2²⁴ rows, so larger inputs are rejected.
+//! - Trees and forests break class ties by hash order, which differs between processes, so **their bytes are not guaranteed to be
+//!   reproducible**. Sums over the two classes are order-independent, so ties in a node are the only cause. We compute leaf
+//!   values ourselves and average them instead of voting, so prediction has no ties.
+//! - A tree scans all rows for every column at every node, and considers a threshold only if the preceding row is in the node. It
+//!   works best with around 10⁴ rows and continuous columns.
 //!
-//! Naive Bayes and k-means give the same bytes for the same rows in the same order.
+//! Naive Bayes and k-means produce the same bytes for the same rows in the same order.
 //!
-//! Invariants: forests are grown tree by tree and clusters moved round by round, as the libraries do it in one call, so that
-//! progress can be reported; no type of linfa leaves this module; a fitted model predicts without linfa.
+//! Invariants: fitting proceeds one tree or round at a time to report progress, with the same result as a single library call. No
+//! linfa type leaves this module, and prediction does not use linfa.
 
 mod clusters;
 mod naive_bayes;
@@ -32,35 +31,35 @@ use crate::preprocess::encode::Design;
 
 /// Rows above which f32 class counts stop being exact.
 pub const LOCAL_ROWS_MAX: usize = 1 << 24;
-/// Elements of the dense design matrix: 2 GiB.
+/// Maximum elements of the dense design matrix: 2 GiB.
 pub const LOCAL_ELEMENTS_MAX: usize = 1 << 28;
 
 /// The result of a library fit.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LocalFit {
-    /// What was learnt.
+    /// The fitted parameters.
     pub parameters: Parameters,
-    /// What the fit reports, by name.
+    /// Training metrics by name.
     pub metrics: BTreeMap<String, f64>,
 }
 
-/// Everything that a library fit needs, as plain data: it may be done in another process, with the same outcome.
+/// The input of a library fit, as plain data, so that it can run in another process with the same result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Fitting {
     /// The algorithm, which is not distributed.
     pub algorithm: Algorithm,
     /// The encoded rows.
     pub design: Design,
-    /// 0 or 1 per row, or nothing for a clustering.
+    /// 0 or 1 per row, or empty for clustering.
     pub labels: Vec<f64>,
 }
 
 /// The progress of a fit: trees grown, or rounds of a clustering.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grown {
-    /// What is done.
+    /// Completed steps.
     pub done: u32,
-    /// What is to be done at the most.
+    /// Maximum number of steps.
     pub total: u32,
 }
 
@@ -77,9 +76,9 @@ fn fit(
     labels: &[f64],
     tell: &mut dyn FnMut(Grown),
 ) -> Result<LocalFit> {
-    limit("number of rows of a local fit", design.rows(), LOCAL_ROWS_MAX)?;
+    limit("number of rows in a single-node fit", design.rows(), LOCAL_ROWS_MAX)?;
     limit(
-        "size of the dense design",
+        "size of the dense design matrix",
         design.rows() * design.columns(),
         LOCAL_ELEMENTS_MAX,
     )?;
@@ -126,7 +125,7 @@ fn fit(
         | Algorithm::Bayes { .. }
         | Algorithm::Clusters { .. }
         | Algorithm::Wishing { .. } => {
-            let expected = "must be one that is fitted on one node";
+            let expected = "must be a single-node algorithm";
             return Err(Error::Setting {
                 name: "algorithm",
                 value: algorithm.known().name.to_owned(),

@@ -1,5 +1,5 @@
-//! Logistic regression with an L2 penalty, by Newton's method (iteratively reweighted least squares). What is particular to more than
-//! two classes is in `classes`.
+//! L2-regularized logistic regression by Newton's method (iteratively reweighted least squares). The multiclass case is in
+//! `classes`.
 //!
 //! The objective is ½‖w‖² + c · Σ loss, as in scikit-learn's `LogisticRegression(C=c)`, with the intercept
 //! not penalised. Each partition sends the loss, gradient and Hessian at a trial point; the coordinator adds
@@ -10,7 +10,7 @@
 //! Newton step is below 1e-10 of the point's size; that last step is still taken, since Newton's error
 //! squares with every step (Nocedal and Wright, Numerical Optimization, theorem 3.5).
 //!
-//! Invariants: a state and sums give one next state, bit for bit (`libm`, fixed order); the accepted
+//! Invariants: each step is bit-for-bit deterministic (`libm`, fixed order); the accepted
 //! objective never rises by more than rounding; labels are 0 or 1.
 
 pub(crate) mod classes;
@@ -24,12 +24,12 @@ use crate::symmetric::PackedSymmetric;
 
 const GRADIENT_TOLERANCE: f64 = 1e-12;
 const STEP_TOLERANCE: f64 = 1e-10;
-/// Rise of the objective that is taken for rounding, relative to its size.
+/// Relative increase of the objective that is tolerated as rounding error.
 const OBJECTIVE_ROUNDING: f64 = 1e-13;
-/// Halvings of one step after which the last accepted point is the answer.
+/// Maximum step halvings before stopping at the last accepted point.
 const HALVINGS_MAX: u32 = 30;
 
-/// What one partition contributes at a trial point. The penalty is added by the coordinator.
+/// One partition's contribution at a trial point. The penalty is added by the coordinator.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LogisticSums {
     /// Rows added.
@@ -109,18 +109,18 @@ fn probability_and_loss(score: f64, label: f64) -> (f64, f64) {
     (probability, loss)
 }
 
-/// Why the descent ended.
+/// Why the solver stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ending {
-    /// The gradient or the next step is as good as zero.
+    /// The gradient or the next step is within tolerance of zero.
     Converged,
     /// No shorter step lowers the objective: the point is as good as rounding allows.
     Stalled,
-    /// The allowed number of evaluations is used up.
+    /// The iteration limit was reached.
     OutOfIterations,
 }
 
-/// The state of the descent between two evaluations. Another coordinator can continue from it alone.
+/// The solver state between evaluations. It is sufficient for another coordinator to resume.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Descent {
     c: f64,
@@ -136,7 +136,7 @@ pub struct Descent {
 }
 
 impl Descent {
-    /// Starts at zero, for a design of that many columns.
+    /// Starts at zero, for a design matrix with `columns` columns.
     pub fn new(c: f64, iterations_max: u32, columns: usize) -> Descent {
         Descent {
             c,
@@ -152,7 +152,7 @@ impl Descent {
         }
     }
 
-    /// The point to evaluate next; after the end, the answer.
+    /// The next point to evaluate, or the solution once the solver has stopped.
     pub fn trial(&self) -> Vec<f64> {
         self.point
             .iter()
@@ -161,7 +161,7 @@ impl Descent {
             .collect()
     }
 
-    /// Why the descent ended, once it has.
+    /// Why the solver stopped, if it has.
     pub fn ending(&self) -> Option<Ending> {
         self.ending
     }
@@ -176,17 +176,17 @@ impl Descent {
         self.objective
     }
 
-    /// The greatest component of the gradient at the last accepted point.
+    /// The largest component of the gradient at the last accepted point.
     pub fn gradient_max(&self) -> f64 {
         self.gradient_max
     }
 
-    /// The coefficients found.
+    /// The fitted coefficients.
     pub fn coefficients(&self) -> Coefficients {
         Coefficients::from_point(&self.trial())
     }
 
-    /// Takes in the merged sums at the trial point, whose last elements are so many intercepts.
+    /// Takes a step using the merged sums at the trial point. The point's last `intercepts` elements are intercepts.
     pub fn step(&mut self, mut sums: LogisticSums, intercepts: usize) -> Result<()> {
         if sums.gradient.len() != self.point.len() {
             let (expected, actual) = (self.point.len(), sums.gradient.len());
@@ -249,7 +249,7 @@ impl Descent {
         }
     }
 
-    /// Ends at the last accepted point.
+    /// Stops at the last accepted point.
     fn stay(&mut self, ending: Ending) {
         self.direction.fill(0.0);
         self.ending = Some(ending);

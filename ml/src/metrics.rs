@@ -1,6 +1,6 @@
 //! Exact quality metrics over gathered rows, defined as in scikit-learn.
 //!
-//! Invariant: every function refuses vectors of different lengths and no rows at all.
+//! Invariant: every function rejects empty input and vectors of different lengths.
 
 pub mod calibration;
 
@@ -13,8 +13,7 @@ pub(crate) fn row_log_loss(label: f64, prediction: f64) -> f64 {
     -libm::log(if label > 0.5 { clipped } else { 1.0 - clipped })
 }
 
-/// Area under the ROC curve: the share of (positive, negative) pairs that the scores order rightly, ties
-/// half.
+/// Area under the ROC curve: the fraction of correctly ranked (positive, negative) pairs, counting ties as half.
 pub fn auc(labels: &[f64], scores: &[f64]) -> Result<f64> {
     check(labels, scores)?;
     check_two(labels)?;
@@ -48,7 +47,7 @@ pub fn auc(labels: &[f64], scores: &[f64]) -> Result<f64> {
     Ok(twice_ordered as f64 / 2.0 / (positives * negatives) as f64)
 }
 
-/// Average precision: the precision at each score, weighted by the share of the positives that it adds. Rows of one score come together.
+/// Average precision: the precision at each threshold, weighted by the increase in recall. Tied scores form one threshold.
 pub fn average_precision(labels: &[f64], scores: &[f64]) -> Result<f64> {
     let (mut rows, mut positives, mut sum) = (0, 0, 0.0);
     for (tied, hits) in from_the_highest(labels, scores)? {
@@ -59,8 +58,7 @@ pub fn average_precision(labels: &[f64], scores: &[f64]) -> Result<f64> {
     Ok(sum / positives as f64)
 }
 
-/// The share of the positives that are among so large a share of all rows, those with the highest scores. Of rows with one score each is as
-/// likely to be among them.
+/// Recall within the top `rate` fraction of rows by score. Rows tied at the cutoff count proportionally.
 pub fn recall_at(labels: &[f64], scores: &[f64], rate: f64) -> Result<f64> {
     let groups = from_the_highest(labels, scores)?;
     let (mut left, mut found) = (rate * labels.len() as f64, 0.0);
@@ -73,7 +71,7 @@ pub fn recall_at(labels: &[f64], scores: &[f64], rate: f64) -> Result<f64> {
     Ok(found / positives as f64)
 }
 
-/// The rows of each score and the positives among them, the highest score first.
+/// The (rows, positives) counts of each score, in descending score order.
 fn from_the_highest(labels: &[f64], scores: &[f64]) -> Result<Vec<(u64, u64)>> {
     check(labels, scores)?;
     check_two(labels)?;
@@ -105,13 +103,13 @@ pub fn brier(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
     })
 }
 
-/// Share of rows where a probability of at least ½ meets label 1, and a lower one label 0.
+/// Fraction of rows classified correctly. A probability of at least ½ predicts label 1.
 pub fn accuracy(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
     let right = |label: f64, probability: f64| f64::from(u8::from((label > 0.5) == (probability >= 0.5)));
     mean(labels, probabilities, right)
 }
 
-/// Root of the mean squared error.
+/// Root mean squared error.
 pub fn rmse(labels: &[f64], predictions: &[f64]) -> Result<f64> {
     let squared = mean(labels, predictions, |label, prediction| {
         (label - prediction) * (label - prediction)
@@ -135,7 +133,7 @@ fn mean(labels: &[f64], predictions: &[f64], of_row: impl Fn(f64, f64) -> f64) -
         / labels.len() as f64)
 }
 
-/// Refuses labels that are neither 0 nor 1: of numbers and of more than two classes these metrics would say something, but nothing true.
+/// Rejects labels other than 0 and 1, for which these metrics are meaningless.
 fn check_two(labels: &[f64]) -> Result<()> {
     let other = labels.iter().position(|label| *label != 0.0 && *label != 1.0);
     other.map_or(Ok(()), |row| {
@@ -191,7 +189,7 @@ mod tests {
         assert_eq!(
             recall_at(&labels, &[0.5; 4], 0.5),
             Ok(0.5),
-            "of ties each is as likely"
+            "tied rows count proportionally"
         );
         assert!(average_precision(&[0.0, 0.0], &[0.1, 0.2]).is_err());
         assert!(recall_at(&[2.0, 0.0], &[0.1, 0.2], 0.5).is_err());

@@ -1,11 +1,10 @@
-//! A trained model: a self-describing artifact of plain data, and the same made ready to predict.
+//! Trained models: the self-describing artifact, and its loaded form for prediction.
 //!
-//! The artifact's bytes are JSON with the fields in the order of their declaration, maps sorted, and floats
-//! in their shortest form that reads back to the same bits. So equal models have equal bytes and equal
-//! digests.
+//! An artifact is canonical JSON: fields in declaration order, sorted maps, and floats in their shortest round-trip form. Equal
+//! models therefore have equal bytes and digests.
 //!
 //! Invariants: an artifact that was loaded is consistent (`check`), so predicting from it cannot panic; every
-//! number in it is finite; `predict` refuses a frame that does not match the signature and names the column.
+//! number in it is finite; `predict` rejects a frame that does not match the signature and names the column.
 
 mod explain;
 mod grown;
@@ -34,7 +33,7 @@ use trees::Trees;
 /// The format this crate writes, and the only one it reads.
 pub const FORMAT_VERSION: u32 = 1;
 
-/// Everything a model is, as plain data.
+/// A complete model as plain data.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Artifact {
     /// The format of this artifact.
@@ -45,13 +44,13 @@ pub struct Artifact {
     pub features: Vec<FeatureSpec>,
     /// The column it was trained to predict, if any.
     pub label: Option<String>,
-    /// What its predictions mean.
+    /// The kind of prediction.
     pub output: Output,
-    /// From features to design columns.
+    /// Maps features to design columns.
     pub preprocessor: Preprocessor,
-    /// What was learnt, in terms of the design columns.
+    /// The fitted parameters, in terms of the design columns.
     pub parameters: Parameters,
-    /// What training reported, by name: rows, losses, iterations.
+    /// Training metrics by name: rows, losses, iterations.
     pub metrics: BTreeMap<String, f64>,
 }
 
@@ -66,7 +65,7 @@ impl Artifact {
         serde_json::to_vec(self).map_err(failed)
     }
 
-    /// Reads canonical bytes and checks what they say.
+    /// Parses and validates canonical bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Artifact> {
         #[derive(Deserialize)]
         struct Version {
@@ -92,7 +91,7 @@ impl Artifact {
         Ok(artifact)
     }
 
-    /// The categorical features of which not every category is told apart, and how many are.
+    /// The categorical features whose vocabulary was truncated, with the number of categories retained.
     pub fn cut_features(&self) -> Vec<(&str, usize)> {
         let Parameters::Grown(forest) = &self.parameters else {
             return self.preprocessor.cut_features().collect();
@@ -107,7 +106,7 @@ impl Artifact {
         cut.collect()
     }
 
-    /// Refuses an artifact whose parts contradict each other.
+    /// Checks that the artifact is internally consistent.
     pub fn check(&self) -> Result<()> {
         check_features(&self.features)?;
         self.algorithm.check()?;
@@ -125,7 +124,7 @@ impl Artifact {
             });
         }
         if self.parameters.output() != self.output || self.algorithm.output() != self.output {
-            let reason = format!("the parameters do not give a {:?}", self.output);
+            let reason = format!("the parameters do not match output kind {:?}", self.output);
             return Err(Error::Artifact {
                 what: "model",
                 reason,
@@ -161,17 +160,18 @@ pub struct Model {
     classes: Vec<String>,
 }
 
-/// What a model answers for some rows.
+/// A model's output for a batch of rows.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answers {
     /// One number per row.
     pub predictions: Vec<f64>,
-    /// The probabilities of all classes, row by row, if the model tells more than two apart, or classes with names.
+    /// Row-major class probabilities, if the model has more than two classes or named classes.
     pub shares: Vec<f64>,
 }
 
 impl Answers {
-    /// From the probability of the second of two classes, from so many shares for each row, or from one number.
+    /// `values` holds one number per row without classes, the second class's probability with two, and all probabilities with
+    /// more.
     fn of(values: Vec<f64>, classes: usize) -> Answers {
         let (predictions, shares) = match classes {
             0 => (values, Vec::new()),
@@ -189,7 +189,7 @@ impl Answers {
 }
 
 impl Model {
-    /// Makes an artifact ready.
+    /// Validates an artifact and prepares it for prediction.
     pub fn new(artifact: Artifact) -> Result<Model> {
         artifact.check()?;
         let encoder = Encoder::new(&artifact.preprocessor);
@@ -221,17 +221,17 @@ impl Model {
         self.artifact.to_bytes()
     }
 
-    /// The plain data.
+    /// The underlying artifact.
     pub fn artifact(&self) -> &Artifact {
         &self.artifact
     }
 
-    /// The names of the classes, if they have any, or if the model tells more than two apart: then their numbers.
+    /// The class names, if any. A multiclass model without names uses the class indices.
     pub fn classes(&self) -> &[String] {
         &self.classes
     }
 
-    /// Predicts every row of a frame: a probability, a number, a cluster or a class, as `output` says.
+    /// Predicts every row of a frame: a probability, a number, a cluster or a class, depending on `output`.
     ///
     /// Columns are found by name; columns the signature does not name are ignored.
     pub fn predict(&self, frame: &Frame) -> Result<Vec<f64>> {
@@ -264,7 +264,7 @@ impl Model {
     }
 }
 
-/// The digest of some bytes, as 64 hexadecimal digits.
+/// The SHA-256 digest, as 64 hexadecimal digits.
 pub fn sha256_hex(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
 }

@@ -1,11 +1,9 @@
-//! Fitted preprocessing: what turns a row of features into a row of a design matrix.
+//! Fitted preprocessing, which maps a row of features to a row of the design matrix.
 //!
-//! A numeric feature becomes one standardised column (a missing value becomes the mean, that is 0) and, when
-//! the training data had missing values, one 0/1 column that marks them. A categorical feature becomes one
-//! 0/1 column per kept category, one for `other` values when categories were cut, and one for missing values
-//! when the training data had any. A category never seen in training goes to `other` if there is one and else
-//! to no column. Where the categories of all features would make more columns than a design may have, the rare
-//! ones are cut too.
+//! A numeric feature becomes a standardised column, with missing values imputed as the mean (0). A categorical feature becomes
+//! one 0/1 column per retained category, plus an `other` column if categories were dropped. Both get a missing indicator if the
+//! training data had missing values. An unseen category maps to `other` if that exists, and otherwise to no column. Rare
+//! categories are also dropped if the design would exceed its column limit.
 //!
 //! Invariants: fitting depends only on the partitions and their order; the columns are the numeric ones
 //! first, in feature order, then the 0/1 ones, in feature order.
@@ -22,9 +20,9 @@ use crate::feature::{FeatureKind, FeatureSpec};
 use rare::Counts;
 use sums::{CategoricalSums, FeatureSums, NumericSums, PreprocessSums};
 
-/// Categories kept per feature; the most frequent win, the rest become `other`.
+/// Maximum categories per feature. The most frequent are retained, and the rest become `other`.
 pub const CATEGORIES_MAX: usize = 1_000;
-/// Columns of a design matrix. A Hessian of this order is 16 MB per partition on the wire.
+/// Maximum columns of a design matrix. A Hessian of this order is 16 MB per partition on the wire.
 pub const DESIGN_COLUMNS_MAX: usize = 2_048;
 
 /// One feature after fitting.
@@ -41,13 +39,13 @@ pub enum FittedFeature {
         /// Whether a 0/1 column marks missing values.
         missing: bool,
     },
-    /// A one-hot encoded text.
+    /// A one-hot encoded string.
     Categorical {
         /// The feature.
         name: String,
-        /// The kept categories, sorted by bytes.
+        /// The retained categories, sorted by bytes.
         categories: Vec<String>,
-        /// Whether a column takes the categories that were cut or never seen.
+        /// Whether there is a column for dropped and unseen categories.
         other: bool,
         /// Whether a column marks missing values.
         missing: bool,
@@ -70,7 +68,7 @@ impl FittedFeature {
         }
     }
 
-    /// Number of 0/1 columns this feature makes.
+    /// Number of 0/1 columns this feature produces.
     fn flag_columns(&self) -> usize {
         match self {
             FittedFeature::Numeric { missing, .. } => usize::from(*missing),
@@ -97,10 +95,10 @@ impl Preprocessor {
         Preprocessor::fit_within(features, sums, DESIGN_COLUMNS_MAX)
     }
 
-    /// The same with at most so many columns.
+    /// Like `fit`, with at most `columns_max` columns.
     ///
     /// # Errors
-    /// [`Error::Limit`] if there are more without any category.
+    /// [`Error::Limit`] if the limit is exceeded even with all categories dropped.
     pub fn fit_within(
         features: &[FeatureSpec],
         sums: &PreprocessSums,
@@ -131,7 +129,7 @@ impl Preprocessor {
         Ok(preprocessor)
     }
 
-    /// For models that read the features themselves: it has a column for each number, which nothing reads, and no categories.
+    /// A placeholder for models that read raw features: one unused column per numeric feature, and no categories.
     ///
     /// # Errors
     /// [`Error::NothingKnown`], and [`Error::Limit`] if there are too many features.
@@ -157,7 +155,7 @@ impl Preprocessor {
         Ok(preprocessor)
     }
 
-    /// The categorical features of which not every category has a column of its own, and how many have.
+    /// The categorical features whose vocabulary was truncated, with the number of categories retained.
     pub fn cut_features(&self) -> impl Iterator<Item = (&str, usize)> {
         self.features.iter().filter_map(|feature| match feature {
             FittedFeature::Categorical {
@@ -170,7 +168,7 @@ impl Preprocessor {
         })
     }
 
-    /// Refuses a design that is too wide or numbers that are not finite.
+    /// Rejects a design that is too wide or numbers that are not finite.
     pub fn check(&self) -> Result<()> {
         check_columns(self.columns(), DESIGN_COLUMNS_MAX)?;
         for feature in &self.features {
@@ -214,7 +212,7 @@ impl Preprocessor {
                 .sum::<usize>()
     }
 
-    /// Names of the columns in their order: `distance`, `distance is missing`, `carrier = AA`.
+    /// Names of the columns in order: `distance`, `distance is missing`, `carrier = AA`.
     pub fn column_names(&self) -> Vec<String> {
         let mut numeric = Vec::new();
         let mut flags = Vec::new();
@@ -252,7 +250,7 @@ fn check_columns(columns: usize, limit: usize) -> Result<()> {
     })
 }
 
-/// Refuses data in which no feature has a value.
+/// Rejects data in which no feature has a value.
 fn check_known(sums: &PreprocessSums) -> Result<()> {
     let missing = |of_feature: &FeatureSums| match of_feature {
         FeatureSums::Numeric(numbers) => numbers.missing,
@@ -267,7 +265,7 @@ fn check_known(sums: &PreprocessSums) -> Result<()> {
 
 fn fit_numeric(name: &str, sums: &NumericSums) -> FittedFeature {
     let (mean, variance) = (sums.mean, sums.variance());
-    // The bound below which scikit-learn calls a variance rounding noise of a constant column.
+    // Below this bound, scikit-learn treats the variance as rounding noise in a constant column.
     let count = sums.count as f64;
     let noise =
         count * f64::EPSILON * variance + (count * mean * f64::EPSILON) * (count * mean * f64::EPSILON);
@@ -289,7 +287,7 @@ fn fit_categorical(name: &str, (sums, rows): (&CategoricalSums, u64), kept: &Cou
     }
 }
 
-/// The preprocessing in which these categories have columns.
+/// Builds a preprocessor with columns for the given categories.
 fn assemble(features: &[FeatureSpec], sums: &PreprocessSums, kept: &[Counts]) -> Preprocessor {
     let fitted = features
         .iter()
@@ -311,7 +309,7 @@ mod tests {
     use super::*;
     use crate::frame::{Column, Frame};
 
-    /// Ids of which the first ones come back, a column per name.
+    /// One ID column per name, in which only the first IDs repeat.
     fn ids(names: &[&str], rows: usize, distinct: usize) -> Frame {
         let id = |row: usize| if row < distinct { row } else { row % 50 };
         let values = || (0..rows).map(|row| Some(format!("id-{:05}", id(row)))).collect();
@@ -345,7 +343,7 @@ mod tests {
         assert_eq!(
             whole.cut_features().collect::<Vec<_>>(),
             names.map(|name| (name, 50)),
-            "the ids that come back"
+            "only repeated IDs are retained"
         );
         assert_eq!(whole.columns(), 1 + 3 * 51);
     }

@@ -1,6 +1,5 @@
-//! The reference profile of a model: how its inputs and predictions were distributed in training, on bins
-//! frozen for good. It travels with the model version; serving nodes count on its bins, and counts add up
-//! exactly.
+//! A model's reference profile: the training distribution of its inputs and predictions, over fixed bins. It is stored with the
+//! model version. Serving nodes count into the same bins, so counts merge exactly.
 //!
 //! Invariants: edges ascend strictly; a bin is `[edge, next edge)`, the last one closed; categories are
 //! sorted; the reference counts have the shape of the profile.
@@ -17,9 +16,9 @@ use crate::preprocess::CATEGORIES_MAX;
 use crate::preprocess::sums::{CategoricalSums, FeatureSums, NumericSums, PreprocessSums};
 use counts::ProfileCounts;
 
-/// Bins of a numeric feature.
+/// Maximum bins for a numeric feature.
 pub const NUMERIC_BINS_MAX: usize = 32;
-/// Bins of a probability.
+/// Number of bins for a probability.
 pub const PROBABILITY_BINS: u32 = 20;
 
 /// The frozen shape of a numeric distribution.
@@ -27,15 +26,15 @@ pub const PROBABILITY_BINS: u32 = 20;
 pub struct NumericShape {
     /// Ascending bin edges; empty when training saw no value.
     pub edges: Vec<f64>,
-    /// Values in training.
+    /// Number of training values.
     pub count: u64,
     /// Their mean.
     pub mean: f64,
     /// Their population standard deviation.
     pub standard_deviation: f64,
-    /// The least.
+    /// Their minimum.
     pub min: f64,
-    /// The greatest.
+    /// Their maximum.
     pub max: f64,
 }
 
@@ -55,12 +54,12 @@ impl NumericShape {
         let numbers = [self.mean, self.standard_deviation, self.min, self.max];
         if !self.edges.iter().chain(&numbers).all(|number| number.is_finite()) {
             return Err(Error::NotFinite {
-                what: "a number of a profile",
+                what: "a profile value",
             });
         }
         let ascending = self.edges.windows(2).all(|pair| pair[0] < pair[1]);
         if !ascending || self.edges.len() == 1 {
-            return Err(broken(format!("edges of {name:?} do not bound bins")));
+            return Err(broken(format!("bin edges of {name:?} are invalid")));
         }
         Ok(())
     }
@@ -73,10 +72,9 @@ impl NumericShape {
 /// The frozen shape of a categorical distribution.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CategoricalShape {
-    /// The kept categories, sorted by bytes.
+    /// The retained categories, sorted by bytes.
     pub categories: Vec<String>,
-    /// Whether training had more categories than are kept. If so, a category not kept cannot be told from a
-    /// new one.
+    /// Whether training categories were dropped. If so, a dropped category is indistinguishable from a new one.
     pub cut: bool,
 }
 
@@ -93,9 +91,9 @@ impl CategoricalShape {
 /// The frozen shape of one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FeatureShape {
-    /// Of a number.
+    /// A numeric feature.
     Numeric(NumericShape),
-    /// Of a text.
+    /// A categorical feature.
     Categorical(CategoricalShape),
 }
 
@@ -108,7 +106,7 @@ pub struct FeatureProfile {
     pub shape: FeatureShape,
 }
 
-/// The profile: shapes and the counts of the training rows on them.
+/// The bins of each feature and the training row counts in them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReferenceProfile {
     /// One entry per feature, in signature order.
@@ -143,7 +141,7 @@ impl ReferenceProfile {
         serde_json::to_vec(self).map_err(|error| broken(error.to_string()))
     }
 
-    /// Reads canonical bytes and checks what they say.
+    /// Parses and validates canonical bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<ReferenceProfile> {
         let profile: ReferenceProfile =
             serde_json::from_slice(bytes).map_err(|error| broken(error.to_string()))?;
@@ -151,7 +149,7 @@ impl ReferenceProfile {
         Ok(profile)
     }
 
-    /// Refuses a profile whose parts contradict each other.
+    /// Checks that the profile is internally consistent.
     pub fn check(&self) -> Result<()> {
         self.prediction.check("prediction")?;
         for feature in &self.features {
@@ -167,7 +165,7 @@ impl ReferenceProfile {
         ProfileCounts::zero(self).check_fits(&self.reference)
     }
 
-    /// Profiles gathered rows in one go, for a model that was trained elsewhere.
+    /// Profiles a single frame, for a model that was trained elsewhere.
     pub fn build(
         features: &[FeatureSpec],
         frame: &Frame,
@@ -192,7 +190,7 @@ fn broken(reason: String) -> Error {
 }
 
 impl FeatureProfile {
-    /// Freezes the bins of a feature that has these sums in so many rows.
+    /// Freezes the bins of a feature from its sums over `rows` rows.
     pub(crate) fn of(spec: &FeatureSpec, sums: &FeatureSums, rows: u64) -> FeatureProfile {
         FeatureProfile {
             name: spec.name.clone(),
@@ -210,7 +208,7 @@ pub fn shape_features(features: &[FeatureSpec], sums: &PreprocessSums) -> Vec<Fe
     features.iter().zip(&sums.features).map(shape).collect()
 }
 
-/// Freezes the bins of the predictions: equal ones for probabilities, quantiles for the others.
+/// Freezes the bins of the predictions: equal-width for probabilities, otherwise quantiles.
 pub fn prediction_shape(output: Output, predictions: &NumericSums) -> NumericShape {
     match output {
         Output::Probability => {

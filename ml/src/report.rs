@@ -1,8 +1,8 @@
-//! The report of a model: what it is worth on the rows that judge it, where it is worth least, and what it goes by.
+//! A model's evaluation report: metrics, worst-performing slices and feature importance.
 //!
-//! Rows that were held out judge, and if there are none, those that were learnt from; the report says which.
+//! It uses the held-out rows, or the training rows if there are none, and records which.
 //!
-//! Invariant: like the model, it depends on the partitions and their order alone.
+//! Invariant: like the model, it depends only on the partitions and their order.
 
 pub mod sums;
 
@@ -20,81 +20,81 @@ use crate::profile::{FeatureShape, ReferenceProfile};
 use crate::training::curve::Curve;
 use sums::{Bin, ReportSums, SliceSums};
 
-/// Slices of fewer rows say little, and are left out.
+/// Slices with fewer rows are too noisy and are omitted.
 pub const SLICE_ROWS_MIN: u64 = 30;
-/// So many of the worst slices are kept.
+/// Number of worst slices to report.
 pub const SLICES_MAX: usize = 50;
-/// The most frequent classes have a table of their calibration.
+/// Number of most frequent classes that get a calibration table.
 pub const CALIBRATED_MAX: usize = 20;
 
-/// The report.
+/// An evaluation report.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// The rows that judge.
+    /// Number of evaluation rows.
     pub rows: u64,
     /// Whether they were held out. If not, the model was trained on them.
     pub held_out: bool,
-    /// The metrics on these rows, and those that training reports besides.
+    /// Metrics on these rows, plus the training metrics.
     pub metrics: BTreeMap<String, f64>,
-    /// How well each class is found; of a clustering, the clusters.
+    /// Per-class metrics, or cluster sizes for clustering.
     pub classes: Vec<ClassQuality>,
-    /// Predicted against observed shares, or values.
+    /// Predicted versus observed rates or values.
     pub calibration: Vec<Calibration>,
-    /// What the features add to the margins, the greatest first; nothing if the algorithm keeps too little to tell.
+    /// Feature importance in descending order. Empty if the model cannot be explained.
     pub importance: Vec<Importance>,
-    /// Rows with one value of a feature, the worst first.
+    /// Metrics by feature value, worst first.
     pub slices: Vec<Slice>,
-    /// The losses while it was trained.
+    /// The learning curve.
     pub curve: Curve,
 }
 
-/// How well a class is found.
+/// The metrics of one class.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClassQuality {
-    /// Its name, or its number.
+    /// The class name or index.
     pub name: String,
-    /// Rows that have it.
+    /// Number of rows with this label.
     pub rows: u64,
-    /// The share of the rows for which it was predicted that have it.
+    /// The fraction of predictions of this class that are correct.
     pub precision: Option<f64>,
-    /// The share of its rows for which it was predicted.
+    /// The fraction of this class's rows that are predicted correctly.
     pub recall: Option<f64>,
 }
 
-/// What was predicted against what was observed.
+/// A table of predicted versus observed values.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Calibration {
-    /// The class whose probability this is; `None` for values.
+    /// The class whose probability this is; `None` for regression.
     pub class: Option<String>,
-    /// From the lowest predictions to the highest. Bins without rows are left out.
+    /// Non-empty bins in ascending order of prediction.
     pub bins: Vec<CalibrationBin>,
 }
 
-/// How much a feature matters.
+/// The importance of one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Importance {
     /// The feature.
     pub feature: String,
-    /// The mean amount that it adds to a margin, whatever its sign, over all margins.
+    /// The mean absolute SHAP value over all margins.
     pub mean_amount: f64,
 }
 
-/// The rows in which a feature has one value.
+/// The rows in which a feature has a given value.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Slice {
     /// The feature.
     pub feature: String,
     /// The value; `None` for rows without one.
     pub value: Option<String>,
-    /// Their number.
+    /// Number of rows.
     pub rows: u64,
-    /// The metrics on them.
+    /// Metrics on these rows.
     pub metrics: BTreeMap<String, f64>,
 }
 
 impl Report {
-    /// The report of a model from the merged sums of all partitions. Classes without names in the model are called by `names`, if there
-    /// are any, and else by their numbers.
+    /// Builds the report from the merged sums of all partitions. If the model has no class names, uses `names`, or else the class
+    /// indices.
     pub fn new(
         (artifact, profile): (&Artifact, &ReferenceProfile),
         sums: &ReportSums,
@@ -109,7 +109,7 @@ impl Report {
         let mut measured = sums.evaluation.metrics();
         measured.extend(sums.evaluation.class_metrics(names));
         if is_ranked {
-            // An order has no errors.
+            // Error metrics do not apply to ranking.
             measured.retain(|name, _| name == "rows");
         }
         metrics.extend(measured);
@@ -136,7 +136,7 @@ impl Report {
     /// The canonical bytes: JSON, like those of a model.
     ///
     /// # Errors
-    /// [`crate::Error::Artifact`] if a number cannot be written.
+    /// [`crate::Error::Artifact`] if a number cannot be serialized.
     pub fn to_bytes(&self) -> Result<Vec<u8>> {
         serde_json::to_vec(self).map_err(|error| crate::Error::Artifact {
             what: "report",
@@ -175,7 +175,7 @@ fn calibration(sums: &ReportSums, names: &[String]) -> Vec<Calibration> {
     };
     match sums.bins.as_slice() {
         [] => Vec::new(),
-        // The probability of one class says that of the other.
+        // With two classes, one probability determines the other.
         [bins] if matches!(sums.evaluation, EvaluationSums::Number(_)) => vec![table(None, bins)],
         [bins] => vec![table(Some(name(names, 1)), bins)],
         all => {
@@ -210,7 +210,7 @@ fn importance(artifact: &Artifact, sums: &ReportSums) -> Vec<Importance> {
     importance
 }
 
-/// The slices by how much is lost in them on average.
+/// The slices by descending mean loss.
 fn slices(profile: &ReferenceProfile, sums: &ReportSums) -> Vec<Slice> {
     let mut slices = Vec::new();
     for (feature, of_feature) in profile.features.iter().zip(&sums.slices) {

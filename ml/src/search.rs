@@ -1,9 +1,9 @@
-//! Looks for good hyper-parameters: what to try next follows from the plan and the results so far, and from nothing else.
+//! Hyperparameter search.
 //!
-//! Each setting is tried on every fold of the rows, and its score is the mean. Successive halving (Jamieson and Talwalkar, 2016) begins
-//! with few rows for many settings, and goes on with the best of them and more rows, until the last ones learn from all.
+//! Each trial runs on every fold and is scored by the mean. Successive halving (Jamieson and Talwalkar, 2016) starts many trials
+//! on few rows, then continues the best ones on more rows, until the last use all rows.
 //!
-//! Invariant: the same plan and the same results lead to the same next attempt, so a search goes on anywhere.
+//! Invariant: the next attempt depends only on the plan and the results so far, so a search can resume on any node.
 
 pub mod plan;
 pub mod space;
@@ -15,33 +15,33 @@ use serde::{Deserialize, Serialize};
 use crate::training::fold::Fold;
 use plan::Plan;
 
-/// One training for the search.
+/// One training run of a search.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Attempt {
-    /// The setting, counted from 0.
+    /// The zero-based trial index.
     pub trial: u32,
     /// The rung of successive halving; 0 for random search.
     pub rung: u32,
-    /// The fold, counted from 0.
+    /// The zero-based fold index.
     pub fold: u32,
-    /// The share of the rows to learn from.
+    /// The fraction of rows to train on.
     pub share: f64,
 }
 
-/// What an attempt has shown.
+/// The result of an attempt.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
-    /// Metrics on the rows that judge.
+    /// Metrics on the validation rows.
     pub metrics: BTreeMap<String, f64>,
-    /// The loss on them after each round of trees.
+    /// The validation loss after each round of trees.
     pub curve: Vec<f64>,
 }
 
-/// So many losses of a curve are kept.
+/// Maximum number of points in a curve.
 const CURVE_MAX: usize = 50;
 
 impl Outcome {
-    /// The metrics with a curve that is thinned out if it is long; its last loss stays.
+    /// Downsamples a long curve, always retaining its last point.
     pub fn new(metrics: BTreeMap<String, f64>, curve: &[f64]) -> Outcome {
         let step = curve.len().div_ceil(CURVE_MAX).max(1);
         let curve = curve.iter().rev().step_by(step).rev();
@@ -52,26 +52,26 @@ impl Outcome {
     }
 }
 
-/// A setting with all that is known of it.
+/// A hyperparameter configuration and its results.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Trial {
-    /// Its hyper-parameters, those that are searched.
+    /// The values of the searched hyperparameters.
     pub parameters: BTreeMap<String, f64>,
     /// The outcomes of each rung that it has reached, fold by fold.
     pub rungs: Vec<Vec<Outcome>>,
 }
 
-/// A search under way.
+/// A search in progress.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Search {
-    /// What is to be done.
+    /// The search plan.
     pub plan: Plan,
-    /// All settings, in their order.
+    /// All trials, in order.
     pub trials: Vec<Trial>,
 }
 
 impl Search {
-    /// Draws the settings.
+    /// Samples the hyperparameters of every trial.
     pub fn new(plan: Plan) -> Search {
         let trial = |trial| Trial {
             parameters: plan.draw(trial),
@@ -83,7 +83,7 @@ impl Search {
         }
     }
 
-    /// What to train next; nothing if the search is over.
+    /// The next attempt, or `None` if the search is finished.
     pub fn next(&self) -> Option<Attempt> {
         for rung in 0..self.plan.rungs() {
             for trial in self.reach(rung) {
@@ -101,7 +101,7 @@ impl Search {
         None
     }
 
-    /// The rows of an attempt.
+    /// The train/validation split of an attempt.
     pub fn fold(&self, attempt: &Attempt) -> Fold {
         Fold {
             split: self.plan.folds[attempt.fold as usize].clone(),
@@ -110,7 +110,7 @@ impl Search {
         }
     }
 
-    /// Takes the outcome of the next attempt.
+    /// Records the outcome of the next attempt.
     pub fn record(&mut self, outcome: Outcome) {
         if let Some(attempt) = self.next() {
             let rungs = &mut self.trials[attempt.trial as usize].rungs;
@@ -119,11 +119,11 @@ impl Search {
         }
     }
 
-    /// The settings that reach a rung, in their order.
+    /// The trials that reach a rung, in order.
     fn reach(&self, rung: u32) -> Vec<usize> {
         let mut reached: Vec<usize> = (0..self.trials.len()).collect();
         for rung in 0..rung as usize {
-            // Of equal ones the first goes on.
+            // On a tie, the earlier trial advances.
             reached.sort_by(|one, other| {
                 let scores = [*one, *other].map(|trial| self.score(trial, rung));
                 scores[0].total_cmp(&scores[1]).then(one.cmp(other))
@@ -134,7 +134,7 @@ impl Search {
         reached
     }
 
-    /// The mean over the folds, the lower the better. A setting that could not be measured comes last.
+    /// The mean score over the folds. Lower is better, and a trial without a score ranks last.
     fn score(&self, trial: usize, rung: usize) -> f64 {
         let Some(outcomes) = self.trials[trial].rungs.get(rung) else {
             return f64::INFINITY;
@@ -144,7 +144,7 @@ impl Search {
         if mean.is_nan() { f64::INFINITY } else { mean }
     }
 
-    /// The best setting, once the search is over.
+    /// The best trial, once the search is finished.
     pub fn best(&self) -> Option<&Trial> {
         if self.next().is_some() {
             return None;
@@ -157,7 +157,7 @@ impl Search {
         Some(&self.trials[best])
     }
 
-    /// So many attempts are done, and so many there are.
+    /// The completed and total numbers of attempts.
     pub fn progress(&self) -> (u32, u32) {
         let done: usize = self
             .trials
@@ -188,7 +188,7 @@ mod tests {
         }
     }
 
-    /// Good settings have a learning rate of 0.1. The first rungs see that through a mist.
+    /// Runs a search whose optimal learning rate is 0.1. Scores are noisier on early rungs.
     fn run(mut search: Search) -> (Search, Vec<Attempt>) {
         let mut attempts = Vec::new();
         while let Some(attempt) = search.next() {

@@ -1,4 +1,4 @@
-//! A small mergeable summary of a distribution, without randomness: the same values give the same points.
+//! A small, deterministic, mergeable quantile sketch.
 //!
 //! It is only used to choose bin edges; everything that is compared or reported is counted exactly on those
 //! edges. A partition keeps at most `POINTS_MAX` weighted points, each the median of an equal share of its
@@ -9,17 +9,17 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Points kept for one partition.
+/// Maximum points per partition.
 pub const POINTS_MAX: usize = 256;
-/// Points kept after merging; above this the points are cut down again.
+/// Maximum points after merging. Beyond this, the sketch is compacted.
 const MERGED_POINTS_MAX: usize = 32_768;
 
-/// A value and how many values it stands for.
+/// A weighted value.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Point {
     /// The value.
     pub value: f64,
-    /// How many values it stands for.
+    /// The number of values that it represents.
     pub weight: u64,
 }
 
@@ -37,7 +37,7 @@ impl QuantileSketch {
         }
     }
 
-    /// Summarises numbers in any order, leaving out those that are not finite.
+    /// Summarises numbers in any order, ignoring non-finite ones.
     pub fn of(values: &[f64]) -> QuantileSketch {
         let mut finite = finite(values);
         sort(&mut finite);
@@ -57,7 +57,7 @@ impl QuantileSketch {
         }
     }
 
-    /// Ascending edges of at most `bins` bins that hold about equally many values, from `min` to `max`.
+    /// Ascending edges of at most `bins` approximately equal-frequency bins, from `min` to `max`.
     ///
     /// With at most `bins` distinct values every value gets a bin of its own, cut halfway between neighbours.
     /// A bin is `[edge, next edge)`, the last one closed, so a constant gets one narrow bin. No values: no
@@ -100,14 +100,14 @@ impl QuantileSketch {
     }
 }
 
-/// The finite ones of some numbers.
+/// Filters out non-finite values.
 pub(crate) fn finite(values: &[f64]) -> Vec<f64> {
     let mut finite = values.to_vec();
     finite.retain(|value| value.is_finite());
     finite
 }
 
-/// At most `limit` points for numbers in ascending order: what [`shrink`] leaves of a point for each, without memory for all of those.
+/// Summarizes sorted values as at most `limit` points. Equivalent to [`shrink`], without allocating a point per value.
 pub(crate) fn summarised(sorted: &[f64], limit: usize) -> Vec<Point> {
     let runs = || sorted.chunk_by(|one, next| one == next);
     if runs().nth(limit).is_none() {
@@ -121,16 +121,16 @@ pub(crate) fn summarised(sorted: &[f64], limit: usize) -> Vec<Point> {
     let median = |share: u64| {
         let weight = start(share + 1) - start(share);
         let middle = sorted[(start(share) + weight / 2) as usize];
-        // The first of equal values stands for them, which tells the two zeros apart.
+        // Use the first of the equal values, which matters for -0.0 and 0.0.
         let value = sorted[sorted.partition_point(|value| *value < middle)];
         Point { value, weight }
     };
     distinct((0..limit as u64).map(median))
 }
 
-/// Sorts numbers by their total order, as whole numbers, which are compared faster.
+/// Sorts floats in total order using integer keys, which compare faster.
 pub(crate) fn sort(values: &mut [f64]) {
-    // Of negative numbers all bits but the sign are turned round, as `f64::total_cmp` does.
+    // Flip all bits but the sign of negative numbers, as `f64::total_cmp` does.
     let turned = |bits: i64| bits ^ ((bits >> 63) as u64 >> 1) as i64;
     let keys = values.iter().map(|value| turned(value.to_bits() as i64));
     let mut keys: Vec<i64> = keys.collect();
@@ -140,7 +140,7 @@ pub(crate) fn sort(values: &mut [f64]) {
     }
 }
 
-/// Joins neighbours of equal value.
+/// Merges adjacent points with equal values.
 pub(crate) fn distinct(sorted: impl Iterator<Item = Point>) -> Vec<Point> {
     let mut points: Vec<Point> = Vec::with_capacity(sorted.size_hint().0);
     for point in sorted {
@@ -152,7 +152,7 @@ pub(crate) fn distinct(sorted: impl Iterator<Item = Point>) -> Vec<Point> {
     points
 }
 
-/// Adds sorted points to others, in their place.
+/// Merges two sorted lists of points in place.
 pub(crate) fn join(points: &mut Vec<Point>, more: &[Point]) {
     let (mut own, mut left) = (points.len(), more.len());
     points.extend_from_slice(more);

@@ -1,8 +1,8 @@
-//! A symmetric matrix kept as its packed upper triangle, filled by sparse rows and solved by Cholesky.
+//! A symmetric matrix stored as its packed upper triangle, filled by sparse rows and solved by Cholesky.
 //!
-//! Small and our own, so that every operation happens in one fixed order: no threads, no BLAS, the same bits on every machine.
+//! Implemented here, without threads or BLAS, so that operations run in a fixed order and are bit-identical on every machine.
 //!
-//! Invariant: element (i, j), i ≤ j, lies at `start(i) + j - i`; the last row and column belong to the
+//! Invariant: element (i, j), i ≤ j, is stored at `start(i) + j - i`; the last row and column belong to the
 //! intercept.
 
 mod cholesky;
@@ -13,8 +13,7 @@ use crate::error::{Error, Result};
 use crate::preprocess::encode::DesignRow;
 use cholesky::Factor;
 
-/// A pivot smaller than this share of its diagonal element marks a column that earlier columns already
-/// explain.
+/// A pivot below this fraction of its diagonal element marks a column as linearly dependent on earlier ones.
 const ALIASED_PIVOT: f64 = 1e-11;
 
 /// A symmetric matrix of sums over rows.
@@ -75,13 +74,13 @@ impl PackedSymmetric {
         self.upper[last] += weight;
     }
 
-    /// Adds `weight · x xᵀ` where the rows begin at `first` and the columns at `second`, without an intercept. If both are the same, only
-    /// the upper triangle is there.
+    /// Adds `weight · x xᵀ`, without an intercept, to the block at row `first` and column `second`. A diagonal block has only its
+    /// upper triangle.
     pub(crate) fn add_block(&mut self, row: DesignRow<'_>, (first, second): (usize, usize), weight: f64) {
         let numbers = row.numeric.iter().copied().enumerate();
         let set = row.set.iter().map(|column| (*column as usize, 1.0));
         for (place, (line, value)) in numbers.chain(set).enumerate() {
-            // The elements of a row stand in the order of their columns.
+            // A row's elements are in column order.
             let from = if first == second { place } else { 0 };
             let scaled = weight * value;
             let start = self.start(first + line) + second - first - line;
@@ -96,7 +95,7 @@ impl PackedSymmetric {
         }
     }
 
-    /// Adds `weight · x` to a column, from the row `first` on. The column must lie after all of them.
+    /// Adds `weight · x` to a column, starting at row `first`. The column index must exceed all affected rows.
     pub(crate) fn add_line(&mut self, row: DesignRow<'_>, (first, column): (usize, usize), weight: f64) {
         for (line, value) in row.numeric.iter().enumerate() {
             self.add_at((first + line, column), weight * value);
@@ -134,7 +133,7 @@ impl PackedSymmetric {
         }
     }
 
-    /// Adds a penalty to the diagonal, except for so many intercepts at its end.
+    /// Adds a penalty to the diagonal, except for the last `intercepts` elements.
     pub fn penalise(&mut self, penalty: f64, intercepts: usize) {
         for row in 0..self.order - intercepts {
             let start = self.start(row);
@@ -144,8 +143,8 @@ impl PackedSymmetric {
 
     /// Solves `A x = b` for a positive semidefinite matrix.
     ///
-    /// A column that earlier ones explain (its pivot vanishes) gets the coefficient 0, as R does for aliased
-    /// terms, so least squares with a full one-hot encoding and no penalty still has one defined answer.
+    /// A linearly dependent column (its pivot vanishes) gets the coefficient 0, as R does for aliased
+    /// terms, so least squares with a full one-hot encoding and no penalty still has a well-defined solution.
     pub fn solve(&self, right: &[f64]) -> Result<Vec<f64>> {
         if right.len() != self.order {
             return Err(Error::Shape {

@@ -1,8 +1,8 @@
-//! Distributed training in rounds: a coordinator asks for partial sums, workers answer per partition, and every round of answers
-//! advances the coordinator's state by one step that can be logged, copied and resumed anywhere.
+//! Distributed training in rounds. The coordinator requests partial sums, and workers compute them per partition. Each round
+//! advances the coordinator's state by one step, which can be logged, copied and resumed on any node.
 //!
 //! Invariant: the trained bytes depend only on the spec, the partitions and their order; not on which worker processed which
-//! partition, nor on how often the coordinator was moved. Trees and forests are excepted (see `local`).
+//! partition, nor on how often the coordinator moved. Library trees and forests are an exception (see `local`).
 
 pub mod answer;
 pub mod curve;
@@ -33,28 +33,28 @@ use fold::Side;
 use growing::Place;
 use trainer::Trainer;
 
-/// What to train, on which columns.
+/// The algorithm and columns of a training run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TrainingSpec {
     /// The algorithm and its hyper-parameters.
     pub algorithm: Algorithm,
     /// The inputs, in signature order.
     pub features: Vec<FeatureSpec>,
-    /// The column to predict, numbers or the names of classes; `None` for a clustering and only then.
+    /// The column to predict, holding numbers or class names. `None` if and only if clustering.
     pub label: Option<String>,
     /// A float column of row weights of 0 or more, for linear and logistic regression.
     pub weight: Option<String>,
 }
 
 impl TrainingSpec {
-    /// Refuses a spec that cannot be trained.
+    /// Validates the spec.
     pub fn check(&self) -> Result<()> {
         self.algorithm.check()?;
         check_features(&self.features)?;
         self.algorithm.check_wishes(&self.features)?;
         let clustering = self.algorithm.output() == Output::Cluster;
         if self.label.is_none() != clustering {
-            let expected = "must name a column, except for a clustering, which has none";
+            let expected = "must name a column, except for clustering, which takes no label";
             return Err(Error::Setting {
                 name: "label",
                 value: format!("{:?}", self.label),
@@ -62,7 +62,7 @@ impl TrainingSpec {
             });
         }
         if self.weight.is_some() && !self.algorithm.weighs_rows() {
-            let expected = "must be absent: only linear and logistic regression and trees weigh rows";
+            let expected = "must be absent: only linear and logistic regression and trees support row weights";
             return Err(Error::Setting {
                 name: "weight",
                 value: format!("{:?}", self.weight),
@@ -82,12 +82,12 @@ impl TrainingSpec {
         self.rows_that(partition, |side| side == Side::Teaches)
     }
 
-    /// The rows by which a model is measured: those that it was trained on, unless it is tried out.
+    /// The evaluation rows: the validation rows in a search trial, otherwise the training rows.
     pub(crate) fn judging<'a>(&self, partition: &'a Frame) -> Result<TrainingRows<'a>> {
         self.rows_that(partition, |side| side == Side::Judges)
     }
 
-    /// What each row does while an algorithm is tried out; nothing else is.
+    /// Each row's role in a search trial, or `None` outside a search.
     pub(crate) fn sides(&self, partition: &Frame) -> Result<Option<Vec<Side>>> {
         match &self.algorithm {
             Algorithm::Tried { fold, .. } => fold.sides(partition).map(Some),
@@ -95,7 +95,7 @@ impl TrainingSpec {
         }
     }
 
-    /// The rows with a label, of a trial those that do this.
+    /// The labelled rows. In a search trial, only those whose role matches `takes`.
     pub(crate) fn rows_that<'a>(
         &self,
         partition: &'a Frame,
@@ -107,7 +107,7 @@ impl TrainingSpec {
         })
     }
 
-    /// The rows with a label for which this holds; all rows of a clustering.
+    /// The labelled rows that match the predicate, or all rows for clustering.
     pub(crate) fn rows_where<'a>(
         &self,
         partition: &'a Frame,
@@ -147,7 +147,7 @@ impl TrainingSpec {
         }
     }
 
-    /// The classes of a partition if the label is a text, as long as the algorithm does not know their names.
+    /// Counts a partition's classes if the label is a string and the class names are not yet known.
     pub(crate) fn unnamed(&self, partition: &Frame) -> Result<Option<ClassCounts>> {
         let label = self.label.as_ref().and_then(|label| partition.column(label));
         match label.map(|column| &column.values) {
@@ -216,10 +216,10 @@ pub fn train(spec: &TrainingSpec, partitions: &[Frame]) -> Result<Trained> {
     let (trainer, _) = run(spec, partitions)?;
     Ok(trainer
         .into_trained()
-        .expect("a trainer without a next task has trained"))
+        .expect("a trainer without a next task has finished"))
 }
 
-/// Tries an algorithm out in this process.
+/// Runs a search trial in this process.
 ///
 /// # Errors
 /// As [`train`].
@@ -229,7 +229,7 @@ pub fn try_out(spec: &TrainingSpec, partitions: &[Frame]) -> Result<Outcome> {
     Ok(Outcome::new(metrics, &curve))
 }
 
-/// Does all tasks. Returns the losses of the rows held out after each round of trees, too.
+/// Runs all tasks. Also returns the held-out loss after each round of trees.
 fn run(spec: &TrainingSpec, partitions: &[Frame]) -> Result<(Trainer, Vec<f64>)> {
     let joined;
     let partitions = if spec.algorithm.is_distributed() {

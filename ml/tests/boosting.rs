@@ -1,4 +1,4 @@
-//! Trees grown from histograms: the same bits whoever does the work, and models that are worth having.
+//! Histogram-based tree training: determinism across workers, and model quality.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -25,7 +25,7 @@ use covey_ml::boosting::{bins::ColumnBins, grow};
 use covey_ml::forest::kernel::Kernel;
 use covey_ml::{Column, ColumnValues, FeatureSpec, Frame, metrics};
 
-/// Partitions of a made dataset.
+/// Partitions of a synthetic dataset.
 struct Data {
     features: Vec<FeatureSpec>,
     frames: Vec<Frame>,
@@ -35,7 +35,7 @@ struct Data {
     queries: Vec<Vec<u32>>,
 }
 
-/// A number between 0 and 1 that looks random.
+/// A pseudorandom number between 0 and 1.
 fn chance(seed: u64) -> f64 {
     let mut value = seed.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     for _ in 0..3 {
@@ -45,7 +45,8 @@ fn chance(seed: u64) -> f64 {
 }
 
 impl Data {
-    /// Three numbers, one of them with missing values, and a text. `label` says what a row is, from these and chance.
+    /// Three numeric features, one with missing values, and a categorical one. `label` computes a row's label from these and
+    /// noise.
     fn new(parts: usize, rows: usize, label: impl Fn([f64; 3], usize, f64) -> f64) -> Data {
         let mut data = Data {
             features: vec![
@@ -121,7 +122,7 @@ impl Data {
         let input = |(column, bins): (&Column, &ColumnBins)| match (&column.values, bins) {
             (ColumnValues::Text(values), bins @ ColumnBins::Texts { .. }) => bins.codes(values).collect(),
             (ColumnValues::Float(values), _) => values.clone(),
-            (ColumnValues::Text(_), ColumnBins::Numbers(_)) => unreachable!("texts have bins of texts"),
+            (ColumnValues::Text(_), ColumnBins::Numbers(_)) => unreachable!("string columns have categorical bins"),
         };
         self.frames[part].columns().iter().zip(bins).map(input).collect()
     }
@@ -132,8 +133,7 @@ fn steep([a, b, c]: [f64; 3], town: usize, luck: f64) -> f64 {
     f64::from(u8::from(luck < 1.0 / (1.0 + libm::exp(-2.0 * score))))
 }
 
-/// Trains with the partitions dealt out to so many workers, whose answers are added in turning order.
-/// Each divides as many leaves ahead as there are workers.
+/// Trains on `workers` workers, summing their responses in rotating order. The split lookahead equals the number of workers.
 fn spread(data: &Data, settings: &Settings, workers: usize) -> Coordinator {
     let plan = data.plan(settings.clone());
     let mut shards: Vec<Shard> = (0..workers)
@@ -226,7 +226,7 @@ fn lost_workers_and_coordinators_are_replaced_at_any_moment_and_nothing_changes(
         let fresh = |part| Shard::new(plan.clone(), &[data.partition(part)]).unwrap();
         let mut shards: Vec<Shard> = (0..3).map(fresh).collect();
         let mut coordinator = Coordinator::new(plan.clone(), Vec::new()).unwrap();
-        // The coordinator is lost ever more rarely, so that the longest round comes to its end.
+        // Coordinator failures become rarer, so that even the longest round can finish.
         let (mut steps, mut coordinator_lost) = (0, 40);
         while let Some(order) = coordinator.order() {
             steps += 1;
@@ -288,7 +288,7 @@ fn a_forest_answers_with_the_scores_that_it_was_trained_with() {
     let auc = metrics::auc(&labels, &all).unwrap();
     assert!(
         auc > 0.78,
-        "rows that were held out are ranked with an AUC of {auc}"
+        "held-out AUC is {auc}"
     );
 }
 
@@ -313,7 +313,7 @@ fn training_ends_when_the_loss_does_not_fall_any_more_and_keeps_the_best_rounds(
 
 #[test]
 fn answers_follow_a_column_as_they_are_told_to() {
-    // Small values of `a` are right by chance only, and `b` falls.
+    // Noise dominates for small values of `a`, and the label decreases in `b`.
     let data = Data::new(1, 3_000, |[a, b, _], _, luck| a * a - b + 0.8 * (luck - 0.5));
     let settings = Settings {
         monotone: vec![
@@ -349,6 +349,6 @@ fn answers_follow_a_column_as_they_are_told_to() {
     };
     assert!(
         ends(free).0 > 10,
-        "without constraints the same data lead up and down"
+        "the unconstrained model is not monotonic"
     );
 }

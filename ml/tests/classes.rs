@@ -1,4 +1,4 @@
-//! Classes with names and clusters: as scikit-learn finds them (`golden/classes.py`), from any number of workers.
+//! Named classes and clustering, compared with scikit-learn (`golden/classes.py`) and across worker counts.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -41,7 +41,7 @@ fn rows() -> Frame {
 }
 
 fn partitions(frame: &Frame) -> Vec<Frame> {
-    // One has no row of some class, and one has a single row.
+    // One partition lacks a class, and one has a single row.
     let ranges = [0..2, 2..120, 120..121, 121..400];
     ranges.map(|range| frame.slice(range).unwrap()).into()
 }
@@ -224,7 +224,7 @@ fn clusters_are_as_tight_as_those_of_scikit_learn() {
     let (frame, expected) = (rows(), expected());
     for clusters in [2, 4, 8] {
         let wanted = expected["inertia"][clusters.to_string()].as_f64().unwrap();
-        // One start here against the best of fifty there.
+        // Compares one initialization with scikit-learn's best of fifty.
         let trained = train(
             &spec("k_means", &[("clusters", f64::from(clusters))]),
             &partitions(&frame),
@@ -238,8 +238,7 @@ fn clusters_are_as_tight_as_those_of_scikit_learn() {
     }
 }
 
-/// Trains with partitions dealt out to workers, each of which answers from the last partition to the first, and goes on from written
-/// bytes after every step.
+/// Trains on `workers` workers that process their partitions in reverse, resuming from a serialized trainer after every step.
 fn train_with(spec: &TrainingSpec, partitions: &[Frame], workers: usize) -> Vec<u8> {
     let mut trainer = Trainer::new(spec.clone(), partitions.len()).unwrap();
     while let Some(task) = trainer.next_task() {

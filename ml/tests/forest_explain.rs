@@ -1,4 +1,4 @@
-//! SHAP values of forests against their definition: what an input adds, averaged over all orders in which the inputs become known.
+//! Checks forest SHAP values against their definition: the mean marginal contribution over all input orderings.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -10,10 +10,10 @@ use rand_xoshiro::Xoshiro256Plus;
 
 const COLUMNS: usize = 4;
 
-/// The rows of a batch: some whole blocks and a part of one.
+/// The batch size: several full blocks and a partial one.
 const ROWS: usize = 21;
 
-/// A tree with so many leaves, two outputs, and some training rows in each leaf.
+/// A tree with `leaves` leaves, two outputs, and some training rows in each leaf.
 fn tree(random: &mut Xoshiro256Plus, leaves: usize) -> Tree {
     let mut nodes = vec![Node::Leaf(Leaf::Constant { first: 0 })];
     while nodes.len() < 2 * leaves - 1 {
@@ -65,7 +65,7 @@ fn forest() -> Forest {
     forest
 }
 
-/// What an output of a tree is if only the columns in `known` are known, whose bits say so. Where no training rows were, it is 0.
+/// A tree's expected output given only the columns in the bitmask `known`. It is 0 at nodes without training rows.
 fn partly(tree: &Tree, place: usize, row: &[f64], known: usize, output: usize) -> f64 {
     match &tree.nodes[place] {
         Node::Leaf(leaf) => tree.values[leaf.first() as usize + output],
@@ -93,7 +93,7 @@ fn partly(tree: &Tree, place: usize, row: &[f64], known: usize, output: usize) -
     }
 }
 
-/// The value of an input by its definition. `inputs` has the columns of each, whose bits say so.
+/// Computes a SHAP value by brute force. `inputs` holds each input's column bitmask.
 fn defined(forest: &Forest, row: &[f64], inputs: &[usize], (input, output): (usize, usize)) -> f64 {
     let answer = |known: usize| {
         let columns = inputs
@@ -162,15 +162,15 @@ fn a_forest_that_does_not_know_its_training_rows_cannot_be_explained() {
     forest.trees[1].cover.clear();
     let refused = Explainer::new(&forest).unwrap_err().to_string();
     assert!(
-        refused.contains("tree 1") && refused.contains("training rows"),
+        refused.contains("tree 1") && refused.contains("training row counts"),
         "{refused}"
     );
     forest.trees[1].cover.push(7.0);
     let refused = forest.check().unwrap_err().to_string();
-    assert!(refused.contains("1 of 3 nodes"), "{refused}");
+    assert!(refused.contains("1 cover values for 3 nodes"), "{refused}");
 }
 
-/// A tree with one leaf beside each of its splits.
+/// A degenerate tree in which every split has a leaf child.
 fn chain(splits: u32) -> Tree {
     let leaf = || Node::Leaf(Leaf::Constant { first: 0 });
     let split = |place: u32| {
@@ -201,5 +201,5 @@ fn a_tree_that_is_too_deep_cannot_be_explained() {
     assert!(Explainer::new(&forest).is_ok());
     forest.trees = vec![chain(513)];
     let refused = Explainer::new(&forest).unwrap_err().to_string();
-    assert!(refused.contains("512 nodes"), "{refused}");
+    assert!(refused.contains("512 levels"), "{refused}");
 }

@@ -1,4 +1,4 @@
-//! The compiled form of a forest against the plain one, bit for bit, over generated forests and rows.
+//! Checks that compiled forests are bit-identical to the reference implementation on generated forests and rows.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use rand::{Rng, SeedableRng, seq::SliceRandom};
 use rand_xoshiro::Xoshiro256Plus;
 
-/// Numbers at which something changes; as thresholds and as values.
+/// Boundary values, used as both thresholds and inputs.
 const NUMBERS: [f64; 16] = [
     f64::NEG_INFINITY,
     -1e300,
@@ -31,7 +31,7 @@ const NUMBERS: [f64; 16] = [
     f64::INFINITY,
 ];
 
-/// What kind of forest is generated.
+/// Parameters for generating a forest.
 #[derive(Debug, Clone, Copy)]
 struct Kind {
     precision: Precision,
@@ -41,13 +41,13 @@ struct Kind {
     outputs: (usize, usize),
     sets: bool,
     linear: bool,
-    /// Whether most nodes have a leaf as a child, so that the ways are as long as they can be.
+    /// Whether most nodes have a leaf as a child, which maximizes depth.
     chains: bool,
-    /// The most columns; some are read by no node.
+    /// The maximum number of columns. Some may be unused.
     columns: u32,
 }
 
-/// Numbers alone, one output, and trees as they come.
+/// Numeric splits only, one output, and random tree shapes.
 const PLAIN: Kind = Kind {
     precision: Precision::Single,
     trees: 12,
@@ -149,7 +149,7 @@ fn forest(random: &mut Xoshiro256Plus, kind: &Kind) -> Forest {
     forest
 }
 
-/// Scores batches of some sizes with each kind of registers and compares each answer.
+/// Compares every prediction at several batch sizes and every SIMD level.
 fn compare(seed: u64, kind: &Kind) -> Result<(), TestCaseError> {
     let mut random = Xoshiro256Plus::seed_from_u64(seed);
     let forest = forest(&mut random, kind);
@@ -216,7 +216,7 @@ fn a_row_is_scored_without_an_allocation_once_another_one_was() {
                 let columns: Vec<&[f64]> = row.iter().map(|value| &value[..]).collect();
                 allocation_counter::measure(|| kernel.predict(&columns, &mut [0.0])).count_total
             };
-            assert!(allocations(0) > 0, "the first row makes the room");
+            assert!(allocations(0) > 0, "the first row allocates scratch space");
             assert_eq!((1..100).map(allocations).sum::<u64>(), 0);
         }
     }

@@ -59,7 +59,7 @@ fn with_row(all: &Frame, row: usize, kept: Option<&str>) -> Frame {
     Frame::new(columns.collect()).unwrap()
 }
 
-/// Compares the values of some rows with their definition. `margin` makes margins of predictions.
+/// Compares the values of some rows with their definition. `margin` converts a prediction to its margin.
 fn compare(trained: &Trained, margin: fn(f64) -> f64) {
     let (model, all) = (Model::new(trained.artifact.clone()).unwrap(), rows());
     let mean = |rows: &Frame| {
@@ -88,7 +88,7 @@ fn compare(trained: &Trained, margin: fn(f64) -> f64) {
         );
         assert!(
             (values.iter().sum::<f64>() - own).abs() < 1e-9,
-            "together they are the margin"
+            "the values sum to the margin"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Trained models against scikit-learn (`golden/generate.py`), and the artifact as bytes.
+//! Trained models against scikit-learn (`golden/generate.py`), and artifact serialization.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 

@@ -1,4 +1,4 @@
-//! Reference profiles, window counts and the verdict on them.
+//! Reference profiles, window counts and drift verdicts.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -153,7 +153,7 @@ fn a_usual_hour_with_a_hundred_rows_raises_no_alarm_and_one_without_values_does(
         score(&profile, &counts, &thresholds).unwrap().features[0].drifted
     };
     let alarms = (2..202).filter(|hour| drifted(drawn(100, *hour))).count();
-    assert!(alarms <= 4, "{alarms} of 200 usual hours have drifted");
+    assert!(alarms <= 4, "{alarms} false alarms in 200 hours");
     for missing in [50, 100] {
         let mut values = drawn(100, 7);
         values[..missing].fill(f64::NAN);

@@ -1,4 +1,4 @@
-//! Settings are found on rows that come after those they learn from, and the same ones every time.
+//! Hyperparameter search validates on later rows and is reproducible.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -14,7 +14,7 @@ use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Result, TrainingSpec};
 const ROWS: usize = 4_000;
 const FOLDS: u32 = 2;
 
-/// Few columns tell something, and there is much luck.
+/// Noisy data with few informative columns.
 fn parts() -> Vec<Frame> {
     let spread = |row: usize, factor: f64| ((row + 1) as f64 * factor).fract();
     let factors = [
@@ -75,13 +75,13 @@ fn the_best_setting_is_found_again_and_is_better_than_most() {
     let parts = parts();
     for method in [Method::Random, Method::Halving] {
         let found = search(method, &parts);
-        assert_eq!(found, search(method, &parts), "the same seed finds the same");
+        assert_eq!(found, search(method, &parts), "the same seed gives the same result");
         let best = found.best().unwrap();
         let last = best.rungs.last().unwrap();
         let rows = |fold: usize| last[fold].metrics["rows"];
         assert!(
             (rows(0) - 1_333.0).abs() < 2.0 && (rows(1) - 1_333.0).abs() < 2.0,
-            "later rows judge"
+            "validation uses the later rows"
         );
         assert!(
             last.iter().all(|outcome| outcome.curve.len() == 30),

@@ -1,4 +1,4 @@
-//! The laws of distributed training: grouping, resuming and refusing.
+//! Invariants of distributed training: worker grouping, resumption and validation.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
@@ -12,7 +12,7 @@ use covey_ml::{
 };
 use proptest::prelude::*;
 
-/// A small reproducible generator, so that tests need no seedless randomness.
+/// A small reproducible generator, so that tests need no unseeded randomness.
 struct Congruential(u64);
 
 impl Congruential {
@@ -110,8 +110,7 @@ fn algorithms() -> [Algorithm; 6] {
     ]
 }
 
-/// Answers a task as `workers` workers would: each its own partitions, in its own order, the answers sorted
-/// afterwards.
+/// Executes a task as `workers` workers would, each in its own order, then sorts the results by partition.
 fn answer(task: &Task, partitions: &[Frame], workers: usize) -> Vec<Partial> {
     let mut answers: Vec<(usize, Partial)> = Vec::new();
     for worker in 0..workers {
@@ -134,8 +133,8 @@ fn bytes(trained: &Trained) -> (Vec<u8>, Vec<u8>) {
     )
 }
 
-/// Grows the trees of a trainer with its partitions dealt out to workers. With `resume`, every third round is the last of its
-/// coordinator and its workers: others go on from the trainer and the rounds as they were written down.
+/// Grows a trainer's trees on `workers` workers. With `resume`, the coordinator and workers restart from a checkpoint every three
+/// rounds.
 fn grow(trainer: &mut Trainer, partitions: &[Frame], workers: usize, resume: bool) {
     let spec = trainer.spec().clone();
     let mut written = Vec::new();
@@ -168,7 +167,7 @@ fn grow(trainer: &mut Trainer, partitions: &[Frame], workers: usize, resume: boo
         *trainer = postcard::from_bytes(&state).unwrap();
         assert!(
             trainer.growing().unwrap().rounds.is_empty(),
-            "rounds are written one by one"
+            "rounds are stored separately"
         );
         trainer.add_rounds(written.clone());
     }
@@ -282,7 +281,7 @@ fn partials_of_another_task_or_number_are_refused_and_change_nothing() {
     let error = trainer.advance(late).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "a partial of round 0 was given where round 1 is due"
+        "expected a partial result for round 1, got round 0"
     );
     let tree = Algorithm::DecisionTree {
         depth_max: 3,
@@ -334,7 +333,7 @@ fn bad_labels_weights_and_settings_are_refused_by_name() {
     assert_eq!(
         train(&spec, &[one_class]).unwrap_err().to_string(),
         "one class only: all 1 rows have the label 1, and logistic_regression needs both; \
-         train on more rows, or on a longer time"
+         train on more rows or a longer time range"
     );
     spec.algorithm = Algorithm::LogisticRegression {
         c: 0.0,
@@ -361,7 +360,7 @@ fn trees_of_every_kind_rank_rare_labels_and_know_how_rare_they_are() {
     let (mut a, mut b, mut label) = (vec![], vec![], vec![]);
     for _ in 0..20_000 {
         let (x, y) = (random.next(), random.next());
-        // Two in a hundred on average.
+        // The average positive rate is 2%.
         let chance = 0.08 * x * y;
         a.push(x);
         b.push(y);
@@ -388,7 +387,7 @@ fn trees_of_every_kind_rank_rare_labels_and_know_how_rare_they_are() {
         let mean = answers.iter().sum::<f64>() / 20_000.0;
         assert!(
             (mean / share - 1.0).abs() < 0.1,
-            "{algorithm} answers {mean} for {share}"
+            "{algorithm} predicts a mean of {mean} for a base rate of {share}"
         );
     }
 }

@@ -1,16 +1,16 @@
-//! All random decisions of a world, derived from one seed.
+//! Seeded randomness for a simulation run.
 //!
-//! Each part of the world has a separate stream, so that one decision more in one stream does not change those of the others.
+//! Each component has its own stream, so that an extra draw in one does not affect the others.
 
 use rand::{Rng as _, SeedableRng as _};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-/// One stream of decisions.
+/// One random stream.
 #[derive(Debug, Clone)]
 pub(crate) struct Chance(Xoshiro256PlusPlus);
 
 impl Chance {
-    /// The stream called `name` of a seed.
+    /// Derives the stream called `name` from a seed.
     pub(crate) fn new(seed: u64, name: &str) -> Self {
         let name = u64::from(crc32c::crc32c(name.as_bytes()));
         Self(Xoshiro256PlusPlus::seed_from_u64(seed ^ (name << 32 | name)))
@@ -21,7 +21,7 @@ impl Chance {
         self.0.gen_bool(probability.clamp(0.0, 1.0))
     }
 
-    /// A number from `min` to `max`, both included.
+    /// A number from `min` to `max`, inclusive.
     pub(crate) fn within(&mut self, min: u64, max: u64) -> u64 {
         self.0.gen_range(min..=max.max(min))
     }
@@ -31,7 +31,7 @@ impl Chance {
         min + (max - min) * self.0.r#gen::<f64>()
     }
 
-    /// One of the items; `None` if there are none.
+    /// A random item, or `None` if there are none.
     pub(crate) fn pick<'a, T>(&mut self, items: &'a [T]) -> Option<&'a T> {
         (!items.is_empty()).then(|| &items[self.0.gen_range(0..items.len())])
     }

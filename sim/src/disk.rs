@@ -1,7 +1,6 @@
-//! Simulates what a power failure leaves of a node's directory.
+//! Simulates the effect of a power failure on a node's directory.
 //!
-//! Everything that was synced stays. Of what was only written, a random part stays, cut off at any byte, as after the loss of a
-//! page cache or a torn write.
+//! Synced data survives. Unsynced data is truncated at a random byte, as after a lost page cache or a torn write.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +12,7 @@ use crate::chance::Chance;
 /// The lengths of the write-ahead logs in a directory.
 pub(crate) type Lengths = BTreeMap<PathBuf, u64>;
 
-/// The write-ahead logs in a directory, and how long they are.
+/// The write-ahead logs in a directory, and their lengths.
 pub(crate) fn logs(directory: &Path) -> io::Result<Lengths> {
     let mut lengths = Lengths::new();
     for entry in fs::read_dir(directory)? {
@@ -25,7 +24,7 @@ pub(crate) fn logs(directory: &Path) -> io::Result<Lengths> {
     Ok(lengths)
 }
 
-/// Copies a directory with its contents. If the database in it changes files in the background meanwhile, the copy is repeated.
+/// Copies a directory recursively, retrying if the database changes files in the background.
 pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     loop {
         let before = listing(from)?;
@@ -37,8 +36,8 @@ pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes a directory with its contents. A task of another node that was calling this one may still hold the database open, and
-/// the database may finish a file in the background; then the removal is repeated.
+/// Removes a directory recursively, with retries: another node's in-flight call may still hold the database open, and it may
+/// write a file in the background.
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     loop {
         match fs::remove_dir_all(directory) {
@@ -48,7 +47,7 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Every file below a directory with its length, without the database's own log files for people.
+/// Every file below a directory with its length, excluding the database's info logs.
 fn listing(directory: &Path) -> io::Result<Lengths> {
     let mut found = Lengths::new();
     for entry in fs::read_dir(directory)? {
@@ -81,7 +80,7 @@ fn copy_once(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Cuts off the newest log of a copied directory, at a random place after the part that was synced. Returns the bytes lost.
+/// Truncates the newest log of a copied directory at a random offset past the synced prefix. Returns the bytes lost.
 pub(crate) fn tear(original: &Path, copied: &Path, synced: &Lengths, chance: &mut Chance) -> io::Result<u64> {
     let Some((newest, length)) = logs(copied)?.pop_last() else {
         return Ok(0);
@@ -97,8 +96,8 @@ pub(crate) fn tear(original: &Path, copied: &Path, synced: &Lengths, chance: &mu
     Ok(length - cut)
 }
 
-/// Adds to the newest log of a copied directory a random part of what the original received after the copy: data that was being
-/// written when the power failed. Returns the bytes added.
+/// Simulates an in-flight write: appends to the copy's newest log a random prefix of the data written to the original since the
+/// copy. Returns the bytes added.
 pub(crate) fn straggle(original: &Path, copied: &Path, chance: &mut Chance) -> io::Result<u64> {
     let Some((newest, length)) = logs(copied)?.pop_last() else {
         return Ok(0);

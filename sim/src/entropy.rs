@@ -1,7 +1,7 @@
 //! Replaces the system's source of randomness: on the thread of a simulation, random bytes come from the seed.
 //!
-//! Hash tables, election timers and jitter all use `getrandom`. This program defines its own version, which the linker takes
-//! instead of the C library's. On every other thread, that reads random bytes from the kernel.
+//! Hash tables, election timers and jitter all use `getrandom`. This binary defines its own, which overrides the C library's at
+//! link time. On other threads, it reads from the kernel.
 
 use std::cell::RefCell;
 use std::fs::File;
@@ -42,18 +42,18 @@ fn fill(buffer: &mut [u8]) -> bool {
     }
 }
 
-/// The C library's function of this name, for the whole program.
+/// Overrides the C library's `getrandom` for the whole process.
 ///
 /// # Safety
-/// `buffer` must be valid for writes of `length` bytes, as the C library's documentation asks too.
-// There is no safe way to replace a function of the C library.
+/// `buffer` must be valid for writes of `length` bytes, as for the C library's version.
+// There is no safe way to replace a C library function.
 #[allow(unsafe_code)]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> isize {
     if length == 0 {
         return 0;
     }
-    // SAFETY: the caller promises that the buffer has this length.
+    // SAFETY: the caller guarantees that the buffer has this length.
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer, length) };
     if fill(bytes) {
         isize::try_from(length).unwrap_or(isize::MAX)

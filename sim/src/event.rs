@@ -1,4 +1,4 @@
-//! The events that are reported to the properties: what happened to nodes and to clients.
+//! Node and client events, which the property checkers consume.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,44 +10,44 @@ use covey_state::NodeId;
 use crate::ledger::{Counts, Ledger};
 use crate::moment::Moment;
 
-/// Something that happened in a step.
+/// An event in a simulation step.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// A node has started with what its disk held.
+    /// A node has started from its on-disk state.
     Started {
         /// The node.
         node: NodeId,
-        /// Counts its starts.
+        /// The number of times that it has started.
         incarnation: u64,
-        /// What the disk held.
+        /// The recovered state.
         durable: Durable,
     },
-    /// A node is gone.
+    /// A node has stopped.
     Stopped {
         /// The node.
         node: NodeId,
     },
-    /// A node has erased its replica of the group, because it is not a member any more.
+    /// A node has erased its replica of the group, because it is no longer a member.
     Forgot {
         /// The node.
         node: NodeId,
     },
-    /// A node was asked to make these the voters of the group.
+    /// A change of the group's voters was requested.
     VotersAsked {
         /// The new voters.
         voters: BTreeSet<NodeId>,
     },
     /// The planner has decided which nodes should vote.
     Placed {
-        /// These nodes.
+        /// The planned voters.
         voters: BTreeSet<NodeId>,
     },
-    /// A leader is asked to remove a damaged replica from the group.
+    /// A leader is asked to remove a corrupt replica from the group.
     LetGo {
         /// The node with the replica.
         node: NodeId,
     },
-    /// A node has told a candidate that it votes for it.
+    /// A node has granted its vote to a candidate.
     Granted {
         /// The node that votes.
         node: NodeId,
@@ -56,7 +56,7 @@ pub enum Event {
         /// The candidate that gets the vote.
         candidate: NodeId,
     },
-    /// The state machine of a node was given an entry.
+    /// A node's state machine has applied an entry.
     Applied(Applied),
     /// A client's append was acknowledged.
     Appended(Appended),
@@ -64,18 +64,18 @@ pub enum Event {
     Asked {
         /// The request.
         request: String,
-        /// What it asks to be counted.
+        /// The rows or counters in the request.
         counts: Counts,
     },
     /// A client's push or flush was acknowledged.
     Counted(Counted),
-    /// A client has read.
+    /// A client's read has completed.
     Read(Read),
     /// The counts of a node were read.
     Recounted(Recounted),
 }
 
-/// What the disk of a node held when it started.
+/// A node's on-disk state at startup.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Durable {
     /// The term of the vote, 0 if there was none.
@@ -86,11 +86,11 @@ pub struct Durable {
     pub applied: u64,
     /// The versions of each model in the state.
     pub counts: BTreeMap<String, u64>,
-    /// What the state has counted.
+    /// The rows and counters in the state.
     pub ledger: Ledger,
 }
 
-/// An entry that a state machine was given.
+/// An entry that a state machine has applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
     /// The node.
@@ -101,13 +101,13 @@ pub struct Applied {
     pub term: u64,
     /// The checksum of the entry.
     pub entry: u32,
-    /// The checksum of the answer.
+    /// The checksum of the response.
     pub answer: u32,
     /// The request that it carries.
     pub request: String,
-    /// The model and the number of the version that it made.
+    /// The model and version number that it created.
     pub made: Option<(String, u64)>,
-    /// What the request has counted, unless it was refused.
+    /// The rows or counters that the request added, unless it was rejected.
     pub counts: Option<Counts>,
 }
 
@@ -120,9 +120,9 @@ pub struct Appended {
     pub model: String,
     /// The version's number.
     pub number: u64,
-    /// When the client asked for the first time.
+    /// When the client first sent the request.
     pub invoked: Moment,
-    /// When the client got the answer.
+    /// When the client received the response.
     pub answered: Moment,
 }
 
@@ -131,9 +131,9 @@ pub struct Appended {
 pub struct Counted {
     /// The request.
     pub request: String,
-    /// The number of accepted rows in the answer; `None` for a flush.
+    /// The number of accepted rows in the response; `None` for a flush.
     pub accepted: Option<u64>,
-    /// When the client got the answer.
+    /// When the client received the response.
     pub answered: Moment,
 }
 
@@ -152,26 +152,26 @@ pub struct Recounted {
     pub invoked: Moment,
 }
 
-/// A read that was answered.
+/// A completed read.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Read {
     /// The client.
     pub client: usize,
-    /// The node that answered.
+    /// The node that served it.
     pub node: NodeId,
     /// The requested consistency.
     pub consistency: Consistency,
     /// The model.
     pub model: String,
-    /// How many versions it had.
+    /// The model's version count.
     pub count: u64,
     /// The last entry that the state is known to include.
     pub index: u64,
-    /// How old the state may be.
+    /// The staleness bound of the state.
     pub staleness: Duration,
-    /// When the client asked.
+    /// When the client sent the request.
     pub invoked: Moment,
-    /// When the client got the answer.
+    /// When the client received the response.
     pub answered: Moment,
 }
 

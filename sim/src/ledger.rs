@@ -1,7 +1,7 @@
-//! The data that is counted: pushed rows and flushed drift counters, as the requests contain them and as a state stores them.
+//! A reference model of pushed rows and flushed drift counters.
 //!
-//! A [`Ledger`] is read from a state, or computed from the requests one by one, without tiles. Both must be the same. Amounts are
-//! small whole numbers, so that their sums are exact in any order.
+//! A [`Ledger`] is either read from a state or replayed from the requests without tiles, and the two must match. Amounts are
+//! small integers, so their sums are exact in any order.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display};
@@ -26,13 +26,13 @@ pub(crate) const SCHEMA_VERSION: u32 = 1;
 /// The keys of its rows.
 pub(crate) const KEYS: [&str; 3] = ["ash", "elm", "oak"];
 
-/// The lengths of its windows, and of the hops in which each is stored: one of every kind.
+/// The (length, hop) of its windows, one for each hop size.
 pub(crate) const WINDOWS: [(i64, i64); 3] = [(HOUR, 5 * MINUTE), (DAY, HOUR), (20 * DAY, DAY)];
 
-/// Event times are from 0 on and before this.
+/// Event times are in `0..EVENTS_END`.
 pub(crate) const EVENTS_END: i64 = 2 * DAY;
 
-/// Moments at which windows are read: after all rows, and in the middle of a hop of each kind.
+/// Timestamps at which windows are read: after all rows, and in the middle of a hop of each kind.
 const MOMENTS: [i64; 3] = [EVENTS_END, DAY + 5 * HOUR + 17 * MINUTE, 11 * HOUR + 3 * MINUTE];
 
 /// The aggregates over a window of this length.
@@ -40,7 +40,7 @@ pub(crate) fn window_aggregates(window_micros: i64) -> [Aggregate; 2] {
     [Function::Count, Function::Sum].map(|function| Aggregate::new("amount", function, window_micros))
 }
 
-/// A row. All rows in requests differ from each other.
+/// A pushed row. All pushed rows are distinct.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fact {
     /// Its entity.
@@ -51,21 +51,21 @@ pub struct Fact {
     pub amount: i64,
 }
 
-/// Numbers by what they count: a window and one of its counters. Zeros are left out.
+/// Counts keyed by window and counter name. Zeros are omitted.
 pub type Counters = BTreeMap<String, u64>;
 
 /// A delta of drift counters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Flush {
-    /// The node that has counted.
+    /// The source node.
     pub node: u64,
-    /// The start of the node and the number of the flush since then; both only increase.
+    /// The node's incarnation and the flush's sequence number. Both are monotonic.
     pub mark: (u64, u64),
-    /// The numbers to be added.
+    /// The increments.
     pub counters: Counters,
 }
 
-/// What a request asks to be counted.
+/// The countable payload of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Counts {
     /// Rows of the view.
@@ -75,7 +75,7 @@ pub enum Counts {
 }
 
 impl Counts {
-    /// What a command asks to be counted, if it is a push or a flush.
+    /// Extracts the payload of a push or flush command.
     pub(crate) fn of(command: &Command) -> Option<Self> {
         match command {
             Command::PushRows { rows, .. } => {
@@ -113,18 +113,18 @@ impl Counts {
 /// The counts of a state, or of a recount.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Ledger {
-    /// How often each row is in the history.
+    /// The number of occurrences of each row in the history.
     pub rows: BTreeMap<Fact, u64>,
-    /// The values of the windows; zeros are left out.
+    /// The values of the windows; zeros are omitted.
     pub windows: BTreeMap<String, i64>,
     /// The drift counters.
     pub counters: Counters,
-    /// The named invariants that do not hold for the state.
+    /// The invariants that the state violates.
     pub broken: Vec<String>,
 }
 
 impl Ledger {
-    /// Reads the counts of a state: the history row by row, windows as in every read, drift windows as stored.
+    /// Reads the counts of a state: the history row by row, windows through the normal read path, drift windows as stored.
     pub(crate) fn read(view: &dyn StateReader) -> anyhow::Result<Self> {
         let whole = whole(view)?;
         let mut ledger = Self {
@@ -158,7 +158,7 @@ impl Ledger {
             };
             let values = aggregates(view, installed, &EntityKey::text(key), as_of, &wanted)?;
             for (value, aggregate) in values.iter().zip(&installed.definition.aggregates) {
-                #[allow(clippy::cast_possible_truncation, reason = "sums are small and whole")]
+                #[allow(clippy::cast_possible_truncation, reason = "sums are small integers")]
                 let number = value.as_number().context("counts and sums are numbers")? as i64;
                 self.show(key, at, &aggregate.name(), number);
             }
@@ -216,7 +216,7 @@ impl Ledger {
     }
 }
 
-/// Prints only a summary, because a line of a trace has no room for everything.
+/// Prints only a summary, to keep trace lines short.
 impl Debug for Ledger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = format!("{:?} {:?} {:?}", self.rows, self.windows, self.counters);
@@ -229,7 +229,7 @@ impl Debug for Ledger {
     }
 }
 
-/// Everything that a group holds.
+/// Loads a group's entire state into memory.
 pub(crate) fn whole(view: &dyn StateReader) -> anyhow::Result<MemoryState> {
     let (nobody, nothing) = (EntityKey(Vec::new()), ViewId::new(0));
     let tables = [
@@ -248,7 +248,7 @@ pub(crate) fn whole(view: &dyn StateReader) -> anyhow::Result<MemoryState> {
     Ok(entries.into_iter().collect())
 }
 
-/// The keys for which windows are read, and the moments.
+/// The (key, timestamp) pairs at which windows are read.
 fn places() -> impl Iterator<Item = (&'static str, i64)> {
     KEYS.into_iter().flat_map(|key| MOMENTS.map(|at| (key, at)))
 }
@@ -260,7 +260,7 @@ fn fact(entity: &EntityKey, row: &Row) -> anyhow::Result<Fact> {
             at: row.event_time.micros(),
             amount: *amount,
         }),
-        _ => anyhow::bail!("a row of {entity} that nobody pushes: {row:?}"),
+        _ => anyhow::bail!("unexpected row for {entity}: {row:?}"),
     }
 }
 

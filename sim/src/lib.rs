@@ -1,10 +1,10 @@
-//! A simulated world that tries to make Covey break a promise.
+//! Deterministic simulation testing of Covey's guarantees.
 //!
 //! The production host, transport, committer, stores and state machine of several nodes run in one thread, and time, network,
 //! disk and randomness come from one seed. Faults follow a [`Schedule`]; after every step the [`properties`] are checked, and at
 //! the end all faults stop and the cluster must recover.
 //!
-//! Invariant: a world depends on its schedule alone, so a run of the same schedule gives the same trace.
+//! Invariant: a run depends only on its schedule, so the same schedule always gives the same trace.
 
 pub mod event;
 pub mod ledger;

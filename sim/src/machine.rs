@@ -1,4 +1,4 @@
-//! Covey's state machine with tracing: it decides as in production, and reports each entry and its answer as an event.
+//! Wraps the production state machine and reports each entry and its response as an event.
 
 use bytes::Bytes;
 use covey_cluster::{LogPosition, PlanMachine, StateMachine};
@@ -44,18 +44,18 @@ fn made(request: &Request, answer: &[u8]) -> Option<(String, u64)> {
     }
 }
 
-/// What a request has counted, according to its answer: all that it asks for, unless it was refused as a whole.
+/// The rows or counters that a request added: all of them, unless it was rejected.
 fn counts(request: &Request, answer: &[u8]) -> Option<Counts> {
     let counts = Counts::of(&request.command)?;
     carried_out(answer).map(|_| counts)
 }
 
-/// The answer to a request that was carried out; `None` if it was refused.
+/// Decodes a successful response, or returns `None` if the request was rejected.
 pub(crate) fn carried_out(answer: &[u8]) -> Option<Answer> {
     decode_outcome(answer).ok()?.ok()
 }
 
-/// The number in the answer to a request.
+/// The number in a response.
 fn number(answer: &[u8]) -> Option<u64> {
     match carried_out(answer) {
         Some(Answer::Number(number)) => Some(number),

@@ -1,6 +1,6 @@
-//! `covey-sim`: runs simulated worlds and reports which of them broke a promise.
+//! `covey-sim`: runs simulations and reports property violations.
 //!
-//! When many worlds are run, each gets a separate process, so that a seed always makes the same world.
+//! When many seeds are run, each gets its own process, so that a seed always produces the same run.
 
 use std::io;
 use std::process::{Command, ExitCode, Output};
@@ -12,17 +12,17 @@ use clap::{Parser, Subcommand};
 use covey_sim::run::{Report, Voice, run};
 use covey_sim::{Schedule, shrink};
 
-/// Number of [`WATCH`] periods after which a world counts as stuck. A world takes seconds; one that has not ended by then waits
-/// for something that the simulation does not advance.
+/// Number of [`WATCH`] periods after which a run counts as stuck. A run takes seconds, so by then it must be waiting for
+/// something that the simulation does not advance.
 const WORLD_ENDS_WITHIN: u32 = 300;
 
-/// The period in which [`WORLD_ENDS_WITHIN`] is counted.
+/// The watchdog's tick interval.
 const WATCH: Duration = Duration::from_secs(1);
 
-/// Simulated worlds that try to make Covey break a promise.
+/// Deterministic simulation testing of Covey's guarantees.
 #[derive(Parser)]
 struct Cli {
-    /// Puts a bug back first: the worlds should find it.
+    /// Enable a planted bug, which the simulation should find.
     #[cfg(feature = "planted-bugs")]
     #[arg(long, global = true)]
     bug: Option<covey_storage::planted::Bug>,
@@ -32,46 +32,46 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Run one world.
+    /// Run one simulation.
     Run {
-        /// The seed that it follows from.
+        /// Seed of the run.
         #[arg(long)]
         seed: u64,
-        /// Only these of its faults, by their places in its schedule, with commas between them.
+        /// Inject only these faults, as comma-separated indices into the schedule.
         #[arg(long, value_delimiter = ',')]
         faults: Option<Vec<usize>>,
-        /// Print everything that happens.
+        /// Print every event.
         #[arg(long)]
         trace: bool,
-        /// Print what the hosts log, too.
+        /// Also print the hosts' logs.
         #[arg(long)]
         logs: bool,
     },
-    /// Run many worlds, on all cores, and stop at the first that fails.
+    /// Run many seeds on all cores and stop at the first failure.
     Many {
         /// The first seed.
         #[arg(long, default_value_t = 1)]
         first: u64,
-        /// How many.
+        /// Number of seeds.
         #[arg(long, default_value_t = 1_000)]
         seeds: u64,
-        /// Go on after a failure.
+        /// Continue after a failure.
         #[arg(long)]
         keep_going: bool,
-        /// Begin no more worlds after so many seconds.
+        /// Start no new runs after this many seconds.
         #[arg(long)]
         seconds: Option<u64>,
     },
-    /// Put each planted bug back and tell which seed finds it.
+    /// Enable each planted bug in turn and report which seed finds it.
     #[cfg(feature = "planted-bugs")]
     Bugs {
-        /// How many seeds each may take.
+        /// Maximum seeds per bug.
         #[arg(long, default_value_t = 1_000)]
         seeds: u64,
     },
-    /// Leave out of a failing world the faults that it does not need.
+    /// Minimize the faults of a failing run.
     Shrink {
-        /// The seed that it follows from.
+        /// Seed of the failing run.
         #[arg(long)]
         seed: u64,
     },
@@ -116,7 +116,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs one world in this process.
+/// Runs one simulation in this process.
 fn one(seed: u64, faults: Option<Vec<usize>>, voice: Voice) -> bool {
     let mut schedule = Schedule::of_seed(seed);
     if let Some(places) = faults {
@@ -129,17 +129,17 @@ fn one(seed: u64, faults: Option<Vec<usize>>, voice: Voice) -> bool {
     report.outcome.is_ok()
 }
 
-/// Ends the process as a failed world unless the returned sender is dropped in time. Time in which the process was suspended does
+/// Exits the process with a failure unless the returned sender is dropped in time. Time in which the process was suspended does
 /// not count.
 fn watch(seed: u64) -> mpsc::Sender<()> {
     let (ended, end) = mpsc::channel();
     std::thread::spawn(move || {
         let late = |_| end.recv_timeout(WATCH) == Err(mpsc::RecvTimeoutError::Timeout);
         if (0..WORLD_ENDS_WITHIN).all(late) {
-            println!("seed {seed} failed: no end after {WORLD_ENDS_WITHIN} s");
+            println!("seed {seed} failed: timed out after {WORLD_ENDS_WITHIN} s");
             #[allow(
                 clippy::disallowed_methods,
-                reason = "the thread of the world waits for ever, and nothing of it is worth keeping"
+                reason = "the simulation thread is stuck and holds nothing worth saving"
             )]
             std::process::exit(1);
         }
@@ -158,7 +158,7 @@ fn tell(report: &Report) {
     }
 }
 
-/// Runs one world in a separate process.
+/// Runs one simulation in a separate process.
 fn apart(seed: u64, faults: Option<&[usize]>) -> io::Result<Output> {
     let mut command = Command::new(std::env::current_exe()?);
     // The planted bug is passed on to that process.
@@ -173,7 +173,7 @@ fn apart(seed: u64, faults: Option<&[usize]>) -> io::Result<Output> {
     command.output()
 }
 
-/// The results of many worlds.
+/// The results of many runs.
 #[derive(Default)]
 struct Sum {
     ran: u64,
@@ -216,7 +216,7 @@ fn many(first: u64, seeds: u64, keep_going: bool, limit: Duration) -> bool {
 }
 
 impl Sum {
-    /// Adds the result of a world.
+    /// Adds the result of a run.
     fn add(&mut self, seed: u64, ended: io::Result<Output>) {
         self.ran += 1;
         match ended {
@@ -237,7 +237,7 @@ impl Sum {
     }
 }
 
-/// The simulated seconds that a world lasted, from the output of its process.
+/// Parses a run's simulated duration, in seconds, from its output.
 fn lasted(words: &str) -> Option<f64> {
     let (_, rest) = words.split_once("held for")?;
     rest.split_once('s')?.0.trim().parse().ok()
@@ -277,7 +277,7 @@ fn shrunk(seed: u64) -> bool {
         }
         same
     });
-    println!("{broken}: it takes these of {} faults", schedule.faults.len());
+    println!("{broken}: requires the following faults out of {}", schedule.faults.len());
     for place in &places {
         let (at, fault) = &schedule.faults[*place];
         println!("{place:4} {at} {fault}");

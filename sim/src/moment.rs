@@ -1,26 +1,26 @@
-//! The time of a world. No node can read it, because each node has its own clock.
+//! Global simulation time. Nodes cannot read it, because each has its own clock.
 
 use std::fmt;
 
-/// Microseconds since the world began.
+/// Microseconds since the start of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Moment(u64);
 
 impl Moment {
-    /// The beginning.
+    /// The start of the run.
     pub const START: Self = Self(0);
 
-    /// So many milliseconds after the beginning.
+    /// The time `ms` milliseconds after the start.
     pub const fn from_ms(ms: u64) -> Self {
         Self(ms * 1_000)
     }
 
-    /// So many milliseconds later.
+    /// The time `ms` milliseconds later.
     pub const fn plus_ms(self, ms: u64) -> Self {
         Self(self.0 + ms * 1_000)
     }
 
-    /// Microseconds since the beginning.
+    /// Microseconds since the start.
     pub const fn micros(self) -> u64 {
         self.0
     }

@@ -1,7 +1,7 @@
-//! The simulated network between the hosts: it carries gRPC frames, and delays, loses, repeats and reorders them.
+//! The simulated network, which carries gRPC frames between hosts and delays, drops, duplicates and reorders them.
 //!
-//! A stream of consensus messages may lose, repeat and reorder its messages; any other call arrives complete and in order, or it
-//! breaks, as it would on TCP. Nothing arrives by itself: [`Network::deliver`] hands out what is due.
+//! Only consensus streams drop, duplicate or reorder messages. Any other call arrives complete and in order, or breaks, as on
+//! TCP. Messages are only delivered by [`Network::deliver`].
 
 mod errand;
 mod pipe;
@@ -25,10 +25,10 @@ use crate::moment::Moment;
 use crate::trace::Trace;
 use pipe::{Item, Pipe};
 
-/// How the network treats messages.
+/// Network conditions.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Weather {
-    /// The shortest and the longest delay in milliseconds.
+    /// The minimum and maximum delay in milliseconds.
     pub delay_ms: (u64, u64),
     /// The probability that a message is lost.
     pub loss: f64,
@@ -39,7 +39,7 @@ pub struct Weather {
 }
 
 impl Weather {
-    /// A quiet network.
+    /// A healthy network.
     pub const FAIR: Self = Self {
         delay_ms: (1, 4),
         loss: 0.0,
@@ -57,7 +57,7 @@ struct State {
     chance: Chance,
     weather: Weather,
     doors: BTreeMap<NodeId, Door>,
-    /// Pairs of nodes of which the first cannot reach the second.
+    /// Partitioned (from, to) links.
     cuts: BTreeSet<(NodeId, NodeId)>,
     due: BTreeMap<(Moment, u64), Parcel>,
     sequence: u64,
@@ -78,31 +78,30 @@ pub(crate) struct Stream {
     id: u64,
     from: NodeId,
     to: NodeId,
-    /// Whether messages may be lost one by one; otherwise a loss breaks the stream.
+    /// Whether messages may be lost individually; otherwise a loss breaks the stream.
     lossy: bool,
     request: Pipe,
     reply: Pipe,
 }
 
-/// Something that the network has to deliver.
+/// A scheduled delivery.
 enum Parcel {
     Call(Arc<Stream>, http::request::Parts, oneshot::Sender<Reply>),
     Answer(http::Response<Body>, oneshot::Sender<Reply>),
     Item(Pipe, Item),
     Break(Arc<Stream>),
     Refusal(oneshot::Sender<Reply>),
-    /// Work for a node, or the answer to it.
+    /// A remote task or its result.
     Errand(Box<dyn FnOnce() + Send>),
     /// It never arrives; its receiver notices this only when the connection ends.
     Lost(Box<Self>),
 }
 
-/// How long it takes until a host notices that a connection is dead: the time until it sends a ping, and the limit for the
-/// answer.
+/// Time for a host to detect a dead connection: the ping interval plus the ping timeout.
 const KEEP_ALIVE_MS: u64 = 3_600;
 
 impl Network {
-    /// A quiet network.
+    /// Creates a healthy network.
     pub(crate) fn new(seed: u64, trace: Trace) -> Self {
         Self(Arc::new(Mutex::new(State {
             now: Moment::START,
@@ -139,12 +138,12 @@ impl Network {
         state.break_streams(|stream| stream.from == node || stream.to == node, 50);
     }
 
-    /// Sets how messages are treated from now on.
+    /// Sets the network conditions.
     pub(crate) fn set_weather(&self, weather: Weather) {
         self.lock().weather = weather;
     }
 
-    /// Sets the pairs of nodes of which the first cannot reach the second.
+    /// Sets the partitioned (from, to) links.
     pub(crate) fn set_cuts(&self, cuts: BTreeSet<(NodeId, NodeId)>) {
         let mut state = self.lock();
         let crosses = |stream: &Stream| {
@@ -159,7 +158,7 @@ impl Network {
         self.lock().break_streams(|_| true, 5);
     }
 
-    /// Delivers what is due.
+    /// Delivers all messages that are due.
     pub(crate) fn deliver(&self, now: Moment) {
         loop {
             let parcel = {
@@ -184,7 +183,7 @@ impl Network {
                 std::mem::take(&mut state.doors),
             )
         };
-        // Dropped without the lock, because a parcel may hold the reader of a stream, which takes the lock when it is dropped.
+        // Dropped without the lock, because a delivery may hold the reader of a stream, which takes the lock when it is dropped.
         drop(forgotten);
     }
 
@@ -267,7 +266,7 @@ impl Network {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Breaks a stream whose caller does not read the answers any more.
+    /// Breaks a stream whose caller has stopped reading responses.
     fn hung_up(&self, stream: &Arc<Stream>) {
         let mut state = self.lock();
         if state.streams.contains_key(&stream.id) {
@@ -312,7 +311,7 @@ impl State {
         !self.cuts.contains(&way)
     }
 
-    /// Sends a parcel that must not be lost. False if it cannot get through; then the stream breaks.
+    /// Sends reliably. If the link is partitioned, breaks the stream and returns false.
     fn post(&mut self, stream: &Arc<Stream>, direction: Direction, parcel: Parcel) -> bool {
         if !self.passes(stream, direction) {
             self.schedule(KEEP_ALIVE_MS, Parcel::Break(Arc::clone(stream)));
@@ -324,7 +323,7 @@ impl State {
         true
     }
 
-    /// A delay that keeps the order of a stream.
+    /// A delay that preserves the order of a stream.
     fn delay(&mut self, stream: &Stream, direction: Direction) -> u64 {
         let (min, max) = self.weather.delay_ms;
         let drawn = self.chance.within(min, max);
@@ -344,7 +343,7 @@ struct Way {
 
 impl fmt::Debug for Way {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Way")
+        f.debug_struct("SimCarrier")
             .field("from", &self.from)
             .finish_non_exhaustive()
     }

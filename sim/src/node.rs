@@ -24,10 +24,10 @@ use crate::network::Network;
 use crate::trace::Trace;
 use crate::workload::MODELS;
 
-/// The only group of a world.
+/// The only Raft group in a simulation.
 pub(crate) const GROUP: GroupId = GroupId::new(1);
 
-/// What all nodes of a world share.
+/// The environment shared by all simulated nodes.
 #[derive(Clone)]
 pub(crate) struct Surroundings {
     pub(crate) home: PathBuf,
@@ -40,7 +40,7 @@ pub(crate) struct Surroundings {
 pub(crate) struct Node {
     pub(crate) id: NodeId,
     surroundings: Surroundings,
-    /// How fast its clock runs.
+    /// Its clock rate relative to simulation time.
     rate: f64,
     /// How long a sync takes, in milliseconds.
     pub(crate) sync_ms: (u64, u64),
@@ -49,7 +49,7 @@ pub(crate) struct Node {
     running: Option<Running>,
 }
 
-/// A node that runs.
+/// The state of a running node.
 struct Running {
     // The order matters: tasks are dropped before what they use.
     runtime: Runtime,
@@ -57,7 +57,7 @@ struct Running {
     raftdb: RaftDb,
     statedb: StateDb,
     committer: Committer,
-    /// The batch that is being synced, and when that ends.
+    /// The batch that is being synced, and when the sync completes.
     written: Option<(Written, Moment)>,
     began: Moment,
     origin: Instant,
@@ -218,7 +218,7 @@ impl Node {
         Ok(())
     }
 
-    /// Advances the node's clock to the time of the world, and runs everything on the node that is due.
+    /// Advances the node's clock to the simulation time, and runs everything on the node that is due.
     pub(crate) fn advance(&mut self, now: Moment) -> anyhow::Result<()> {
         let directory = self.directory();
         let Some(running) = &mut self.running else {
@@ -256,7 +256,7 @@ pub(crate) fn address_of(node: NodeId) -> Peer {
     }
 }
 
-/// Writes and syncs what a starting host waits for: at the start, it purges a log that ends before its state begins.
+/// Drives the committer while the host starts, because startup purges a log that ends before the state begins.
 async fn commit(committer: &Committer) -> Infallible {
     loop {
         while let Some(written) = committer.write() {
@@ -267,7 +267,7 @@ async fn commit(committer: &Committer) -> Infallible {
     }
 }
 
-/// What the stores of a node hold.
+/// Reads a node's on-disk state.
 fn durable(raftdb: &RaftDb, statedb: &StateDb) -> anyhow::Result<Durable> {
     let vote = raftdb
         .group(GROUP)
@@ -303,7 +303,7 @@ pub(crate) fn count(view: &GroupView, model: &str) -> anyhow::Result<u64> {
     }
 }
 
-/// A stored value without its version byte.
+/// Decodes a stored value, skipping its version byte.
 pub(crate) fn unseal<M: prost::Message + Default>(stored: &Bytes) -> anyhow::Result<M> {
     Ok(M::decode(stored.slice(1.min(stored.len())..))?)
 }
@@ -324,10 +324,10 @@ fn state_config() -> StateDbConfig {
     }
 }
 
-/// More than a world writes, so that the database never writes a table in the background.
+/// More than a run writes, so that the database never flushes a table in the background.
 const MEMTABLE_BYTES: usize = 4 << 20;
 
-/// Little, so that entries are read from disk too.
+/// Small, so that entries are read from disk too.
 const TAIL_BYTES: usize = 4 << 10;
 
 /// Enough for a small state.

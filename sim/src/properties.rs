@@ -25,7 +25,7 @@ use covey_storage::GroupLog;
 use crate::event::{Appended, Event, Read};
 use crate::moment::Moment;
 
-/// A promise that was broken.
+/// A property violation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{property}: {words}")]
 pub struct Violation {
@@ -35,11 +35,11 @@ pub struct Violation {
     pub words: String,
 }
 
-/// A node as the properties see it.
+/// A node's observable state.
 pub struct Observed {
     /// The node.
     pub node: NodeId,
-    /// Counts its starts.
+    /// The number of times that it has started.
     pub incarnation: u64,
     /// Its own status.
     pub status: GroupStatus,
@@ -47,21 +47,21 @@ pub struct Observed {
     pub log: GroupLog,
 }
 
-/// The state of the world after a step.
+/// The state of the simulation after a step.
 pub struct Scene<'a> {
     /// The time.
     pub now: Moment,
-    /// What happened in the step, in order.
+    /// The events of the step, in order.
     pub events: &'a [Event],
-    /// The nodes that run.
+    /// The running nodes.
     pub nodes: &'a [Observed],
-    /// How much faster or slower than the world's time a clock may run, as a fraction.
+    /// The maximum clock rate skew, as a fraction.
     pub skew: f64,
     /// The number of voters when there are no faults.
     pub replication: usize,
 }
 
-/// Something that must hold after every step.
+/// An invariant that must hold after every step.
 pub trait Property {
     /// Its name.
     fn name(&self) -> &'static str;
@@ -95,7 +95,7 @@ impl Default for Properties {
 }
 
 impl Properties {
-    /// Checks all of them.
+    /// Checks all properties.
     pub fn check(&mut self, scene: &Scene<'_>) -> Result<(), Violation> {
         for property in &mut self.0 {
             let name = property.name();
@@ -108,12 +108,12 @@ impl Properties {
     }
 }
 
-/// For each model, the largest version number that was known at each moment, because it had been acknowledged or read.
+/// For each model, the highest version that had been acknowledged or read at each point in time.
 #[derive(Debug, Default)]
 struct Floors(BTreeMap<String, BTreeMap<Moment, u64>>);
 
 impl Floors {
-    /// Records that this many versions were known at this moment.
+    /// Records that version `number` was known at time `at`.
     fn note(&mut self, model: &str, at: Moment, number: u64) {
         let floors = self.0.entry(model.to_owned()).or_default();
         if floors.last_key_value().is_none_or(|(_, floor)| *floor < number) {
@@ -121,7 +121,7 @@ impl Floors {
         }
     }
 
-    /// The largest number that was known before a moment.
+    /// The highest version known before `at`.
     fn before(&self, model: &str, at: Moment) -> u64 {
         let floors = self.0.get(model);
         let floor = floors.and_then(|floors| floors.range(..at).next_back());
@@ -139,7 +139,7 @@ struct Print {
     sum: u32,
 }
 
-/// The fingerprints of a node's log entries between two indexes, both included, as far as the log has them.
+/// The fingerprints of the entries in `from..=to` that are in a node's log.
 fn prints(node: &Observed, from: u64, to: u64) -> Result<Vec<(u64, Print)>, String> {
     let prints = entries(node, from, to)?.into_iter().map(|(index, sum, entry)| {
         let id = entry.log_id.unwrap_or_default();
@@ -169,17 +169,17 @@ fn entries(node: &Observed, from: u64, to: u64) -> Result<Vec<(u64, u32, wire::E
 /// A set of voters.
 type Side = BTreeSet<NodeId>;
 
-/// The sides with these voters.
+/// Builds voter sets from node IDs.
 #[cfg(test)]
 fn sides<const N: usize>(sides: [&[u64]; N]) -> BTreeSet<Side> {
     let side = |voters: &[u64]| voters.iter().copied().map(NodeId::new).collect();
     sides.into_iter().map(side).collect()
 }
 
-/// Memberships by the index of their entries; each has two sides while a change is half done.
+/// Memberships by log index. Each has two voter sets during joint consensus.
 type Memberships = Vec<(u64, BTreeSet<Side>)>;
 
-/// The memberships in a node's log between two indexes, both included, and whether all of those entries are there.
+/// The memberships in entries `from..=to` of a node's log, and whether all of those entries are present.
 fn memberships(node: &Observed, from: u64, to: u64) -> Result<(bool, Memberships), String> {
     let side = |voters: &wire::VoterSet| voters.nodes.iter().copied().map(NodeId::new).collect();
     let found = entries(node, from, to)?;

@@ -1,4 +1,4 @@
-//! Runs a world.
+//! Runs one simulation.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use crate::schedule::Schedule;
 use crate::trace::Trace;
 use crate::world::{Failure, Summary, World};
 
-/// A directory that is kept in memory, on systems that have it.
+/// A memory-backed directory, used if it exists.
 const MEMORY: &str = "/dev/shm";
 
 /// What a run prints.
@@ -21,19 +21,19 @@ pub enum Voice {
     Aloud,
 }
 
-/// The result of one world.
+/// The result of one run.
 #[derive(Debug)]
 pub struct Report {
-    /// The schedule that the world followed.
+    /// The schedule of the run.
     pub schedule: Schedule,
-    /// How the world ended.
+    /// How the run ended.
     pub outcome: Result<Summary, Failure>,
-    /// The real time that the run took.
+    /// The wall-clock duration of the run.
     pub took: Duration,
 }
 
-/// Runs a world in a new thread. Only the first world of a process is the same in every run: the asynchronous runtime counts its
-/// instances, and takes random decisions from that number.
+/// Runs a simulation on a new thread. Only the first run in a process is reproducible, because the async runtime derives random
+/// decisions from its instance count.
 pub fn run(schedule: Schedule, voice: Voice) -> Report {
     let began = Instant::now();
     let planned = schedule.clone();
@@ -51,7 +51,7 @@ pub fn run(schedule: Schedule, voice: Voice) -> Report {
     let outcome = ran.unwrap_or_else(|_| {
         Err(Failure::Stuck {
             at: Moment::START,
-            cause: anyhow::anyhow!("the world panicked"),
+            cause: anyhow::anyhow!("the simulation panicked"),
         })
     });
     Report {

@@ -1,4 +1,4 @@
-//! The faults of a world and their times, decided before it begins, so that a failing schedule can be made smaller.
+//! The fault schedule of a run. It is generated up front, so that a failing schedule can be shrunk.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -12,29 +12,29 @@ use crate::network::Weather;
 /// A fault.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fault {
-    /// A node loses its power for so many milliseconds.
+    /// A node loses power for this many milliseconds.
     Crash(NodeId, u64),
-    /// All nodes lose their power at once.
+    /// All nodes lose power at once.
     Blackout(u64),
-    /// These nodes and all others cannot reach each other.
+    /// These nodes are partitioned from all others.
     Split(BTreeSet<NodeId>, u64),
-    /// A node is cut off for so many milliseconds while all others restart, so that only this node remembers who leads.
+    /// A node is isolated for this many milliseconds while all others restart, so that only this node remembers who leads.
     Orphan(NodeId, u64),
-    /// What the first sends does not reach the second.
+    /// Messages from the first node to the second are dropped.
     OneWay(NodeId, NodeId, u64),
-    /// The network delays, loses, repeats and reorders messages.
+    /// The network delays, drops, duplicates and reorders messages.
     Storm(Weather, u64),
     /// Every connection breaks.
     Reset,
-    /// Syncs of a node take so many milliseconds.
+    /// Syncs of a node take this many milliseconds.
     SlowDisk(NodeId, u64, u64),
     /// A node takes a snapshot.
     Snapshot(NodeId),
-    /// Leadership is handed to a node.
+    /// Leadership is transferred to a node.
     Transfer(NodeId),
-    /// A node is to give up its replica for so many milliseconds; where there is a spare node, that takes it.
+    /// A node gives up its replica for this many milliseconds, to a spare node if there is one.
     Leave(NodeId, u64),
-    /// The replica of a node is damaged: its group removes it, the node erases it, and the node is admitted again.
+    /// The replica of a node is corrupt: its group removes it, the node erases it, and the node is admitted again.
     Rebuild(NodeId),
     /// The time of the clients, and with it that of the group, advances by more than a day. From then on, the clients use the
     /// newest cluster version.
@@ -61,24 +61,24 @@ impl fmt::Display for Fault {
     }
 }
 
-/// The settings of a world and its faults.
+/// The settings and faults of a run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schedule {
-    /// The seed that the rest of the world follows from.
+    /// The seed for all other randomness in the run.
     pub seed: u64,
-    /// The nodes, numbered from 1; the first are members of the group at the beginning.
+    /// The number of nodes. IDs start at 1, and the lowest are the group's initial members.
     pub nodes: u64,
-    /// How many of them are to vote.
+    /// The replication factor.
     pub replication: u32,
-    /// How much faster or slower than the world's time a clock may run, as a fraction.
+    /// The maximum clock rate skew, as a fraction.
     pub skew: f64,
     /// The shortest election timeout in milliseconds.
     pub election_min_ms: u64,
     /// The longest election timeout in milliseconds, which is also a leader's lease.
     pub election_max_ms: u64,
-    /// Whether leaders answer reads by their lease.
+    /// Whether leaders serve lease reads.
     pub lease_reads: bool,
-    /// How long there are faults.
+    /// The duration of the fault injection phase.
     pub turmoil_ms: u64,
     /// The faults, each with the time at which it begins.
     pub faults: Vec<(Moment, Fault)>,
@@ -87,11 +87,11 @@ pub struct Schedule {
 /// The time of the first fault: the group has to exist before that.
 const CALM_MS: u64 = 3_000;
 
-/// How long a cluster that has lost its leader needs to have one again.
+/// The time that a cluster needs to elect a new leader.
 const ORPHANED_MS: u64 = 4_000;
 
 impl Schedule {
-    /// The schedule of a seed.
+    /// Generates the schedule for a seed.
     pub fn of_seed(seed: u64) -> Self {
         let mut chance = Chance::new(seed, "schedule");
         let (nodes, replication) = match chance.within(0, 9) {
@@ -100,11 +100,11 @@ impl Schedule {
             7 => (5, 3),
             _ => (5, 5),
         };
-        // Some worlds only test whether a leader's lease still counts when all other nodes have forgotten it.
+        // Some runs only test whether a leader's lease is honored after all other nodes restart.
         let only_leases = chance.happens(0.12);
         let lease_reads = only_leases || chance.happens(0.4);
         let turmoil_ms = chance.within(15_000, 40_000);
-        // Worlds differ in how often there is a fault: some are calm, others never come to rest.
+        // The fault rate varies between runs, from occasional to continuous.
         let pause_ms = chance.within(150, 2_500);
         let mut faults = Vec::new();
         let mut at = CALM_MS;
@@ -127,7 +127,7 @@ impl Schedule {
             } else {
                 300
             },
-            // In worlds that only test leases, these are long, so that a node that has forgotten one has time to do harm.
+            // Lease-only runs use long leases, so that a node that forgot one has time to violate it.
             election_max_ms: if only_leases { 1_500 } else { 600 },
             lease_reads,
             turmoil_ms,
@@ -135,7 +135,7 @@ impl Schedule {
         }
     }
 
-    /// Leaves out all faults except those at these positions.
+    /// Retains only the faults at these indices.
     pub fn keep(&mut self, places: &[usize]) {
         let mut place = 0;
         self.faults.retain(|_| {

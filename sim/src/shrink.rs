@@ -1,6 +1,6 @@
-//! Makes a failing schedule smaller: leaves out faults, many at a time at first, as long as the rest still fails.
+//! Shrinks a failing schedule by removing progressively smaller chunks of faults while it still fails.
 
-/// Finds out which of `count` faults are enough for `fails`, which must be true for all of them together.
+/// Finds a minimal subset of `count` faults for which `fails` is true. It must be true for the full set.
 pub fn shrink(count: usize, mut fails: impl FnMut(&[usize]) -> bool) -> Vec<usize> {
     let mut kept: Vec<usize> = (0..count).collect();
     let mut part = count.div_ceil(2);

@@ -1,4 +1,4 @@
-//! The record of everything that happens, in order: a hash of all lines, and their text on request.
+//! The ordered trace of a run. Every line is hashed, and optionally printed.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -12,7 +12,7 @@ use crate::event::Event;
 use crate::moment::Moment;
 use crate::network::Direction;
 
-/// The record of a world. Clones share it.
+/// The trace of a run. Clones share it.
 #[derive(Debug, Clone)]
 pub(crate) struct Trace(Arc<Mutex<Record>>);
 
@@ -23,16 +23,16 @@ struct Record {
     /// Whether lines are printed.
     aloud: bool,
     events: Vec<Event>,
-    /// Requests for votes that are not answered yet: the link and the number of the request in it.
+    /// Outstanding vote requests, by link and correlation ID.
     votes_asked: BTreeSet<((NodeId, NodeId), u64)>,
 }
 
-/// The basis and the prime of the FNV-1a hash of 64 bits.
+/// The offset basis and prime of 64-bit FNV-1a.
 const FNV_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 const FNV_PRIME: u64 = 0x0100_0000_01b3;
 
 impl Trace {
-    /// An empty record; `aloud` prints each line as it comes.
+    /// Creates an empty trace. `aloud` prints each line as it is added.
     pub(crate) fn new(aloud: bool) -> Self {
         Self(Arc::new(Mutex::new(Record {
             now: Moment::START,
@@ -43,7 +43,7 @@ impl Trace {
         })))
     }
 
-    /// The hash of everything up to now: two runs of one seed have the same.
+    /// The hash of the trace so far. It is the same for every run of a seed.
     pub(crate) fn hash(&self) -> u64 {
         self.lock().hash
     }
@@ -69,7 +69,7 @@ impl Trace {
         std::mem::take(&mut self.lock().events)
     }
 
-    /// Adds the messages of a stream between hosts; `link` names the node that opened it, and the other one.
+    /// Adds the messages of a stream between hosts; `link` is the (client, server) pair.
     pub(crate) fn frame(&self, link: (NodeId, NodeId), direction: Direction, frame: &Frame) {
         for envelope in &frame.envelopes {
             if let Some(body) = &envelope.body {
@@ -88,7 +88,7 @@ impl Trace {
         let question = (link, correlation);
         match (direction, body) {
             (Direction::There, Body::Vote(_)) => drop(record.votes_asked.insert(question)),
-            // The answer to a pre-vote looks the same, but is no vote.
+            // A pre-vote response looks the same, but is not a vote.
             (Direction::There, Body::PreVote(_)) => drop(record.votes_asked.remove(&question)),
             (Direction::Back, Body::VoteReply(reply)) => {
                 let asked = record.votes_asked.remove(&question);

@@ -1,9 +1,7 @@
-//! The clients: they append versions to models and read how many there are, push rows and flush drift counters and read
-//! what is counted, through any node.
+//! Simulated clients. Through any node, they append model versions, push rows, flush drift counters, and read all of these back.
 //!
-//! An append is repeated under one request id until it is acknowledged or its client gives up, and some are sent again long
-//! after. The numbers of the versions show the order of the appends, so every promise can be checked. Pushes and flushes are sent
-//! like appends.
+//! A write is retried with the same request ID until it is acknowledged or the client gives up, and some are replayed much later.
+//! Version numbers reveal the order of appends, so every guarantee can be checked.
 
 mod requests;
 mod tally;
@@ -31,16 +29,16 @@ use crate::trace::Trace;
 /// The models that are appended to.
 pub(crate) const MODELS: [&str; 2] = ["larch", "rowan"];
 
-/// How long one attempt may take on the clock of its node.
+/// The timeout of one attempt, on its node's clock.
 const ATTEMPT: Duration = Duration::from_secs(2);
 
-/// How long a client tries an append, in milliseconds.
+/// How long a client retries an append, in milliseconds.
 const PATIENCE_MS: u64 = 8_000;
 
-/// Requests that are kept to be sent again.
+/// Maximum requests retained for replay.
 const KEPT_MAX: usize = 64;
 
-/// All clients of a world.
+/// All clients of a run.
 pub(crate) struct Workload {
     chance: Chance,
     trace: Trace,
@@ -48,7 +46,7 @@ pub(crate) struct Workload {
     ended: Ended,
     attempts: u64,
     requests: Requests,
-    /// Acknowledged requests, to be sent again.
+    /// Acknowledged requests, retained for replay.
     kept: Vec<Request>,
     pub(crate) tally: Tally,
 }
@@ -75,7 +73,7 @@ struct Work {
     node: NodeId,
     incarnation: u64,
     task: Task,
-    /// When its client asked.
+    /// When the client first sent it.
     invoked: Moment,
     /// True during an attempt; otherwise it waits for the next one.
     under_way: bool,
@@ -104,7 +102,7 @@ impl Workload {
         }
     }
 
-    /// The requests that make the view and the models.
+    /// The requests that create the view and the models.
     pub(crate) fn founding() -> Vec<Bytes> {
         requests::founding()
     }
@@ -114,12 +112,12 @@ impl Workload {
         self.requests.next_day();
     }
 
-    /// Whether no client has anything to do.
+    /// Whether all clients are idle.
     pub(crate) fn is_idle(&self) -> bool {
         self.clients.iter().all(|client| client.busy.is_none())
     }
 
-    /// Processes the attempts that have ended, and lets each idle client begin something with the probability `begins`.
+    /// Processes completed attempts, and starts an operation on each idle client with probability `begins`.
     pub(crate) fn step(&mut self, now: Moment, nodes: &[Node], begins: f64) {
         let ended = std::mem::take(&mut *self.ended.lock().unwrap_or_else(PoisonError::into_inner));
         for (attempt, outcome) in ended {
@@ -136,7 +134,7 @@ impl Workload {
         }
     }
 
-    /// Counts an attempt as failed if its node has gone away, because no answer will come.
+    /// Counts an attempt as failed if its node has crashed, because no response will arrive.
     fn notice_losses(&mut self, place: usize, nodes: &[Node]) {
         if let Some(work) = &mut self.clients[place].busy
             && work.under_way
@@ -245,8 +243,7 @@ impl Workload {
         self.trace.event(event);
     }
 
-    /// Lets the work be tried again, unless it has taken too long. Then it is given up, and the outcome of a change remains
-    /// unknown.
+    /// Retries an operation unless it has timed out, in which case a write's outcome remains unknown.
     fn again(&mut self, now: Moment, mut work: Work) -> Option<Work> {
         if now.ms_since(work.invoked) < PATIENCE_MS {
             if let Task::Change(request) = &mut work.task
@@ -299,7 +296,7 @@ impl Workload {
         })
     }
 
-    /// Tells the properties what a request asks to be counted.
+    /// Reports a request's rows or counters to the property checkers.
     fn ask(&self, request: &Request) {
         if let Some(counts) = Counts::of(&request.command) {
             let request = request.id.to_string();
@@ -307,7 +304,7 @@ impl Workload {
         }
     }
 
-    /// Sends work that is not under way to some node.
+    /// Sends an operation to a random node, unless it is already in flight.
     fn attempt(&mut self, mut work: Work, nodes: &[Node]) -> Work {
         if work.under_way {
             return work;

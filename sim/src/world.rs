@@ -1,5 +1,4 @@
-//! A simulated world: nodes, network, clients and faults, advanced step by step until the cluster has recovered or a promise is
-//! broken.
+//! The simulation loop. Steps the nodes, network, clients and faults until the cluster has recovered or a property is violated.
 
 mod membership;
 mod turmoil;
@@ -26,44 +25,44 @@ use crate::workload::{Tally, Workload};
 /// The length of a step.
 const STEP_MS: u64 = 2;
 
-/// How long a world may take to heal.
+/// The time limit for recovery.
 const HEALING_MS: u64 = 60_000;
 
-/// How long clients go on after the faults have ended.
+/// How long clients continue after the faults have ended.
 const CALM_AFTER_MS: u64 = 3_000;
 
 /// How often the members of the group are checked, in microseconds.
 const MEMBERSHIP_PERIOD: u64 = 100_000;
 
-/// The probability that an idle client begins something in a step.
+/// The probability that an idle client starts an operation in a step.
 const BEGINS: f64 = 0.05;
 
-/// The clients of a world.
+/// The number of clients.
 const CLIENTS: usize = 4;
 
-/// Why a world ended badly.
+/// Why a run failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// A promise was broken.
+    /// A property was violated.
     #[error("at {at}: {violation}")]
     Broken {
-        /// When.
+        /// The time of the violation.
         at: Moment,
         /// The property, and what was observed.
         violation: Violation,
     },
-    /// A node could not be started or crashed, which must always be possible.
+    /// Starting or crashing a node failed, which must never happen.
     #[error("at {at}: {cause:#}")]
     Stuck {
-        /// When.
+        /// The time of the failure.
         at: Moment,
-        /// Why.
+        /// The underlying error.
         cause: anyhow::Error,
     },
 }
 
 impl Failure {
-    /// The name of the broken property.
+    /// The name of the violated property.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Broken { violation, .. } => violation.property,
@@ -72,22 +71,22 @@ impl Failure {
     }
 }
 
-/// The result of a world that held.
+/// The result of a successful run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
-    /// How long it lasted.
+    /// The simulated duration.
     pub lasted: Moment,
-    /// The outcomes of its clients' work.
+    /// The outcomes of client operations.
     pub tally: Tally,
     /// The number of faults.
     pub faults: u64,
     /// Messages sent, and how many of them were lost.
     pub messages: (u64, u64),
-    /// The hash of the trace. Two runs of the same schedule have the same.
+    /// The trace hash, which is the same for every run of a schedule.
     pub hash: u64,
 }
 
-/// A world and its present state.
+/// The state of a simulation run.
 pub(crate) struct World {
     schedule: Schedule,
     now: Moment,
@@ -96,12 +95,12 @@ pub(crate) struct World {
     nodes: Vec<Node>,
     workload: Workload,
     properties: Properties,
-    /// Faults that last for a while, and when each ends.
+    /// Active faults and their end times.
     lasting: Vec<(Moment, Fault)>,
     next_fault: usize,
     founded: bool,
     membership: Membership,
-    /// The order in which nodes take their turns.
+    /// Randomizes the order in which nodes run.
     chance: Chance,
 }
 
@@ -136,7 +135,7 @@ impl World {
         }
     }
 
-    /// Runs the world to its end.
+    /// Runs the simulation to completion.
     pub(crate) fn run(mut self) -> Result<Summary, Failure> {
         self.start_all().map_err(|cause| self.stuck(cause))?;
         let end = Moment::from_ms(self.schedule.turmoil_ms);
@@ -153,7 +152,7 @@ impl World {
         })
     }
 
-    /// Ends all faults. Then everything must be answered, and all replicas must become the same.
+    /// Ends all faults. All requests must then complete, and all replicas must converge.
     fn heal(&mut self) -> Result<(), Failure> {
         self.trace.line("everything is mended");
         self.next_fault = self.schedule.faults.len();
@@ -180,14 +179,14 @@ impl World {
         Err(self.broken(
             "the cluster heals",
             format!(
-                "it did not within {HEALING_MS} ms to {:?}: {}",
+                "no convergence within {HEALING_MS} ms to {:?}: {}",
                 self.membership.decided(),
                 states.join("; ")
             ),
         ))
     }
 
-    /// Whether every node runs, the group has the decided members, and all of them have applied the same entries.
+    /// Whether every node is up, the group has the planned members, and all of them have applied the same entries.
     fn is_whole(&self) -> bool {
         let decided = self.membership.decided();
         let settled = self.nodes.iter().all(|node| match node.status() {
@@ -326,7 +325,7 @@ fn digest(view: &covey_storage::GroupView) -> u64 {
     })
 }
 
-/// Short timers and small snapshots, so that much happens in a short time.
+/// Short timers and small snapshots, to exercise more behavior per run.
 fn config(schedule: &Schedule) -> HostConfig {
     HostConfig {
         heartbeat: Duration::from_millis(100),

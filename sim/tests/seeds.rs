@@ -1,22 +1,22 @@
-//! Tests that the first worlds hold, and that a seed always makes the same world.
+//! Checks that the first seeds pass, and that runs are deterministic.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a failed unwrap is a failed test"
 )]
 
 use std::process::Command;
 
-/// The worlds that every `make test` runs, however long they take on a machine; `make sim` runs as many as one likes.
+/// The number of seeds that `make test` always runs, however long they take. `make sim` runs any number.
 const SEEDS_MIN: u64 = 12;
 
-/// The worlds that it runs on a machine that is fast enough.
+/// The number of seeds that it runs on a fast enough machine.
 const SEEDS_MAX: u64 = 200;
 
-/// After so many seconds no more of these are begun.
+/// No further seeds are started after this many seconds.
 const PATIENCE_SECONDS: u64 = 60;
 
-/// The output of the program, provided that every world holds.
+/// Runs the simulator, asserts that it passes, and returns its output.
 fn held(arguments: &[String]) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_covey-sim"));
     let output = command.args(arguments).output().unwrap();
@@ -29,7 +29,7 @@ fn arguments(words: &str) -> Vec<String> {
     words.split(' ').map(str::to_owned).collect()
 }
 
-/// The hash of everything that happened.
+/// Extracts the trace hash.
 fn trace(words: &str) -> &str {
     words.rsplit(' ').next().unwrap()
 }

@@ -1,4 +1,4 @@
-//! Checks that everything that a backup names is there and as it was written.
+//! Verifies that all files of a backup exist and are intact.
 
 use std::io::{self, Read};
 
@@ -10,7 +10,7 @@ use super::Backup;
 const READ_BYTES: usize = 1 << 20;
 
 impl Backup {
-    /// What is missing or damaged. `seen` hears of the bytes that were read.
+    /// Describes each missing or corrupt file. Calls `seen` with the size of each read.
     pub fn faults(&self, seen: &dyn Fn(u64)) -> Vec<String> {
         let groups = self.manifest.groups.iter();
         let of_groups = groups.flat_map(|(group, held)| {
@@ -31,7 +31,7 @@ impl Backup {
     }
 }
 
-/// What is wrong with a content that should have this length and this SHA-256.
+/// Checks content against its expected length and SHA-256, and describes any problem.
 fn fault(
     content: io::Result<Box<dyn Read + '_>>,
     (bytes, sha256): (u64, &str),
@@ -69,7 +69,7 @@ mod tests {
     use crate::backup::store::Store;
     use crate::backup::{FORMAT, FORMAT_FIRST, Group, GroupFile, Manifest, UNFINISHED, stored_file};
 
-    /// Writes what a backup of the first form holds, without its name.
+    /// Writes an unfinished format 1 backup.
     fn written(root: &Path, name: &str) -> Manifest {
         let (content, artifact) = (b"rows", b"a model");
         let file = GroupFile {

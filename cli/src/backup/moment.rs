@@ -1,6 +1,6 @@
-//! Chooses what is restored: the copies of one backup, and the logs that bring them to one moment.
+//! Selects a restore point: one backup's snapshots, and the logs that roll them forward to a timestamp.
 //!
-//! Invariant: the copies hold nothing of after that moment, and the logs everything that was acknowledged before it.
+//! Invariant: the snapshots contain nothing after that timestamp, and the logs contain every write acknowledged before it.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -15,26 +15,26 @@ use super::sealed::Keys;
 use super::{Backup, Piece, describe_missing};
 use crate::error::CliError;
 
-/// A moment to which a cluster can be restored.
+/// A point in time to which a cluster can be restored.
 #[derive(Debug, Clone)]
 pub struct Moment {
-    /// The backup whose copies of the groups are taken.
+    /// The backup that provides the group snapshots.
     pub base: Backup,
     /// The next backup, if its logs are needed.
     pub next: Option<Backup>,
-    /// The moment; `None` for a backup without a cut, whose groups are each of their own.
+    /// The timestamp. `None` for a backup without a cut, whose groups are each from a different time.
     pub at: Option<Timestamp>,
 }
 
 impl Moment {
-    /// The cut of the backup at `path`, or of the newest one in that folder.
+    /// The cut of the backup at `path`, or of the newest one in that directory.
     pub fn of_backup(path: &Path, keys: Keys) -> Result<Self, CliError> {
         let base = Backup::open(path)?.with_keys(keys)?;
         let at = base.manifest.cut_micros.map(Timestamp::from_micros);
         Ok(Self { base, next: None, at })
     }
 
-    /// A moment between two backups in the folder `root`.
+    /// A point in time between two backups in `root`.
     pub fn between(root: &Path, at: Timestamp, keys: Keys) -> Result<Self, CliError> {
         let all = Backup::all(root)?;
         let spans = all.iter().filter_map(|next| {
@@ -46,8 +46,8 @@ impl Moment {
         let Some((_, base, next)) = spans.rev().find(|(span, ..)| span.contains(&at.micros())) else {
             let (at, root) = (moment_text(at.micros()), root.display());
             return Err(CliError::refused(
-                format!("no two backups in `{root}` have the logs for {at} between them"),
-                "`covey backup list` shows from when until when each restores; for a moment after the newest one, make another backup",
+                format!("no two backups in `{root}` have logs that cover {at}"),
+                "`covey backup list` shows the time range of each backup; to restore to a time after the newest one, create another backup",
             ));
         };
         Ok(Self {
@@ -72,7 +72,7 @@ impl Moment {
         missing.into_iter().map(describe_missing)
     }
 
-    /// The pages of a group's log from its copy on, each verified.
+    /// A group's verified log pages, starting at its snapshot.
     pub fn log(&self, group: u64) -> impl Iterator<Item = io::Result<v1::LogPage>> {
         let backup = self.next.as_ref().unwrap_or(&self.base);
         let held = backup.manifest.groups.get(&group);
@@ -92,7 +92,7 @@ impl Backup {
         let found = Digest::of(&content).to_string();
         if found != page.sha256 {
             return Err(io::Error::other(format!(
-                "`{}` is damaged: it hashes to {found}",
+                "`{}` is corrupt: it hashes to {found}",
                 path.display()
             )));
         }

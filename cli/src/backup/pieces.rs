@@ -1,19 +1,19 @@
-//! Cuts files into pieces where their content says so, so that a file that has changed a little shares most pieces with the one before.
+//! Content-defined chunking, so that a slightly changed file shares most chunks with its previous version.
 //!
-//! A rolling sum of the last bytes decides where a piece ends (the gear hash of FastCDC). Invariant: where a piece ends depends on nothing
-//! but its own bytes, so equal content is cut equally, wherever it stands.
+//! A rolling hash (FastCDC's gear hash) determines the boundaries. Invariant: a chunk's end depends only on its own bytes, so
+//! equal content is chunked equally at any offset.
 
-/// No piece is shorter, but for the last one of a file.
+/// Minimum chunk size, except for a file's last chunk.
 const PIECE_BYTES_MIN: usize = 256 << 10;
-/// No piece is longer.
+/// Maximum chunk size.
 const PIECE_BYTES_MAX: usize = 4 << 20;
-/// A piece ends where these bits of the sum are zero: beyond the shortest length, every 512 KiB on average.
+/// A chunk ends where these hash bits are zero: on average, 512 KiB past the minimum size.
 const END_BITS: u64 = ((1 << 19) - 1) << 45;
 
-/// A number for each byte.
+/// The gear hash value of each byte.
 static GEAR: [u64; 256] = gear();
 
-/// Cuts what it is given into pieces.
+/// Splits a byte stream into chunks.
 #[derive(Debug, Default)]
 pub(crate) struct Cutter {
     piece: Vec<u8>,
@@ -21,7 +21,7 @@ pub(crate) struct Cutter {
 }
 
 impl Cutter {
-    /// Takes the next bytes of a file, and hands out each piece that ends in them.
+    /// Consumes the next bytes of a file, and calls `take` with each completed chunk.
     pub(crate) fn push<E>(
         &mut self,
         data: &[u8],
@@ -40,13 +40,13 @@ impl Cutter {
         Ok(())
     }
 
-    /// The last piece, if any bytes are left.
+    /// The last chunk, if any bytes are left.
     pub(crate) fn finish(self) -> Option<Vec<u8>> {
         Some(self.piece).filter(|piece| !piece.is_empty())
     }
 }
 
-/// Numbers without a pattern, the same in every release (SplitMix64).
+/// Generates the gear table with SplitMix64. It is the same in every release.
 const fn gear() -> [u64; 256] {
     let mut numbers = [0; 256];
     let (mut state, mut place) = (0_u64, 0);
@@ -77,7 +77,7 @@ mod tests {
         (0..bytes).map(next).collect()
     }
 
-    /// The pieces of a content that comes in parts of this length.
+    /// Chunks `content`, pushing `part` bytes at a time.
     fn cut(content: &[u8], part: usize) -> Vec<Vec<u8>> {
         let (mut cutter, mut pieces) = (Cutter::default(), Vec::new());
         for data in content.chunks(part) {
@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(
             cut(&vec![0; PIECE_BYTES_MAX + 1], 4_096).len(),
             2,
-            "no end is found in it"
+            "content without a boundary is split at the maximum size"
         );
     }
 

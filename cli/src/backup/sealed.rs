@@ -1,10 +1,9 @@
-//! Files of a backup that only the operator's key opens.
+//! Encryption of backup files.
 //!
-//! A file begins with a mark, the id of the key, and random bytes from which the key of this file alone is made. Its content follows in
-//! frames, which AES-256-GCM encrypts and authenticates under their numbers, the last one as the last.
+//! A file starts with magic bytes, the key ID, and a random salt from which a per-file key is derived. The content follows in
+//! AES-256-GCM frames, whose nonces hold the frame number and a last-frame flag.
 //!
-//! Invariants: no two files share a key; of a file that was changed, shortened or put together from others, nothing is given out that was
-//! not written there.
+//! Invariants: no two files share a key. A modified, truncated or spliced file never yields data that was not written to it.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -24,7 +23,7 @@ const MARK: &[u8; 8] = b"covey-b\x01";
 const ID_BYTES: usize = 8;
 const SALT_BYTES: usize = 16;
 const HEADER_BYTES: usize = MARK.len() + ID_BYTES + SALT_BYTES;
-/// The content of a frame; only the last one has less.
+/// Plaintext bytes per frame. Only the last frame is shorter.
 const FRAME_BYTES: usize = 1 << 20;
 
 /// Where the key of encrypted backups is.
@@ -37,7 +36,7 @@ pub struct KeyFile {
 }
 
 impl KeyFile {
-    /// The keys in the file; none if no file is named.
+    /// Reads the keys. Returns an empty set if no file was specified.
     pub fn read(&self) -> Result<Keys, CliError> {
         let Some(path) = &self.backup_key_file else {
             return Ok(Keys::default());
@@ -45,12 +44,12 @@ impl KeyFile {
         let text = fs::read_to_string(path).map_err(|error| CliError::file(path, &error))?;
         Keys::parse(&text).map_err(|reason| {
             let what = format!("`{}` holds no key: {reason}", path.display());
-            CliError::refused(what, "make one with `openssl rand -hex 32`")
+            CliError::refused(what, "generate one with `openssl rand -hex 32`")
         })
     }
 }
 
-/// The keys of an operator, the present one first.
+/// The backup encryption keys, the current one first.
 #[derive(Clone, Default)]
 pub struct Keys(Vec<Key>);
 
@@ -68,7 +67,7 @@ impl std::fmt::Debug for Keys {
 
 impl Key {
     fn new(secret: [u8; 32]) -> Self {
-        // The same name as the key has where a node encrypts its disk with it.
+        // Matches the ID that a node derives for the same key for encryption at rest.
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), b"covey key id");
         let id = tag.as_ref().first_chunk().expect("a tag has 32 bytes");
         Self { id: *id, secret }
@@ -107,17 +106,17 @@ impl Keys {
         }
     }
 
-    /// The name of the key for new files; `None` if there is none, and files are written as they are.
+    /// The ID of the key for new files, or `None` if they are not encrypted.
     pub fn present(&self) -> Option<String> {
         self.0.first().map(Key::name)
     }
 
-    /// Whether the key with this name is there.
+    /// Whether the set contains the key with this ID.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|key| key.name() == name)
     }
 
-    /// Writes into a file, encrypted if there is a key.
+    /// Wraps a file for writing, with encryption if there is a key.
     pub(crate) fn seal(&self, file: Unfinished) -> io::Result<Target> {
         match self.0.first() {
             Some(key) => Ok(Target::Sealed(Box::new(Sealing::begin(file, key)?))),
@@ -133,7 +132,7 @@ impl Keys {
         let (mark, rest) = header.split_at(MARK.len());
         let (id, salt) = rest.split_at(ID_BYTES);
         let key = self.0.iter().find(|key| mark == MARK && key.id == id);
-        let key = key.ok_or_else(|| damaged("it is not encrypted with a key that was given"))?;
+        let key = key.ok_or_else(|| damaged("it is not encrypted with any of the given keys"))?;
         Ok(Opening {
             from,
             cipher: key.cipher(salt),
@@ -149,7 +148,7 @@ fn damaged(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
 
-/// A frame's number is used once with the key of its file.
+/// Nonces are unique because each file has its own key and uses each frame number once.
 fn nonce(number: u64, is_last: bool) -> Nonce {
     let mut nonce = [0; NONCE_LEN];
     nonce[..8].copy_from_slice(&number.to_be_bytes());
@@ -157,14 +156,14 @@ fn nonce(number: u64, is_last: bool) -> Nonce {
     Nonce::assume_unique_for_key(nonce)
 }
 
-/// A file of a backup that is being written.
+/// A backup file being written.
 pub(crate) enum Target {
     Plain(Unfinished),
     Sealed(Box<Sealing<Unfinished>>),
 }
 
 impl Target {
-    /// Writes what is left, makes the file durable and gives it its name.
+    /// Writes any buffered data, makes the file durable and gives it its final name.
     pub(crate) fn finish(self) -> io::Result<()> {
         match self {
             Self::Plain(file) => file.finish(),
@@ -186,7 +185,7 @@ impl Write for Target {
     }
 }
 
-/// Encrypts what is written.
+/// A writer that encrypts.
 pub(crate) struct Sealing<W> {
     into: W,
     cipher: LessSafeKey,
@@ -198,7 +197,7 @@ impl<W: Write> Sealing<W> {
     fn begin(mut into: W, key: &Key) -> io::Result<Self> {
         let mut salt = [0; SALT_BYTES];
         let filled = SystemRandom::new().fill(&mut salt);
-        filled.map_err(|_| io::Error::other("the system gives no random bytes"))?;
+        filled.map_err(|_| io::Error::other("the system random number generator failed"))?;
         into.write_all(&[MARK.as_slice(), &key.id, &salt].concat())?;
         Ok(Self {
             into,
@@ -229,7 +228,7 @@ impl<W: Write> Sealing<W> {
 
 impl<W: Write> Write for Sealing<W> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        // A full frame waits for more: the last one has to be known as such.
+        // Seal a full frame only when more data arrives, because the last frame must be flagged.
         if self.frame.len() == FRAME_BYTES && !data.is_empty() {
             self.seal(false)?;
         }
@@ -243,7 +242,7 @@ impl<W: Write> Write for Sealing<W> {
     }
 }
 
-/// Decrypts what is read.
+/// A reader that decrypts.
 pub(crate) struct Opening<R> {
     from: BufReader<R>,
     cipher: LessSafeKey,
@@ -262,7 +261,7 @@ impl<R: Read> Opening<R> {
         let nonce = nonce(self.number, self.is_done);
         let opened = self.cipher.open_in_place(nonce, Aad::empty(), &mut self.frame);
         let length = opened
-            .map_err(|_| damaged("it was changed, or its end is missing"))?
+            .map_err(|_| damaged("it was modified or truncated"))?
             .len();
         self.frame.truncate(length);
         (self.at, self.number) = (0, self.number + 1);

@@ -1,4 +1,4 @@
-//! A set of operations as a bitmap: those that are part of the order.
+//! A bitset of the operations that have been linearized.
 
 /// A set of numbers below a fixed bound.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -20,7 +20,7 @@ pub(super) struct Search<'a, M: Model> {
     placed: Placed,
     /// The operations in the order, each with the index of its call in the timeline and the state before it.
     order: Vec<(usize, M::State)>,
-    /// The pairs of a set of operations and a state that were already tried.
+    /// The (linearized set, state) pairs already visited.
     tried: HashSet<(Placed, M::State)>,
     tried_max: usize,
     /// The longest order from which the search had to backtrack, and the operation whose return stopped it.
@@ -28,7 +28,7 @@ pub(super) struct Search<'a, M: Model> {
 }
 
 impl<'a, M: Model> Search<'a, M> {
-    /// A search that caches at most `tried_max` pairs of a set and a state.
+    /// A search that caches at most `tried_max` (set, state) pairs.
     pub(super) fn new(model: &'a M, history: &'a [Operation<M::Call, M::Answer>], tried_max: usize) -> Self {
         Self {
             model,
@@ -55,7 +55,7 @@ impl<'a, M: Model> Search<'a, M> {
             if self.tried.len() > self.tried_max {
                 return Verdict::Unknown(Exhausted::States);
             }
-            let place = at.expect("an answered operation is left, so its return is ahead");
+            let place = at.expect("a completed operation remains, so its return is ahead");
             at = match self.timeline.entry(place) {
                 Entry::Call(number) if self.place(place, number) => self.timeline.first(),
                 Entry::Call(_) => self.timeline.after(place),
@@ -71,7 +71,7 @@ impl<'a, M: Model> Search<'a, M> {
         Verdict::Linearizable
     }
 
-    /// Appends an operation to the order, if its answer fits and the resulting set and state are new.
+    /// Appends an operation to the order, if its response is valid and the resulting set and state are new.
     fn place(&mut self, place: usize, number: usize) -> bool {
         let operation = &self.history[number];
         let answer = operation.end.as_ref().map(|(answer, _)| answer);
@@ -79,7 +79,7 @@ impl<'a, M: Model> Search<'a, M> {
             return false;
         };
         if answer.is_none() && state == self.state {
-            // Taking effect would change nothing, so the operation can be left out.
+            // Taking effect would change nothing, so the operation can be skipped.
             return false;
         }
         self.placed.insert(number);

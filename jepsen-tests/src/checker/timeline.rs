@@ -18,7 +18,7 @@ pub(super) enum Entry {
     Return(usize),
 }
 
-/// The list. Entries are numbered from 1 in the order of time.
+/// The list. Entries are numbered from 1 in time order.
 #[derive(Debug)]
 pub(super) struct Timeline {
     entries: Vec<Entry>,
@@ -61,7 +61,7 @@ impl Timeline {
         }
     }
 
-    /// Whether every answered operation has been removed from the list.
+    /// Whether every completed operation has been removed from the list.
     pub(super) fn is_explained(&self) -> bool {
         self.open == 0
     }

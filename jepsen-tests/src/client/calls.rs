@@ -14,10 +14,10 @@ use crate::waiting::pause;
 /// The event time of all rows: 2026-01-01T00:00:00Z. Of an entity's rows with equal event times, the last one in the log is
 /// current.
 pub(crate) const EVENT_TIME: i64 = 1_767_225_600_000_000;
-/// How often a write with an unknown outcome is repeated before the client does something else.
+/// Maximum retries of a write with an unknown outcome.
 const REPEATS_MAX: usize = 4;
 
-/// A push with a producer and a sequence number, so that repeating it is harmless.
+/// A push with a producer and a sequence number, so that retries are idempotent.
 #[derive(Debug, Clone)]
 pub(crate) struct Numbered {
     pub(crate) view: &'static str,
@@ -40,14 +40,14 @@ impl Client {
             .ask(async |channel| FeaturesClient::new(channel).push(Self::request(request)).await)
             .await?;
         match reply.refused.first() {
-            Some(refused) => Err(Trouble::NotDone(format!("row refused: {}", refused.reason))),
+            Some(refused) => Err(Trouble::NotDone(format!("row rejected: {}", refused.reason))),
             None => Ok(reply.positions),
         }
     }
 
-    /// Repeats the push with the same sequence number, on random nodes, until its outcome is known or the attempts are used up.
+    /// Retries the push with the same sequence number, on random nodes, until its outcome is known or the attempts are used up.
     ///
-    /// After an attempt with an unknown outcome, a refusal of a later attempt says nothing about the earlier one. The exception
+    /// After an attempt with an unknown outcome, a rejection of a later attempt says nothing about the earlier one. The exception
     /// is [`Trouble::Forgotten`], after which further attempts are useless.
     pub(crate) async fn push_until_known(
         &mut self,
@@ -67,10 +67,10 @@ impl Client {
                 self.turn();
             }
         }
-        Err(unknown.expect("only an unknown outcome is tried again"))
+        Err(unknown.expect("only an unknown outcome is retried"))
     }
 
-    /// Reads the features of a service for these items. The answer has one row for each item, and the staleness of the read.
+    /// Reads the features of a service for these items. The response has one row for each item, and the staleness of the read.
     pub(crate) async fn read(
         &mut self,
         service: &str,
@@ -172,11 +172,11 @@ impl Client {
     }
 }
 
-/// The answer to an online read.
+/// The response to an online read.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Features {
     table: v1::Table,
-    /// The staleness that the answer reports, in microseconds.
+    /// The staleness that the response reports, in microseconds.
     pub(crate) staleness_us: u64,
 }
 
@@ -186,7 +186,7 @@ impl Features {
         let found = self.table.columns.iter().find(|column| column.name == name);
         found
             .map(|column| column.values.as_slice())
-            .ok_or_else(|| Trouble::NotDone(format!("the answer has no column `{name}`")))
+            .ok_or_else(|| Trouble::NotDone(format!("the response has no column `{name}`")))
     }
 
     /// The values of a feature as integers, with `absent` for missing ones.

@@ -1,4 +1,4 @@
-//! The timeline of a run as a self-contained HTML page: the faults, and the answers that clients got at the same time.
+//! The timeline of a run as a self-contained HTML page: faults alongside client outcomes.
 
 use std::fmt::Write as _;
 
@@ -33,7 +33,7 @@ pub(crate) fn page(verdict: &Verdict, injected: &[Injected], history: &[Event]) 
     wrong.extend(verdict.findings.iter().flat_map(|found| found.anomalies.clone()));
     let wrong = match wrong.is_empty() {
         true => String::new(),
-        false => format!("<h2>What is wrong</h2><pre>{}</pre>", escaped(&wrong.join("\n"))),
+        false => format!("<h2>Problems</h2><pre>{}</pre>", escaped(&wrong.join("\n"))),
     };
     format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Covey under faults, seed {seed}</title>\
@@ -101,7 +101,7 @@ fn x(at_us: u64, end_us: u64) -> f64 {
     MARGIN + (WIDTH - MARGIN - 10.0) * at_us as f64 / end_us as f64
 }
 
-/// Vertical grid lines, about ten, at whole numbers of seconds.
+/// Vertical grid lines, about ten, at whole seconds.
 fn grid(svg: &mut String, height: f64, end_us: u64) {
     let seconds = usize::try_from(end_us / 1_000_000).unwrap_or(usize::MAX);
     let every = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1_800, 3_600]
@@ -144,7 +144,7 @@ fn band(svg: &mut String, top: f64, fault: &Injected, end_us: u64) {
     );
 }
 
-/// Stacked bars with the answered, failed and unknown operations of each interval, by the time at which they ended.
+/// Stacked bars with the successful, failed and unknown operations of each interval, by the time at which they ended.
 fn bars<'a>(svg: &mut String, bottom: f64, events: impl Iterator<Item = &'a Event>, end_us: u64) {
     let mut pieces = vec![[0_usize; 3]; PIECES];
     for event in events {

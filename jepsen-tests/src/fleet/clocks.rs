@@ -1,6 +1,6 @@
 //! The wall clocks of the nodes. For each node a file contains its offset from the clock of this machine.
 //!
-//! Invariant: all nodes have the same date, also those that are down or not started yet. A fault on a single clock moves it
+//! Invariant: all nodes have the same date, including those that are down or not started yet. A fault on a single clock moves it
 //! relative to this common time, and then back to it.
 
 use std::path::{Path, PathBuf};
@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use anyhow::{Context, Result};
 use tokio::process::Command;
 
-/// The path at which Debian installs the library that moves a process's clock, below `/usr/lib/<architecture>`.
+/// The path at which Debian installs libfaketime, below `/usr/lib/<architecture>`.
 const FAKETIME: &str = "faketime/libfaketimeMT.so.1";
 
-/// The seconds by which all clocks advance for the next day: one hour more than the day for which a group remembers its answers.
+/// The seconds that a next-day fault advances all clocks: one hour more than a group's 24-hour deduplication window.
 pub(crate) const DAY: i64 = 25 * 3_600;
-/// How often a run can advance by a day.
+/// The maximum number of next-day faults per run.
 pub(crate) const DAYS_MAX: i64 = 8;
 
 /// The clocks of a fleet.
@@ -24,12 +24,12 @@ pub(crate) struct Clocks {
 }
 
 impl Clocks {
-    /// Whether the library that moves clocks is installed.
+    /// Whether libfaketime is installed.
     pub(crate) fn can_move() -> bool {
         faketime().is_some()
     }
 
-    /// Correct clocks for `count` nodes, with their files in `directory`.
+    /// Creates unshifted clocks for `count` nodes, with their files in `directory`.
     pub(super) fn make(directory: &Path, count: usize) -> Result<Self> {
         let clocks = Self {
             files: (1..=count).map(|number| file(directory, number)).collect(),
@@ -71,7 +71,7 @@ fn file(directory: &Path, number: usize) -> PathBuf {
 }
 
 fn set(file: &Path, seconds: i64) -> Result<()> {
-    // Replaces the file in one step, so that the process never reads an incomplete one.
+    // Replaces the file atomically, so that the process never reads an incomplete one.
     let new = file.with_extension("new");
     std::fs::write(&new, format!("{seconds:+}"))
         .and_then(|()| std::fs::rename(&new, file))
@@ -91,7 +91,7 @@ pub(super) fn go_by(command: &mut Command, directory: &Path, number: usize) {
     }
 }
 
-/// The path of the library that moves a process's clock, if it is installed.
+/// The path of libfaketime, if it is installed.
 fn faketime() -> Option<PathBuf> {
     let machines = std::fs::read_dir("/usr/lib").ok()?.filter_map(Result::ok);
     machines

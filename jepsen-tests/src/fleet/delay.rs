@@ -22,7 +22,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use wire::Told;
 
-/// Limit of delayed packets per direction; further ones are dropped.
+/// Maximum delayed packets per direction; further ones are dropped.
 const PACKETS_MAX: u32 = 16_384;
 /// The interval at which the thread checks whether to stop.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -58,14 +58,14 @@ impl Delays {
             .name("delay".to_owned())
             .spawn(move || {
                 let queues = Queues::open(&namespace, ways)?;
-                told.send(()).context("nobody waits for a delay any more")?;
+                told.send(()).context("the caller stopped waiting for the delay thread")?;
                 queues.carry(&stopped)
             });
-        let thread = thread.context("no thread for a delay")?;
+        let thread = thread.context("cannot spawn the delay thread")?;
         if ready.recv().is_err() {
             let ended = thread
                 .join()
-                .map_err(|_| anyhow!("the thread of a delay has panicked"))?;
+                .map_err(|_| anyhow!("the delay thread panicked"))?;
             return ended.map(drop);
         }
         self.carriers.push(Carrier {
@@ -97,7 +97,7 @@ impl Carrier {
         match self.thread.take() {
             Some(thread) => thread
                 .join()
-                .map_err(|_| anyhow!("the thread of a delay has panicked"))?,
+                .map_err(|_| anyhow!("the delay thread panicked"))?,
             None => Ok(Carried::default()),
         }
     }
@@ -126,7 +126,7 @@ impl Queues {
         let (family, flags) = (AddressFamily::NETLINK, SocketFlags::CLOEXEC);
         let socket = socket_with(family, SocketType::RAW, flags, Some(netlink::NETFILTER));
         let mut queues = Self {
-            socket: File::from(socket.context("no netlink socket")?),
+            socket: File::from(socket.context("cannot open a netlink socket")?),
             held: Held::new(ways),
         };
         for queue in queues.held.queues() {
@@ -145,7 +145,7 @@ impl Queues {
                     Told::Answer(0) => return Ok(()),
                     Told::Answer(why) => {
                         let why = std::io::Error::from_raw_os_error(-why);
-                        bail!("the kernel gives no queue of packets: {why}");
+                        bail!("cannot bind a packet queue: {why}");
                     }
                     Told::Packet { queue, id } => self.held.take(queue, id, Instant::now()),
                 }
@@ -178,7 +178,7 @@ impl Queues {
                     }
                 }
                 Err(error) if passes(&error) => {}
-                Err(error) => return Err(error).context("the kernel's queue of packets is gone"),
+                Err(error) => return Err(error).context("cannot read from the packet queue"),
             }
         }
         for (queue, id) in self.held.all() {

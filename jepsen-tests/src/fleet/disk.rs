@@ -16,14 +16,14 @@ const SMALL: &str = "size=384m";
 /// The name of the file that fills the disk.
 const FILLING: &str = "filling";
 
-/// What nodes store on.
+/// The kind of storage that nodes use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum DiskKind {
     /// A directory
     Directory,
     /// A small tmpfs for each node, which can become full; needs root
     Tmpfs,
-    /// A file system of our own that can become full and lose power; needs root
+    /// A FUSE file system that can become full and lose power; needs root
     Volatile,
 }
 
@@ -56,7 +56,7 @@ impl Disk {
             return Ok(());
         }
         std::fs::create_dir_all(&self.mount)
-            .with_context(|| format!("cannot make {}", self.mount.display()))?;
+            .with_context(|| format!("cannot create {}", self.mount.display()))?;
         match self.kind {
             DiskKind::Directory => Ok(()),
             DiskKind::Tmpfs => {
@@ -68,7 +68,7 @@ impl Disk {
                 let mounted = Volatile::mount(&self.mount)?;
                 self.volatile
                     .set(mounted)
-                    .map_err(|_| anyhow!("the disk is there twice"))
+                    .map_err(|_| anyhow!("the disk is already mounted"))
             }
         }
     }
@@ -87,7 +87,7 @@ impl Disk {
     /// Fills the disk completely.
     pub(crate) async fn fill(&self) -> Result<u64> {
         match self.kind {
-            DiskKind::Directory => bail!("the whole machine's disk is not to be filled"),
+            DiskKind::Directory => bail!("cannot fill a plain directory: it would fill the host's disk"),
             DiskKind::Tmpfs => {}
             DiskKind::Volatile => self.volatile()?.set_full(true),
         }
@@ -101,7 +101,7 @@ impl Disk {
             self.volatile()?.set_full(false);
             return Ok(());
         }
-        std::fs::remove_file(self.mount.join(FILLING)).context("cannot give the room back")
+        std::fs::remove_file(self.mount.join(FILLING)).context("cannot remove the filler file")
     }
 
     /// Makes every sync take this long.
@@ -115,13 +115,13 @@ impl Disk {
         Ok(self.volatile()?.speed_up())
     }
 
-    /// Cuts the power: from this moment on, nothing becomes durable.
+    /// Cuts the power: from now on, nothing becomes durable.
     pub(crate) fn cut_power(&self) -> Result<()> {
         self.volatile()?.cut_power();
         Ok(())
     }
 
-    /// Discards everything that was not synced, and restores the power. The node must have ended.
+    /// Discards everything that was not synced, and restores the power. The node must be stopped.
     pub(crate) fn lose_power(&self, seed: u64) -> Result<Lost> {
         Ok(self.volatile()?.lose_power(seed))
     }
@@ -129,7 +129,7 @@ impl Disk {
     fn volatile(&self) -> Result<&Volatile> {
         self.volatile
             .get()
-            .context("this disk is none of ours: it cannot lose power, nor be slow")
+            .context("power loss and slow syncs require a volatile disk")
     }
 }
 

@@ -1,7 +1,7 @@
 //! The network between the nodes: loopback, or a bridge with one network namespace for each node.
 //!
 //! With namespaces every node has its own IP address. So packets between two nodes can be dropped in one direction without
-//! affecting clients, which connect from this machine through a virtual cable to the bridge. The bridge has a namespace of its
+//! affecting clients, which connect from this machine through a veth pair to the bridge. The bridge has a namespace of its
 //! own too, because firewall rules against forwarding, such as those of a Docker engine, would otherwise apply to it.
 
 use std::collections::BTreeMap;
@@ -20,13 +20,13 @@ const API_PORT: u16 = 7_400;
 /// The port for peers, with namespaces.
 const PEER_PORT: u16 = 7_401;
 
-/// The folder in which `ip netns` keeps the named namespaces.
+/// The directory in which `ip netns` keeps the named namespaces.
 const ENTRANCES: &str = "/run/netns";
 
-/// What nodes are connected by.
+/// The kind of network between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum NetworkKind {
-    /// Namespaces if this machine lets us make them, else loopback
+    /// Namespaces if they can be created, otherwise loopback
     Auto,
     /// One machine's loopback: no partitions, no loss
     Loopback,
@@ -84,7 +84,7 @@ impl Network {
             NetworkKind::Auto => match Namespaces::make(count).await {
                 Ok(namespaces) => Ok(Self::Namespaces(namespaces)),
                 Err(error) => {
-                    eprintln!("no network namespaces, so no partitions and no loss: {error:#}");
+                    eprintln!("network namespaces are unavailable, skipping partitions and packet loss: {error:#}");
                     Self::loopback(count)
                 }
             },
@@ -147,7 +147,7 @@ impl Network {
     /// Drops packets until [`Network::mend`] is called with the same arguments.
     pub(crate) async fn cut(&self, name: &str, cuts: &[Cut]) -> Result<()> {
         let Self::Namespaces(namespaces) = self else {
-            bail!("on loopback no packets can be dropped");
+            bail!("cannot drop packets on loopback");
         };
         for cut in cuts {
             namespaces.drop_packets(name, cut).await?;
@@ -173,11 +173,11 @@ impl Network {
     /// Delays packets until [`Network::hurry`] is called with the returned value.
     pub(crate) async fn hold_up(&self, name: &str, ways: &[Way]) -> Result<Delays> {
         let Self::Namespaces(namespaces) = self else {
-            bail!("on loopback no packets can be held up");
+            bail!("cannot delay packets on loopback");
         };
         let mut by_node: BTreeMap<usize, BTreeMap<u16, Duration>> = BTreeMap::new();
         for way in ways {
-            let queue = u16::try_from(way.from).context("a node's number is a queue's")?;
+            let queue = u16::try_from(way.from).context("node number is too large for a queue number")?;
             by_node.entry(way.at).or_default().insert(queue, way.takes);
         }
         let mut delays = Delays::default();
@@ -221,7 +221,7 @@ pub(crate) struct Cut {
     pub(crate) at: usize,
     /// The sending node.
     pub(crate) from: usize,
-    /// The share of the packets that is dropped, from 0 to 1.
+    /// The fraction of packets that are dropped, from 0 to 1.
     pub(crate) share: f64,
 }
 
@@ -346,8 +346,8 @@ impl Namespaces {
     }
 
     fn clear(&self) {
-        // Deletes the cable explicitly. The kernel deletes a namespace with its cables only some time after its name, and the
-        // next fleet may need the cable's name before that.
+        // Deletes the veth pair explicitly. The kernel frees a namespace's devices asynchronously, and the next fleet may need
+        // the name before then.
         run_at_the_end("ip", &["link", "del", &self.tag]);
         for number in 1..=self.count {
             run_at_the_end("ip", &["netns", "del", &self.namespace(number)]);

@@ -15,7 +15,7 @@ use crate::bug::PlantedBug;
 /// The log filter of the nodes.
 const LOG_FILTER: &str = "info,openraft=warn";
 
-/// A node, whether its process runs or not.
+/// A node, running or not.
 pub(crate) struct Process {
     number: usize,
     covey: PathBuf,
@@ -27,7 +27,7 @@ pub(crate) struct Process {
     lease_reads: bool,
     bug: Option<PlantedBug>,
     log: PathBuf,
-    /// The folder with the clock files; `None` if the node uses the machine's clock.
+    /// The directory with the clock files; `None` if the node uses the machine's clock.
     clocks: Option<PathBuf>,
     pub(crate) disk: Disk,
     child: Option<Child>,
@@ -123,12 +123,12 @@ impl Process {
         command
     }
 
-    /// The process id, if the process runs.
+    /// The process id, if the process is running.
     pub(crate) fn id(&self) -> Option<u32> {
         self.child.as_ref()?.id()
     }
 
-    /// Whether the process was started and has not ended on its own.
+    /// Whether the process was started and has not exited.
     pub(crate) fn runs(&mut self) -> bool {
         self.child
             .as_mut()
@@ -155,7 +155,7 @@ impl Process {
 
     fn signal(&self, signal: Signal) -> Result<()> {
         let id = self.id().and_then(|id| Pid::from_raw(id.cast_signed()));
-        let id = id.with_context(|| format!("node {} does not run", self.number))?;
+        let id = id.with_context(|| format!("node {} is not running", self.number))?;
         kill_process(id, signal).with_context(|| format!("cannot signal node {}", self.number))
     }
 

@@ -10,7 +10,7 @@ use rand::Rng;
 use rand::seq::SliceRandom;
 use rand_xoshiro::Xoshiro256PlusPlus;
 
-/// The role of a damaged file.
+/// The role of a corrupted file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Part {
     /// A table of the log database.
@@ -35,7 +35,7 @@ impl Part {
         Self::Snapshot,
     ];
 
-    /// The role in words.
+    /// A description of the role.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::LogTable => "a table of the log",
@@ -74,7 +74,7 @@ impl Part {
     }
 }
 
-/// Whether the node runs while the bit is flipped.
+/// Whether the node is running while the bit is flipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Node {
     Running,
@@ -84,11 +84,11 @@ pub(crate) enum Node {
 /// A flipped bit.
 #[derive(Debug, Clone)]
 pub(crate) struct Flipped {
-    /// The role of the damaged file.
+    /// The role of the corrupted file.
     pub(crate) part: Part,
     /// The path of the file.
     pub(crate) path: PathBuf,
-    /// The position of the damaged byte.
+    /// The position of the corrupted byte.
     pub(crate) offset: u64,
     /// The number of the flipped bit in the byte.
     pub(crate) bit: u8,
@@ -103,7 +103,7 @@ impl Flipped {
         name.to_string_lossy().into_owned()
     }
 
-    /// Whether the damage still exists; the file may have been deleted or rewritten.
+    /// Whether the corruption still exists; the file may have been deleted or rewritten.
     pub(crate) fn is_there(&self) -> Result<bool> {
         let name = || format!("cannot read {}", self.path.display());
         let file = match File::open(&self.path) {
@@ -120,11 +120,11 @@ impl Flipped {
         }
     }
 
-    /// Flips the bit back if the damage still exists, and returns whether it did. The node must have ended.
+    /// Flips the bit back if the corruption still exists, and returns whether it did. The node must be stopped.
     pub(crate) fn undo(&self) -> Result<bool> {
         let is_there = self.is_there()?;
         if is_there {
-            let name = || format!("cannot mend {}", self.path.display());
+            let name = || format!("cannot repair {}", self.path.display());
             let file = File::options().write(true).open(&self.path).with_context(name)?;
             write(&file, self.offset, self.was).with_context(name)?;
         }
@@ -142,7 +142,7 @@ pub(crate) fn flip(data: &Path, node: Node, random: &mut Xoshiro256PlusPlus) -> 
     parts.retain(|(_, files)| !files.is_empty());
     let (part, files) = parts.choose(random).with_context(|| {
         format!(
-            "there is nothing below {} in which a bit could flip",
+            "no file to corrupt under {}",
             data.display()
         )
     })?;
@@ -188,7 +188,7 @@ pub(crate) fn database_log(path: &Path) -> String {
 
 fn write(file: &File, offset: u64, byte: u8) -> io::Result<()> {
     file.write_all_at(&[byte], offset)?;
-    // The damage must survive a power failure as well.
+    // The corruption must survive a power failure as well.
     file.sync_all()
 }
 
@@ -209,7 +209,7 @@ fn gather(directory: &Path, files: &mut Vec<(PathBuf, u64)>) {
 #[cfg(test)]
 #[allow(
     clippy::unwrap_used,
-    reason = "a test that finds something else than it expects fails"
+    reason = "a failed unwrap is a failed test"
 )]
 mod tests {
     use rand::SeedableRng;

@@ -1,4 +1,4 @@
-//! Runs programs of the operating system.
+//! Runs external commands.
 
 use std::path::PathBuf;
 use std::process::Stdio;

@@ -37,20 +37,20 @@ impl Volatile {
         std::thread::Builder::new()
             .name("volatile".to_owned())
             .spawn(move || server::serve(&device, &served))
-            .context("no thread for a file system")?;
+            .context("cannot spawn the FUSE thread")?;
         Ok(Self {
             mount: place.to_owned(),
             volume,
         })
     }
 
-    /// Cuts the power: from this moment on nothing becomes durable, not even by syncs in progress. This must precede the kill of
+    /// Cuts the power: from now on nothing becomes durable, not even by syncs in progress. This must precede the kill of
     /// a process, because a killed process still waits for its sync to finish, while a power failure does not.
     pub(crate) fn cut_power(&self) {
         self.volume().pace.cut_power();
     }
 
-    /// Discards everything that was not synced, and restores the power. The processes that used the file system must have ended.
+    /// Discards everything that was not synced, and restores the power. The processes that used the file system must have exited.
     pub(crate) fn lose_power(&self, seed: u64) -> Lost {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         self.volume().lose_power(&mut random)

@@ -1,4 +1,4 @@
-//! Judges lists: they are linearizable, each item names the one before it, no item occurs twice, and at the end no acknowledged
+//! Checks lists: they are linearizable, each item names the one before it, no item occurs twice, and at the end no acknowledged
 //! item is missing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Findings, answer, linear};
 use crate::history::{Answer, Call, Event, Outcome};
 
-/// Judges the histories of aliases.
+/// Checks the histories of aliases.
 pub(super) fn judge(events: &[&Event], findings: &mut Findings) {
     linear::lists(events, findings);
     // The last read of each key, by the time of its call.
@@ -45,7 +45,7 @@ pub(super) fn judge(events: &[&Event], findings: &mut Findings) {
 fn check_chain(event: &Event, (items, previous): (&[u64], &[u64]), findings: &mut Findings) {
     let distinct: BTreeSet<&u64> = items.iter().collect();
     let twice = items.len() - distinct.len();
-    findings.duplicate(twice, || format!("{}: items twice in {items:?}", event.key));
+    findings.duplicate(twice, || format!("{}: duplicate items in {items:?}", event.key));
     let before: Vec<u64> = std::iter::once(0)
         .chain(items.iter().copied())
         .take(items.len())
@@ -53,7 +53,7 @@ fn check_chain(event: &Event, (items, previous): (&[u64], &[u64]), findings: &mu
     if before != previous {
         findings.contradict(|| {
             format!(
-                "{}: the items {items:?} say that before them were {previous:?}",
+                "{}: items {items:?} have inconsistent predecessors {previous:?}",
                 event.key
             )
         });

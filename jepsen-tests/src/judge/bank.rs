@@ -1,4 +1,4 @@
-//! Judges banks. Every read, however stale, shows the state after one of the transfers. The total amount never changes. A
+//! Checks banks. Every read, however stale, shows the state after one of the transfers. The total amount never changes. A
 //! linearizable read includes every transfer that was acknowledged before it.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use crate::workload::{ACCOUNTS_PER_BANK, OPENING};
 /// The balances after each transfer; the first entry is the state before any.
 type States = Vec<Vec<i64>>;
 
-/// Judges banks.
+/// Checks banks.
 pub(super) fn judge(events: &[&Event], findings: &mut Findings) {
     let mut banks: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
     for event in events {
@@ -19,7 +19,7 @@ pub(super) fn judge(events: &[&Event], findings: &mut Findings) {
     for (key, events) in banks {
         let Some(states) = replay(&events) else {
             findings.undecided += 1;
-            findings.describe(|| format!("{key}: the transfers are not numbered without a gap"));
+            findings.describe(|| format!("{key}: the transfer numbers have a gap"));
             continue;
         };
         findings.checked += 1;

@@ -1,5 +1,5 @@
-//! Judges reads from any replica: the data is not older than the requested bound, nor older than the staleness in the answer, and
-//! it includes the client's own writes if the client asked for that.
+//! Checks follower reads: the data is no older than the requested bound or the reported staleness, and includes the client's own
+//! writes if requested.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ struct Write {
     acknowledged_us: Option<u64>,
 }
 
-/// Judges items with one writer each.
+/// Checks items with one writer each.
 pub(super) fn judge(events: &[&Event], findings: &mut Findings) {
     let mut items: BTreeMap<&str, (Vec<Write>, Vec<&Event>)> = BTreeMap::new();
     for event in events {
@@ -79,7 +79,7 @@ fn check_read(key: &str, read: &Event, writes: &[Write], findings: &mut Findings
         .unwrap_or(0);
     // The history does not contain a write whose outcome is still unknown to its client; its value is the one after the last.
     if value > begun + 1 {
-        findings.contradict(|| format!("{key}: only {begun} had been begun at {}", linear::words(read)));
+        findings.contradict(|| format!("{key}: only writes up to {begun} had started by {}", linear::words(read)));
     }
 }
 

@@ -14,7 +14,7 @@ use crate::model::{
 /// Time limit of the checker for one workload.
 const TIME: Duration = Duration::from_secs(120);
 
-/// Judges registers.
+/// Checks registers.
 pub(super) fn registers(events: &[&Event], findings: &mut Findings) {
     let translate = |event: &Event| {
         let call = match event.call {
@@ -34,7 +34,7 @@ pub(super) fn registers(events: &[&Event], findings: &mut Findings) {
     check(&CasRegister, events, findings, (translate, CasRegister::settled));
 }
 
-/// Judges lists.
+/// Checks lists.
 pub(super) fn lists(events: &[&Event], findings: &mut Findings) {
     let translate = |event: &Event| {
         let call = match event.call {
@@ -52,7 +52,7 @@ pub(super) fn lists(events: &[&Event], findings: &mut Findings) {
     check(&AppendList, events, findings, (translate, AppendList::settled));
 }
 
-/// Judges counters.
+/// Checks counters.
 pub(super) fn counters(events: &[&Event], findings: &mut Findings) {
     let translate = |event: &Event| {
         let call = match event.call {
@@ -73,7 +73,7 @@ pub(super) fn counters(events: &[&Event], findings: &mut Findings) {
     check(&Counter, events, findings, (translate, |history| history));
 }
 
-/// A call with its answer; without one if the outcome is unknown.
+/// A call and its response, or `None` if the outcome is unknown.
 type Translated<M> = (<M as Model>::Call, Option<<M as Model>::Answer>);
 
 fn check<M: Model>(
@@ -87,10 +87,10 @@ fn check<M: Model>(
 ) {
     let mut histories: BTreeMap<&str, History<M>> = BTreeMap::new();
     let mut places: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
-    // Operations that failed are left out. If one took effect nevertheless, nothing explains the value that a client read.
+    // Failed operations are skipped. If one took effect nevertheless, nothing explains the value that a client read.
     for event in events.iter().filter(|event| may_have_happened(event)) {
         let Some((call, told)) = translate(event) else {
-            findings.contradict(|| format!("an operation of another kind: {}", words(event)));
+            findings.contradict(|| format!("unexpected operation: {}", words(event)));
             continue;
         };
         let operation = match told {
@@ -116,7 +116,7 @@ fn check<M: Model>(
                 let events = &places[key];
                 let last = found.order.last().map(|last| words(events[*last]));
                 format!(
-                    "{key}: no order of {} operations explains {}; {} of them have a place, the last is {}",
+                    "{key}: no order of {} operations explains {}; {} of them were linearized, the last is {}",
                     events.len(),
                     words(events[found.stuck_at]),
                     found.order.len(),

@@ -1,11 +1,11 @@
-//! Judges sets: every acknowledged element is present, none is counted twice, and no refused element is present.
+//! Checks sets: every acknowledged element is present, none is counted twice, and no rejected element is present.
 
 use std::collections::BTreeMap;
 
 use super::{Findings, answer, may_have_happened};
 use crate::history::{Answer, Call, Event, Outcome};
 
-/// Judges the reads at the end of the run.
+/// Checks the reads at the end of the run.
 pub(super) fn judge(events: &[&Event], findings: &mut Findings) {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for event in events {
@@ -18,17 +18,17 @@ pub(super) fn judge(events: &[&Event], findings: &mut Findings) {
         let key = &event.key;
         let Some(count) = counts.get(key.as_str()).copied() else {
             findings.undecided += 1;
-            findings.describe(|| format!("{key} was never looked for"));
+            findings.describe(|| format!("{key} was never read"));
             continue;
         };
         let acknowledged = matches!(event.outcome, Outcome::Ok { .. });
         findings.lose(usize::from(acknowledged && count == 0), || {
-            format!("{key} was acknowledged and is not there")
+            format!("{key} was acknowledged but is missing")
         });
-        findings.duplicate(usize::from(count > 1), || format!("{key} is there {count} times"));
+        findings.duplicate(usize::from(count > 1), || format!("{key} is present {count} times"));
         let refused = !may_have_happened(event) && count > 0;
         findings.duplicate(usize::from(refused), || {
-            format!("{key} is there though its push failed")
+            format!("{key} is present although its push failed")
         });
         findings.checked += 1;
     }

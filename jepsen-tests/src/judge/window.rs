@@ -1,4 +1,4 @@
-//! Judges windows. They are linearizable. Every total lies between what was acknowledged before the read and what had begun by
+//! Checks windows. They are linearizable. Every total lies between what was acknowledged before the read and what had begun by
 //! its end. The total at the end is exact.
 
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{Findings, answer, linear, may_have_happened};
 use crate::history::{Answer, Call, Event, Outcome};
 
-/// Judges windows.
+/// Checks windows.
 pub(super) fn judge(events: &[&Event], findings: &mut Findings) {
     linear::counters(events, findings);
     let mut windows: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
@@ -35,7 +35,7 @@ fn recount(key: &str, (read, count, sum): (&Event, u64, i64), events: &[&Event],
         }
     }
     let words = || {
-        format!("{key}: {count} rows with the sum {sum}, where {must:?} were acknowledged and {may:?} begun")
+        format!("{key}: {count} rows with the sum {sum}, where {must:?} were acknowledged and {may:?} started")
     };
     findings.lose(
         usize::try_from(must.0.saturating_sub(count)).unwrap_or(usize::MAX),

@@ -15,7 +15,7 @@ pub enum CounterCall {
     Add(i64),
 }
 
-/// The answers of a counter.
+/// The responses of a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CounterAnswer {
     /// The totals.

@@ -17,7 +17,7 @@ pub enum ListCall {
     Append(u64),
 }
 
-/// The answers of a list.
+/// The responses of a list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ListAnswer {
     /// The whole list, oldest item first.
@@ -31,7 +31,7 @@ impl AppendList {
     /// does not change if every item is appended by only one operation.
     ///
     /// An append with an unknown outcome whose item was read took effect before the end of that read. An append whose item was
-    /// never read can be left out: a read returns all items, so no read came after it, and no other answer depends on it.
+    /// never read can be left out: a read returns all items, so no read came after it, and no other response depends on it.
     #[must_use]
     pub fn settled(history: History<Self>) -> History<Self> {
         let mut seen: BTreeMap<u64, u64> = BTreeMap::new();

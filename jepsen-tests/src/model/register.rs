@@ -24,7 +24,7 @@ pub enum RegisterCall {
     },
 }
 
-/// The answers of a register.
+/// The responses of a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RegisterAnswer {
     /// The current value.

@@ -44,14 +44,14 @@ pub(super) async fn hold_up(
     Ok(Effect {
         nodes: (1..=fleet.size()).collect(),
         what: format!(
-            "packets are under way for {} to {} ms, for {} ms",
+            "packets are delayed by {} to {} ms, for {} ms",
             millis(least),
             millis(most),
             step.lasts_ms
         ),
         shown: format!(
-            "{} packets were held up; {} writes were acknowledged in {} ms at the least and {} ms in the middle, before in {} \
-             and {} ms; there and back takes {} ms at the least",
+            "{} packets were delayed; {} writes had a minimum latency of {} ms and a median of {} ms, compared with {} \
+             and {} ms before; the minimum round trip is {} ms",
             carried.packets,
             during.count,
             millis(during.fastest),
@@ -64,7 +64,7 @@ pub(super) async fn hold_up(
     })
 }
 
-/// A random latency for each direction between each two nodes.
+/// A random latency for each direction between each pair of nodes.
 fn ways(numbers: &[usize], random: &mut Xoshiro256PlusPlus) -> Vec<Way> {
     let mut ways = Vec::new();
     for at in numbers {

@@ -1,4 +1,4 @@
-//! Actions of operators while the cluster has faults: drain, join, decommission, remove, take snapshots.
+//! Operator actions during faults: drain, join, decommission, remove, take snapshots.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub(super) async fn drain(fleet: &Fleet, victim: usize, lasts: Duration) -> Resu
     Ok(Effect {
         nodes: vec![victim],
         what: format!("drained for {} ms", lasts.as_millis()),
-        shown: format!("it was draining: {draining}, and led {leaders:?} groups before it took part again"),
+        shown: format!("it was draining: {draining}, and led {leaders:?} groups before it was reactivated"),
         took: draining,
     })
 }
@@ -111,10 +111,10 @@ pub(super) async fn join(fleet: &Fleet, number: usize) -> Result<u64> {
 
 /// Moves all replicas off a node, removes it from the cluster, and deletes its data.
 pub(super) async fn remove(fleet: &Fleet, number: usize) -> Result<()> {
-    let what = format!("all nodes say whether node {number} is a member");
+    let what = format!("all nodes report whether node {number} is a member");
     for id in until(&what, ORDER_LIMIT, async || fleet.member_at(number).await).await? {
         set_state(fleet, &id, v1::NodeState::Decommissioning).await?;
-        let what = format!("node {number} holds nothing any more");
+        let what = format!("node {number} has no replicas");
         until(&what, MOVE_LIMIT, async || {
             node(fleet, &id).await.filter(|node| node.replicas == 0)
         })
@@ -152,13 +152,13 @@ async fn node(fleet: &Fleet, id: &str) -> Option<v1::Node> {
     nodes.into_iter().find(|node| node.id == id)
 }
 
-/// Whether the command was refused because the node has already been removed.
+/// Whether the command was rejected because the node has already been removed.
 fn is_removed(refused: &Status) -> bool {
     let code = refused.metadata().get("covey-code");
     code.is_some_and(|code| code == "node_removed")
 }
 
-/// Repeats the command until a node accepts it.
+/// Retries the command until a node accepts it.
 pub(super) async fn set_state(fleet: &Fleet, id: &str, state: v1::NodeState) -> Result<()> {
     let what = format!("node {id} becomes {state:?}");
     let is_leaving = [v1::NodeState::Decommissioning, v1::NodeState::Removed].contains(&state);
@@ -179,7 +179,7 @@ pub(super) async fn set_state(fleet: &Fleet, id: &str, state: v1::NodeState) -> 
             };
             match client.set_node_state(request).await {
                 Ok(_) => return Ok(Response::new(())),
-                // An earlier attempt succeeded, but its answer was lost.
+                // An earlier attempt succeeded, but its response was lost.
                 Err(refused) if is_leaving && is_removed(&refused) => return Ok(Response::new(())),
                 Err(status) => errors.push(format!("node {number}: {}", status.message())),
             }

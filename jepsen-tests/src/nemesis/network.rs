@@ -1,4 +1,4 @@
-//! Faults of the network between nodes. The network between clients and nodes is not affected.
+//! Network faults between nodes. Client connections are not affected.
 
 use std::time::Duration;
 
@@ -62,10 +62,10 @@ fn one_way(numbers: &[usize], victim: usize, to_others: bool) -> (String, Vec<Cu
     let cut = |(at, from)| Cut { at, from, share: 1.0 };
     if to_others {
         let cuts = others.map(|other| cut((other, victim)));
-        (format!("nothing from {victim} to the others"), cuts.collect())
+        (format!("no packets from {victim} to the others"), cuts.collect())
     } else {
         let cuts = others.map(|other| cut((victim, other)));
-        (format!("nothing from the others to {victim}"), cuts.collect())
+        (format!("no packets from the others to {victim}"), cuts.collect())
     }
 }
 
@@ -91,7 +91,7 @@ fn loss(numbers: &[usize], share: f64) -> (String, Vec<Cut>) {
     });
     let cuts = pairs.map(|(at, from)| Cut { at, from, share });
     (
-        format!("{:.0} of 100 packets lost", share * 100.0),
+        format!("{:.0}% packet loss", share * 100.0),
         cuts.collect(),
     )
 }

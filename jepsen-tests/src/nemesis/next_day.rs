@@ -1,5 +1,5 @@
-//! Advances the clocks of all nodes permanently by a day. The next write moves the clock of each group as well, and all answers
-//! that the group remembers expire. Writes must continue as usual.
+//! Advances all nodes' clocks permanently by a day. The next write also advances each group's clock, which expires its
+//! deduplication records. Writes must continue as usual.
 
 use std::time::Duration;
 
@@ -12,20 +12,20 @@ use crate::history::Recorder;
 use crate::waiting::{pause, until};
 use crate::workload::{dated, ladder};
 
-/// Time limit until every node shows the new date. A node that is down or damaged must recover first.
+/// Time limit until every node shows the new date. A node that is down or corrupt must recover first.
 const SEEN_WITHIN: Duration = Duration::from_secs(60);
 /// Every group must accept a write within this time after that, or the fault does not count. Nodes trust each other's new time
 /// only after some seconds.
 const SOON: Duration = Duration::from_secs(10);
-/// Time limit for writes to continue. Other faults may stop them one after the other in the meantime.
+/// Time limit for writes to resume. Other faults may stop them one after the other in the meantime.
 const BACK_WITHIN: Duration = Duration::from_secs(60);
-/// How long clients must have been active before their usual rate of writes is known.
+/// How long clients must run to establish a baseline write rate.
 const KNOWN_AFTER: Duration = Duration::from_secs(10);
-/// The share of the average rate that counts as usual. With all other faults, few seconds of a minute reach the average.
+/// The fraction of the baseline rate that counts as recovered. With all other faults active, the rate rarely reaches its average.
 const USUAL_SHARE: f64 = 0.25;
 
 /// Begins the next day. The fault took effect if every node showed the new date and every group soon accepted a write with that
-/// date. After that, for as long as the fault lasts, clients must write at the rate that was usual since `began_us`.
+/// date. After that, for as long as the fault lasts, clients must write at the baseline rate measured since `began_us`.
 pub(super) async fn begin(
     (fleet, recorder): (&Fleet, &Recorder),
     began_us: u64,
@@ -48,7 +48,7 @@ pub(super) async fn begin(
     }
     let agreed = Instant::now();
     until(
-        "every group takes a write of the next day",
+        "every group accepts a write dated the next day",
         BACK_WITHIN,
         async || written(fleet).await,
     )
@@ -58,10 +58,10 @@ pub(super) async fn begin(
     let now = as_usual(recorder, usual, lasts).await.context(Broken)?;
     Ok(Effect {
         nodes: (1..=fleet.size()).collect(),
-        what: format!("all clocks go on by {DAY} s and are {} s ahead", clocks.ahead()),
+        what: format!("all clocks advance by {DAY} s and are {} s ahead", clocks.ahead()),
         shown: format!(
-            "a read at each node was so far ahead; {} ms later every group had taken a write of that day; {usual:.0} writes of clients \
-             were acknowledged a second before, and {now:.0} after",
+            "every node showed the new time; {} ms later every group had accepted a write with that date; {usual:.0} client writes \
+             were acknowledged per second before, and {now:.0} after",
             taken.as_millis(),
         ),
         took: taken <= SOON,
@@ -82,7 +82,7 @@ async fn written(fleet: &Fleet) -> Option<()> {
 /// Returns the rate per second.
 async fn as_usual(recorder: &Recorder, usual: f64, lasts: Duration) -> Result<f64> {
     let (from_us, stretch_us) = (recorder.now_us(), u64::try_from(lasts.as_micros())?);
-    until("clients write as much as is usual", BACK_WITHIN, async || {
+    until("the client write rate recovers", BACK_WITHIN, async || {
         let since_us = recorder.now_us().checked_sub(stretch_us)?;
         let now = per_second(recorder, since_us);
         (since_us >= from_us && now >= usual * USUAL_SHARE).then_some(now)
@@ -90,12 +90,12 @@ async fn as_usual(recorder: &Recorder, usual: f64, lasts: Duration) -> Result<f6
     .await
 }
 
-/// The result if the run has used up its days, because there are no further rows that show the time.
+/// The result once the run has used up its days, because there are no further clock probe rows.
 fn left_out() -> Effect {
     Effect {
         nodes: Vec::new(),
         what: "nothing".to_owned(),
-        shown: format!("left out: the rows by which the time is seen reach no further than {DAYS_MAX} days"),
+        shown: format!("skipped: the clock probe rows cover only {DAYS_MAX} days"),
         took: false,
     }
 }

@@ -1,4 +1,4 @@
-//! Faults of processes and of their disks.
+//! Process and disk faults.
 
 use std::time::Duration;
 
@@ -27,9 +27,9 @@ pub(super) async fn kill(fleet: &Fleet, victims: &[usize], lasts: Duration) -> R
     let ids: Vec<u32> = killed.iter().filter_map(|(id, _)| *id).collect();
     Ok(Effect {
         nodes: victims.to_vec(),
-        what: format!("SIGKILL to {ids:?}, started again after {} ms", lasts.as_millis()),
+        what: format!("SIGKILL to {ids:?}, restarted after {} ms", lasts.as_millis()),
         shown: format!(
-            "{by_us} of {} ended by signal 9 and answered again",
+            "{by_us} of {} exited on signal 9 and recovered",
             victims.len()
         ),
         took: by_us == victims.len(),
@@ -59,9 +59,9 @@ pub(super) async fn lose_power(
     let names: u64 = lost.iter().map(|lost| lost.names).sum();
     Ok(Effect {
         nodes: victims.to_vec(),
-        what: format!("power was cut, and was back after {} ms", lasts.as_millis()),
+        what: format!("power was cut for {} ms", lasts.as_millis()),
         shown: format!(
-            "{bytes} unsynced bytes and {names} names were lost, {torn} files were torn; they answered again"
+            "{bytes} unsynced bytes and {names} names were lost, {torn} files were torn; the nodes recovered"
         ),
         took: bytes + names + torn > 0,
     })
@@ -89,12 +89,12 @@ pub(super) async fn slow_down(
     Ok(Effect {
         nodes: victims.to_vec(),
         what: format!("syncs took {sync_ms} ms for {} ms", lasts.as_millis()),
-        shown: format!("syncs that were held up, by node: {held:?}"),
+        shown: format!("delayed syncs by node: {held:?}"),
         took: held.iter().any(|syncs| *syncs > 0),
     })
 }
 
-/// Starts a node and waits until it answers.
+/// Starts a node and waits until it responds.
 async fn start(fleet: &Fleet, number: usize) -> Result<()> {
     fleet.node(number).await.start(None).await?;
     fleet.answers(number).await
@@ -114,7 +114,7 @@ pub(super) async fn pause_for(fleet: &Fleet, victim: usize, lasts: Duration) -> 
     Ok(Effect {
         nodes: vec![victim],
         what: format!("SIGSTOP for {} ms", lasts.as_millis()),
-        shown: format!("stopped in the middle: {stopped}, at the end: {still}; it answered again"),
+        shown: format!("stopped in the middle: {stopped}, at the end: {still}; it recovered"),
         took: stopped && still,
     })
 }
@@ -143,7 +143,7 @@ pub(super) async fn fill(fleet: &Fleet, victim: usize, lasts: Duration) -> Resul
             lasts.as_millis()
         ),
         shown: format!(
-            "our own write got ENOSPC; the node logged it: {noticed}, still ran: {ran}; it answered again"
+            "our own write got ENOSPC; the node logged it: {noticed}, was still running: {ran}; it recovered"
         ),
         took: true,
     })

@@ -1,7 +1,7 @@
-//! Flips a bit on one node's disk. The node must report the damage and be rebuilt from the other nodes: by itself, or by an
-//! operator who replaces the node if it refuses to start.
+//! Flips a bit on one node's disk. The node must report the corruption and be rebuilt from its peers: automatically, or by an
+//! operator who replaces it if it fails to start.
 //!
-//! Invariant: no other bit is flipped before the node has recovered, so at most one node is damaged at any time.
+//! Invariant: no other bit is flipped before the node has recovered, so at most one node is corrupt at a time.
 
 use std::time::Duration;
 
@@ -18,23 +18,23 @@ use crate::waiting::pause;
 
 /// The probability that the bit is flipped while the node runs.
 const RUNNING_SHARE: f64 = 0.3;
-/// After this many starts without an answer, the node counts as refusing to start.
+/// After this many starts without a response, the node counts as failing to start.
 const STARTS_MAX: usize = 3;
 /// How often the recovery of the node is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// The number of characters of a log line that are kept as evidence.
 const QUOTED_MAX: usize = 240;
 
-/// The state of a damaged node at the end.
+/// The final state of a corrupted node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Came {
-    /// The node runs, and its replicas equal those of the others.
+    /// The node is running, and its replicas equal those of the others.
     Whole,
-    /// The node ends each time it is started.
+    /// The node exits each time it is started.
     Refused,
 }
 
-/// Flips a bit and waits until the node has recovered. The fault took effect if the node or its database reported the damage.
+/// Flips a bit and waits until the node has recovered. The fault took effect if the node or its database reported the corruption.
 pub(super) async fn flip(
     fleet: &Fleet,
     victim: usize,
@@ -61,7 +61,7 @@ pub(super) async fn flip(
     let mut came = wait(fleet, victim).await?;
     let mut said = words(fleet, victim, logged, &flipped).await;
     if said.is_none() && state == Node::Running && flipped.is_there()? {
-        // The node may have read the data before the bit was flipped. After a restart it reads it again, and may refuse to start.
+        // The node may have read the data before the bit was flipped. After a restart it reads it again, and may fail to start.
         came = restart(fleet, victim, || Ok(())).await?;
         said = words(fleet, victim, logged, &flipped).await;
     }
@@ -83,12 +83,12 @@ pub(super) async fn flip(
         took: said.is_some(),
         shown: said.map_or_else(
             || outcome.to_owned(),
-            |said| format!("{outcome}; it said: {said}"),
+            |said| format!("{outcome}; it logged: {said}"),
         ),
     })
 }
 
-/// Repairs the remaining damage, and describes what happened to the bit.
+/// Repairs the remaining corruption, and describes what happened to the bit.
 async fn conclude(
     (fleet, victim): (&Fleet, usize),
     flipped: &Flipped,
@@ -97,36 +97,36 @@ async fn conclude(
 ) -> Result<&'static str> {
     let unflip = || flipped.undo().map(drop);
     Ok(match (came, is_named) {
-        (Came::Refused, false) => bail!("the node ends without naming {}", flipped.path.display()),
+        (Came::Refused, false) => bail!("the node exits without naming {}", flipped.path.display()),
         (Came::Refused, true) => {
             replace(fleet, victim).await?;
-            "it refused to start, and was replaced"
+            "it failed to start, and was replaced"
         }
         (Came::Whole, true) => {
-            // A restart rewrites the state without the damaged group, which was deleted.
+            // A restart rewrites the state without the corrupt group, which was deleted.
             if restart(fleet, victim, || Ok(())).await? == Came::Refused {
                 replace(fleet, victim).await?;
-                "it refused to start again, and was replaced"
+                "it failed to restart, and was replaced"
             } else if flipped.is_there()? {
                 is_whole(victim, restart(fleet, victim, unflip).await?)?;
                 "all replicas are the same again; the bit was left in its file, and was flipped back"
             } else {
-                "all replicas are the same again, and the damaged file is gone"
+                "all replicas are the same again, and the corrupt file is gone"
             }
         }
         (Came::Whole, false) if flipped.is_there()? => {
             is_whole(victim, restart(fleet, victim, unflip).await?)?;
-            "nobody has read it, so it was flipped back"
+            "it was never read, so it was flipped back"
         }
-        (Came::Whole, false) => "nobody has read it before the file was dropped or written anew",
+        (Came::Whole, false) => "it was not read before the file was deleted or rewritten",
     })
 }
 
-/// Restarts the node whenever it ends, as a supervisor would, until all replicas are equal or the node clearly refuses to start.
+/// Restarts the node whenever it exits, as a supervisor would, until all replicas are equal or it repeatedly fails to start.
 async fn wait(fleet: &Fleet, victim: usize) -> Result<Came> {
     let deadline = Instant::now() + SETTLE_LIMIT;
     let mut starts = 0;
-    let mut last = String::from("it has not answered");
+    let mut last = String::from("no response");
     while Instant::now() < deadline {
         pause(LOOK_EVERY).await;
         let mut node = fleet.node(victim).await;
@@ -148,10 +148,10 @@ async fn wait(fleet: &Fleet, victim: usize) -> Result<Came> {
             Err(error) => last = format!("{error:#}"),
         }
     }
-    bail!("node {victim} is not whole again after {SETTLE_LIMIT:?}: {last}")
+    bail!("node {victim} has not recovered after {SETTLE_LIMIT:?}: {last}")
 }
 
-/// The line in which the node or its database reported the damage, in the part of the log after position `logged`.
+/// The log line, after offset `logged`, in which the node or its database reported the corruption.
 async fn words(fleet: &Fleet, victim: usize, logged: usize, flipped: &Flipped) -> Option<String> {
     let log = fleet.node(victim).await.log();
     let new = log.get(logged..).unwrap_or_default();
@@ -161,7 +161,7 @@ async fn words(fleet: &Fleet, victim: usize, logged: usize, flipped: &Flipped) -
     Some(line.chars().take(QUOTED_MAX).collect())
 }
 
-/// The first line that reports damage and contains `name`.
+/// The first line that reports corruption and contains `name`.
 fn of_damage<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let tells = |line: &&str| {
         ["damage", "orrupt", "checksum mismatch"]
@@ -171,7 +171,7 @@ fn of_damage<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find(|line| tells(line) && line.contains(name))
 }
 
-/// Stops a node, calls `meanwhile`, and restarts the node until it has recovered or refuses to start.
+/// Stops a node, calls `meanwhile`, and restarts the node until it has recovered or fails to start.
 async fn restart(fleet: &Fleet, victim: usize, meanwhile: impl FnOnce() -> Result<()>) -> Result<Came> {
     fleet.node(victim).await.kill().await;
     let done = meanwhile();
@@ -185,7 +185,7 @@ fn is_whole(victim: usize, came: Came) -> Result<()> {
     Ok(())
 }
 
-/// Replaces a node that refuses to start, as an operator would: a substitute takes over its replicas, the node is removed, and
+/// Replaces a node that fails to start, as an operator would: a substitute takes over its replicas, the node is removed, and
 /// joins again with an empty disk.
 async fn replace(fleet: &Fleet, victim: usize) -> Result<()> {
     members::join(fleet, members::STAND_IN).await?;

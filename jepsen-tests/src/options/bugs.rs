@@ -19,7 +19,7 @@ pub(crate) struct Bugs {
     /// Only these bugs, separated by commas, or `all`
     #[arg(long, value_delimiter = ',', default_value = "all")]
     bugs: Vec<String>,
-    /// For how long clients and faults may look for each
+    /// Time limit for finding each bug
     #[arg(long, default_value_t = 5.0)]
     minutes: f64,
 }
@@ -70,7 +70,7 @@ impl Bugs {
             let config = self.config(bug, seed).await?;
             let ended = self.run.run(&config).await;
             search.runs += 1;
-            // If the cluster does not start or refuses its first writes, the bug is found as well.
+            // If the cluster does not start or rejects its first writes, the bug is found as well.
             match ended {
                 Ok(verdict) => {
                     search.seconds += verdict.seconds;
@@ -103,8 +103,8 @@ impl Bugs {
     }
 }
 
-/// Checks that the binary was built with planted bugs; otherwise every bug would seem undetectable. Such a binary refuses to
-/// start with an unknown name of a bug.
+/// Checks that the binary was built with planted bugs; otherwise every bug would seem undetectable. Such a binary rejects an
+/// unknown bug name at startup.
 fn check_built_for_bugs(covey: &Path) -> Result<()> {
     let refuses = Command::new(covey)
         .arg("--version")
@@ -119,7 +119,7 @@ fn check_built_for_bugs(covey: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The errors that a run found. A run that only proves nothing has none.
+/// The errors that a run found. A merely inconclusive run has none.
 fn gave_away(verdict: &Verdict) -> Option<String> {
     let mut words: Vec<String> = verdict
         .findings
@@ -127,7 +127,7 @@ fn gave_away(verdict: &Verdict) -> Option<String> {
         .filter(|found| !found.passes())
         .map(|found| {
             let (lost, twice, stale) = (found.lost, found.duplicated, found.stale);
-            format!("`{}`: {lost} lost, {twice} twice, {stale} stale", found.workload)
+            format!("`{}`: {lost} lost, {twice} duplicated, {stale} stale", found.workload)
         })
         .collect();
     if verdict.divergent > 0 {

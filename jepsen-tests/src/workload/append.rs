@@ -13,7 +13,7 @@ use crate::history::{Answer, Call, Fresh, Outcome};
 /// The lists that the clients use.
 #[derive(Default)]
 pub(super) struct Lists {
-    /// For each model the number of items that were handed out, over all keys.
+    /// The number of items issued per model, over all keys.
     given: [AtomicU64; MODELS.len()],
 }
 

@@ -125,7 +125,7 @@ fn checksum(content: &[u8]) -> u64 {
 }
 
 async fn publish(client: &mut Client, name: &str, content: &[u8]) -> Result<v1::Artifact, Trouble> {
-    // Whatever became of a failed upload, no version references it.
+    // No version references a failed upload, whatever its outcome.
     let uploaded = client.upload(name, content).await;
     let artifact = uploaded.map_err(|error| Trouble::NotDone(format!("upload: {error:?}")))?;
     let model = &models(client)[client.random.gen_range(0..MODELS)];

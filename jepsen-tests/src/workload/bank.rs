@@ -20,9 +20,9 @@ use crate::waiting::pause;
 pub(crate) const ACCOUNTS_PER_BANK: usize = 5;
 /// The initial balance of an account.
 pub(crate) const OPENING: i64 = 100;
-/// Limit of names that are tried to find accounts in the same group.
+/// Maximum names tried to find accounts in the same group.
 const NAMES_MAX: usize = 200;
-/// Limit of attempts while the cluster has no faults.
+/// Maximum attempts while the cluster has no faults.
 const TRIES_MAX: usize = 60;
 /// The pause between two attempts.
 const TRY_EVERY: Duration = Duration::from_millis(500);
@@ -68,7 +68,7 @@ impl Banks {
         *self.0[number].lock().unwrap_or_else(PoisonError::into_inner) = bank;
     }
 
-    /// Begins a transfer, or repeats the open one. Returns whether it took effect.
+    /// Begins a transfer, or retries the pending one. Returns whether it took effect.
     async fn transfer(&self, client: &mut Client) -> bool {
         let number = client.number();
         let mut bank = self.bank(number);
@@ -79,10 +79,9 @@ impl Banks {
         let push = bank.push(number, transfer);
         let is_in = match client.push_until_known(&push).await {
             Ok(_) => Some(true),
-            // The transfer can no longer take effect, and a repeat would not show whether it did. The balances show it.
+            // The transfer can no longer take effect, and a retry would not show whether it did. The balances show it.
             Err(Trouble::Forgotten(_)) => bank.has_next(client).await,
-            // After a refusal or an unknown outcome the same transfer is repeated, so that each state follows from the one before
-            // it.
+            // After a rejection or an unknown outcome, retry the same transfer, so that each state follows from the previous one.
             Err(_) => None,
         };
         match is_in {
@@ -125,13 +124,13 @@ impl Bank {
         self.open = None;
     }
 
-    /// Drops the open transfer, which did not take effect and cannot do so later.
+    /// Drops the pending transfer, which did not take effect and cannot do so later.
     fn let_lapse(&mut self) {
         self.lapsed += 1;
         self.open = None;
     }
 
-    /// Whether the accounts show the state after the open transfer; `None` if they cannot be read.
+    /// Whether the accounts show the state after the pending transfer; `None` if they cannot be read.
     async fn has_next(&self, client: &mut Client) -> Option<bool> {
         let fresh = Kind::Linearizable(Linearizable {});
         let features = client.read(ACCOUNTS, &self.accounts, fresh).await.ok()?;
@@ -188,7 +187,7 @@ impl Workload for Banks {
         }
         let number = client.number();
         if let Some((transfer, called)) = self.bank(number).open {
-            let why = "it could not be repeated when the cluster was whole again".to_owned();
+            let why = "the retry failed after the cluster recovered".to_owned();
             let step = self.bank(number).step + 1;
             record_transfer(
                 client,
@@ -203,7 +202,7 @@ impl Workload for Banks {
             }
             pause(TRY_EVERY).await;
         }
-        bail!("bank {number} could not be read when the cluster was whole again")
+        bail!("bank {number} could not be read after the cluster recovered")
     }
 }
 
@@ -220,7 +219,7 @@ fn choose(client: &mut Client, bank: &Bank) -> Transfer {
     }
 }
 
-/// Finds names of accounts that belong to one group. The answer to a push tells the group of each row.
+/// Finds names of accounts that belong to one group. The push response reports the group of each row.
 async fn neighbours(client: &mut Client) -> Result<Vec<String>> {
     let mut group = None;
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! Writes rows with the current date of the nodes to every group. A group refuses rows from the future of its own clock, so
+//! Writes rows with the current date of the nodes to every group. A group rejects rows that are ahead of its own clock, so
 //! accepting them shows that its clock has reached that date.
 
 use std::collections::BTreeSet;
@@ -39,7 +39,7 @@ pub(crate) async fn write(fleet: &Fleet, number: usize) -> Result<()> {
     let mut features = FeaturesClient::new(fleet.channel(number)?);
     let reply = features.push(request).await?.into_inner();
     if let Some(refused) = reply.refused.first() {
-        bail!("a row of the present day was refused: {}", refused.reason);
+        bail!("a row with the current date was rejected: {}", refused.reason);
     }
     let took: BTreeSet<u64> = reply.positions.iter().map(|position| position.group).collect();
     ensure!(took.len() as u64 == groups, "only groups {took:?} have rows");

@@ -1,5 +1,5 @@
-//! Reads from any replica. Each client writes increasing numbers to its own item. All clients read all items with various limits
-//! of staleness, and the writer also reads its own item with the log position of its last write.
+//! Follower reads. Each client writes increasing numbers to its own item. All clients read all items with various staleness
+//! bounds, and the writer also reads its own item at the log position of its last write.
 
 use anyhow::{Result, bail};
 use covey_proto::v1::consistency::{AtLeast, Kind, Linearizable, Local};
@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::history::{Answer, Call, Fresh, Outcome};
 use crate::waiting::pause;
 
-/// The limits of staleness, in milliseconds.
+/// The staleness bounds, in milliseconds.
 const BOUNDS: [u64; 3] = [200, 1_000, 3_000];
 
 /// The items of the workload.
@@ -70,7 +70,7 @@ impl Workload for Followers {
             }
             pause(TRY_EVERY).await;
         }
-        bail!("{item} could not be read when the cluster was whole again")
+        bail!("{item} could not be read after the cluster recovered")
     }
 }
 

@@ -10,7 +10,7 @@ use crate::client::{Client, Numbered, Trouble, rows};
 use crate::history::{Answer, Call, Outcome};
 use crate::waiting::pause;
 
-/// Limit of attempts after all faults have been repaired.
+/// Maximum attempts after all faults have been repaired.
 pub(super) const TRIES_MAX: usize = 60;
 /// The pause between two attempts.
 pub(super) const TRY_EVERY: Duration = Duration::from_millis(500);
@@ -21,7 +21,7 @@ pub(super) struct Written {
     value: u64,
     /// The time of the first attempt to write `value`, if that write may still take effect.
     ///
-    /// Until it is settled, the client writes no other value; otherwise a late write could legally decrease the value.
+    /// Until it is resolved, the client writes no other value; otherwise a late write could legally decrease the value.
     open: Option<u64>,
     /// The log positions of the last acknowledged write.
     pub(super) positions: Vec<v1::LogPosition>,
@@ -55,7 +55,7 @@ impl Growing {
         self.items[number].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Writes the next value, or repeats the last one if its outcome is unknown. Returns whether the write was acknowledged.
+    /// Writes the next value, or retries the last one if its outcome is unknown. Returns whether the write was acknowledged.
     pub(super) async fn write(&self, client: &mut Client) -> bool {
         let number = client.number();
         let now = client.now_us();
@@ -92,7 +92,7 @@ impl Growing {
         is_in
     }
 
-    /// Settles a client's open write, after all faults have been repaired.
+    /// Resolves a client's pending write, after all faults have been repaired.
     pub(super) async fn settle(&self, client: &mut Client) {
         for _ in 0..TRIES_MAX {
             client.turn();

@@ -48,7 +48,7 @@ async fn write(fleet: &Fleet, rungs: RangeInclusive<i64>) -> Result<()> {
         rows: Some(rows),
         ..v1::PushRequest::default()
     };
-    let reply = answered("the rows that tell the time are written", LIMIT, async || {
+    let reply = answered("the clock probe rows are written", LIMIT, async || {
         Ok(FeaturesClient::new(fleet.channel(1)?)
             .push(request.clone())
             .await?)
@@ -57,7 +57,7 @@ async fn write(fleet: &Fleet, rungs: RangeInclusive<i64>) -> Result<()> {
     let refused = reply.refused;
     anyhow::ensure!(
         refused.is_empty(),
-        "a row that tells the time was refused: {}",
+        "a clock probe row was rejected: {}",
         refused[0].reason
     );
     Ok(())
@@ -80,8 +80,8 @@ pub(crate) async fn clock_ahead(fleet: &Fleet, number: usize) -> Result<i64> {
     let found = features.columns.iter().find(|column| column.name == LADDER_RUNG);
     let value = found
         .and_then(|column| column.values.first())
-        .context("no row tells the time")?;
-    let rung = integer_of(value).context("no row tells the time")?;
+        .context("no clock probe row found")?;
+    let rung = integer_of(value).context("no clock probe row found")?;
     Ok(rung * RUNG - now()?)
 }
 

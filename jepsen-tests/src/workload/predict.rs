@@ -1,5 +1,5 @@
 //! Predictions that include the client's own writes. A client writes a feature and requests a prediction that must include the
-//! write, from any node. The prediction must match the feature value that the answer reports.
+//! write, from any node. The prediction must match the feature value that the response reports.
 
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ impl Workload for Predictions {
             }
             pause(TRY_EVERY).await;
         }
-        bail!("no prediction was made when the cluster was whole again")
+        bail!("no prediction succeeded after the cluster recovered")
     }
 }
 
@@ -130,7 +130,7 @@ async fn ask(client: &mut Client, item: &str, positions: Vec<v1::LogPosition>) -
             prediction: *prediction,
         }),
         _ => Err(Trouble::NotDone(
-            "the answer has no feature or no prediction".to_owned(),
+            "the response has no feature or no prediction".to_owned(),
         )),
     }
 }

@@ -16,12 +16,12 @@ use crate::history::{Answer, Call, Fresh, Outcome};
 /// The registers that the clients use.
 #[derive(Default)]
 pub(super) struct Registers {
-    /// For each model the number of values that were handed out, over all keys.
+    /// The number of values issued per model, over all keys.
     given: [AtomicU64; MODELS.len()],
 }
 
 impl Registers {
-    /// The key whose values are currently handed out.
+    /// The key whose values are currently being issued.
     fn key(&self, model: usize) -> u64 {
         self.given[model].load(Ordering::Relaxed) / VERSIONS
     }

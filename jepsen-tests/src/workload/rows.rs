@@ -48,7 +48,7 @@ impl Workload for Cells {
     }
 }
 
-/// The item of a lane after `given` values have been handed out.
+/// The item of a lane after `given` values have been issued.
 fn item(lane: u64, given: u64) -> String {
     format!("row-{lane}-{}", given / (ITEMS * VALUES_PER_ITEM))
 }

@@ -18,7 +18,7 @@ use crate::waiting::pause;
 
 /// The number of elements in one read.
 const READ_AT_ONCE: usize = 500;
-/// Limit of attempts for a final read.
+/// Maximum attempts for a final read.
 const TRIES_MAX: usize = 60;
 /// The pause between two attempts.
 const TRY_EVERY: Duration = Duration::from_millis(500);
@@ -107,5 +107,5 @@ async fn read(client: &mut Client, elements: Vec<String>) -> Result<()> {
         }
         pause(TRY_EVERY).await;
     }
-    bail!("{key} could not be read when the cluster was whole again")
+    bail!("{key} could not be read after the cluster recovered")
 }

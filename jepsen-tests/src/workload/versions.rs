@@ -1,6 +1,6 @@
 //! The models whose aliases serve as registers and lists, with enough versions that each value is written only once.
 //!
-//! The model is linear: it predicts `1 + 2 x` from the value x of the service `cell`, so that the judge can recompute its
+//! The model is linear: it predicts `1 + 2 x` from the value x of the service `cell`, so that the checker can recompute its
 //! predictions.
 
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub(super) async fn make(fleet: &Fleet) -> Result<()> {
 }
 
 async fn make_model(fleet: &Fleet, model: &'static str, artifact: &v1::Artifact) -> Result<()> {
-    let what = format!("model `{model}` is made");
+    let what = format!("model `{model}` is created");
     answered(&what, LIMIT, async || {
         let request = v1::CreateModelRequest {
             name: model.to_owned(),
@@ -48,7 +48,7 @@ async fn make_model(fleet: &Fleet, model: &'static str, artifact: &v1::Artifact)
     })
     .await?;
     for wanted in 1..=VERSIONS {
-        let what = format!("version {wanted} of `{model}` is made");
+        let what = format!("version {wanted} of `{model}` is created");
         let made = answered(&what, LIMIT, async || {
             let request = v1::CreateVersionRequest {
                 model: model.to_owned(),

@@ -1,4 +1,4 @@
-//! Windows with a count and a sum: every row must count exactly once, however often its push was repeated.
+//! Windows with a count and a sum: every row must count exactly once, however often its push was retried.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -18,7 +18,7 @@ use crate::waiting::pause;
 const WINDOWS: u64 = 3;
 /// The number of rows of a window before another window replaces it.
 const ROWS_PER_WINDOW: u64 = 80;
-/// Limit of attempts after all faults have been repaired.
+/// Maximum attempts after all faults have been repaired.
 const TRIES_MAX: usize = 60;
 /// The pause between two attempts.
 const TRY_EVERY: Duration = Duration::from_millis(500);
@@ -48,7 +48,7 @@ impl Workload for Windows {
         }
         let taken = self.open().pop();
         let (number, called, outcome) = match taken {
-            // Repeats open rows first: the cluster remembers a push for only a day, which may end soon.
+            // Retry pending rows first: the cluster deduplicates a push for only a day, which may end soon.
             Some((number, called)) => (number, called, repeat(client, number).await),
             None => {
                 let number = self.added.fetch_add(1, Ordering::Relaxed);
@@ -57,7 +57,7 @@ impl Workload for Windows {
             }
         };
         let Some(outcome) = outcome else {
-            // The row stays open, and out of the history, until a repeat settles it.
+            // The row stays pending, and out of the history, until a retry resolves it.
             self.open().push((number, called));
             return false;
         };
@@ -96,7 +96,7 @@ fn size(number: u64) -> i64 {
     1_000 + (number * number % 997).cast_signed()
 }
 
-/// Pushes a row. Returns `None` if the outcome is unknown and a repeat may show it.
+/// Pushes a row. Returns `None` if the outcome is unknown and a retry may show it.
 async fn add(client: &mut Client, number: u64) -> Option<Outcome> {
     let item = window(number % WINDOWS, number);
     let push = Numbered {
@@ -112,13 +112,13 @@ async fn add(client: &mut Client, number: u64) -> Option<Outcome> {
     }
 }
 
-/// Repeats the push of a row that may have been applied. A failure of this attempt says nothing about the earlier ones.
+/// Retries the push of a row that may have been applied. A failure of this attempt says nothing about the earlier ones.
 async fn repeat(client: &mut Client, number: u64) -> Option<Outcome> {
     let outcome = add(client, number).await;
     outcome.filter(|outcome| !matches!(outcome, Outcome::Failed { .. }))
 }
 
-/// Repeats the push of a row until its outcome is known or can no longer be found out.
+/// Retries the push of a row until its outcome is known or can no longer be determined.
 async fn settle(client: &mut Client, number: u64) -> Outcome {
     for _ in 0..TRIES_MAX {
         client.turn();
@@ -128,7 +128,7 @@ async fn settle(client: &mut Client, number: u64) -> Outcome {
         pause(TRY_EVERY).await;
     }
     Outcome::Unknown {
-        why: "it could not be repeated when the cluster was whole again".to_owned(),
+        why: "the retry failed after the cluster recovered".to_owned(),
     }
 }
 
@@ -169,5 +169,5 @@ async fn read_at_last(client: &mut Client, window: &str) -> Result<()> {
         }
         pause(TRY_EVERY).await;
     }
-    bail!("{window} could not be read when the cluster was whole again")
+    bail!("{window} could not be read after the cluster recovered")
 }

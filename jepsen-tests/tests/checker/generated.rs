@@ -11,7 +11,7 @@ pub(crate) type RegisterHistory = Vec<Operation<RegisterCall, RegisterAnswer>>;
 /// A history of a list.
 pub(crate) type ListHistory = Vec<Operation<ListCall, ListAnswer>>;
 
-/// The size of a history, and the share of operations with unknown outcomes.
+/// The size of a history, and the fraction of operations with unknown outcomes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Shape {
     pub(crate) clients: usize,
@@ -105,7 +105,7 @@ fn history<M: Model>(
             }
             Doing::Called(call, at) => {
                 let told = answer(&state, &call);
-                state = model.step(&state, &call, Some(&told)).expect("a right answer");
+                state = model.step(&state, &call, Some(&told)).expect("the response is valid");
                 Doing::Done(call, at, told)
             }
             Doing::Done(call, at, _) if random.gen_bool(shape.unknown / 2.0) => {
@@ -121,7 +121,7 @@ fn history<M: Model>(
     history
 }
 
-/// Changes the answers of some reads to values that may or may not be right.
+/// Changes the results of some reads to values that may or may not be valid.
 pub(crate) fn change_answers(history: &mut RegisterHistory, random: &mut Xoshiro256PlusPlus) {
     for operation in history {
         if let Some((RegisterAnswer::Value(value), _)) = &mut operation.end

@@ -139,5 +139,5 @@ fn settling_open_ends_changes_no_verdict() {
         right += usize::from(plain) + usize::from(list);
         wrong += usize::from(!plain) + usize::from(!list);
     }
-    assert!(right > 500 && wrong > 300, "{right} right, {wrong} wrong");
+    assert!(right > 500 && wrong > 300, "{right} valid, {wrong} invalid");
 }

@@ -32,7 +32,7 @@ impl SequentialSpec for Register {
     }
 }
 
-/// The events of a history in the order of time: the number of an operation, and whether it begins or ends.
+/// The events of a history in time order: the number of an operation, and whether it begins or ends.
 fn moments<C, A>(history: &[Operation<C, A>]) -> Vec<(usize, bool)> {
     let mut moments = Vec::new();
     for (number, operation) in history.iter().enumerate() {
@@ -84,7 +84,7 @@ fn stateright_agrees_on_small_histories_right_and_wrong() {
             false => wrong += 1,
         }
     }
-    assert!(right >= 500 && wrong >= 500, "{right} right, {wrong} wrong");
+    assert!(right >= 500 && wrong >= 500, "{right} valid, {wrong} invalid");
 }
 
 fn adya_passes(history: &ListHistory) -> bool {
@@ -137,6 +137,6 @@ fn adya_finds_no_fault_in_what_passes_and_what_it_finds_does_not_pass() {
     }
     assert!(
         right >= 200 && wrong >= 100,
-        "{right} right, {wrong} found wrong by both"
+        "{right} valid, {wrong} rejected by both"
     );
 }

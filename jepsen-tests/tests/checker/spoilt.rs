@@ -9,7 +9,7 @@ use rand::seq::SliceRandom;
 use crate::generated::{self, ListHistory, RegisterHistory, Shape};
 
 const SEEDS: u64 = 200;
-/// The smallest number of histories in which there must be something to corrupt.
+/// The minimum number of histories that must be corrupted.
 const SPOILT_MIN: usize = 100;
 
 const SHAPE: Shape = Shape {
@@ -27,12 +27,12 @@ fn every_spoilt_register_is_found(spoil: impl Fn(&mut RegisterHistory, u64) -> O
         spoilt += usize::from(changed);
         let verdict = check(&CasRegister, &history, Limits::default());
         match verdict {
-            Verdict::Linearizable => assert!(!changed, "seed {seed} was not found"),
-            Verdict::Violation(_) => assert!(changed, "seed {seed} was not spoilt"),
+            Verdict::Linearizable => assert!(!changed, "seed {seed}: corruption was not detected"),
+            Verdict::Violation(_) => assert!(changed, "seed {seed} was not corrupted"),
             Verdict::Unknown(why) => panic!("seed {seed}: {why}"),
         }
     }
-    assert!(spoilt >= SPOILT_MIN, "only {spoilt} were spoilt");
+    assert!(spoilt >= SPOILT_MIN, "only {spoilt} were corrupted");
 }
 
 fn ended(operation: &Operation<RegisterCall, RegisterAnswer>) -> u64 {
@@ -159,7 +159,7 @@ fn every_spoilt_list_is_found(spoil: impl Fn(&mut Vec<u64>)) {
             "seed {seed}: {verdict:?}"
         );
     }
-    assert!(spoilt >= SPOILT_MIN, "only {spoilt} were spoilt");
+    assert!(spoilt >= SPOILT_MIN, "only {spoilt} were corrupted");
 }
 
 #[test]

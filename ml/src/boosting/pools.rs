@@ -1,11 +1,11 @@
-//! Bins for a column with more categories than bins: the frequent categories keep a bin each, and the rare ones are pooled with those whose
-//! rows have similar labels.
+//! Binning for high-cardinality categorical columns: frequent categories get a bin each, and rare ones are pooled by label
+//! similarity.
 //!
-//! Method: categories are ordered by their smoothed mean label (Micci-Barreca, 2001) and cut into pools of equally many rows. A row that
-//! trees learn from gets the pool that its category would have without the rows of its own fold (cross-fitting), so the trees learn what a
-//! pool is worth for rows that it has not seen.
+//! Categories are sorted by smoothed mean label (Micci-Barreca, 2001) and split into pools with equal row counts. A training row
+//! gets the pool that its category would have without the row's own fold (cross-fitting), so the trees learn how predictive a
+//! pool is on unseen rows.
 //!
-//! Invariant: no row's own label, and no label of a row that is held out, has a part in that row's pool.
+//! Invariant: a row's pool depends neither on its own label nor on any held-out label.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,26 +20,26 @@ use crate::dictionary::places;
 use crate::error::Result;
 use crate::feature::FeatureSpec;
 
-/// The categories that a column tells apart, at most, and all such columns of a model together.
+/// Maximum number of distinct categories per column, and across all pooled columns of a model.
 pub const CATEGORIES_MAX: usize = 5_000;
 const CATEGORIES_OF_ALL_MAX: usize = 50_000;
-/// The bytes of their names together, which the log keeps.
+/// Maximum total size of the category names, which are stored in the log.
 const NAMES_BYTES_MAX: usize = 2 << 20;
-/// So many categories keep a bin of their own.
+/// Number of categories that get their own bin.
 const FREQUENT: usize = 127;
 const POOLS: usize = 32;
 const FOLDS: usize = 4;
-/// A category with fewer rows says too little, and counts as missing.
+/// Categories with fewer rows are treated as missing.
 const ROWS_MIN: u64 = 4;
-/// The mean label of a category is taken as if it had so many more rows with that of all.
+/// Weight, in rows, of the global mean in a category's smoothed mean label.
 const SMOOTHING: f64 = 20.0;
 
-/// The bins of categories that share some.
+/// Bin assignments of a column with pooled categories.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Pools {
     /// The bin of each category; empty if each has its own.
     pub(super) bins: Vec<u8>,
-    /// The same for the rows of each fold. A finished model has none.
+    /// The bin of each category, per fold. Empty in a finished model.
     pub(super) folds: Vec<[u8; FOLDS]>,
 }
 
@@ -50,28 +50,28 @@ pub struct Crowded {
     frequent: Vec<String>,
     /// Ascending.
     rare: Vec<String>,
-    /// Whether there are more, which count as missing.
+    /// Whether there are further categories, which are treated as missing.
     others: bool,
 }
 
-/// For each crowded column of a partition, and each rare category in each fold: its number among these, its rows, and the sum of their labels.
+/// A partition's (slot index, row count, label sum) for each pooled column, rare category and fold.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Tallies(Vec<Vec<(u32, u32, f64)>>);
 
-/// Some rows, and the sum of their labels.
+/// A row count and label sum.
 #[derive(Debug, Clone, Copy, Default)]
 struct Tally {
     rows: u64,
     labels: f64,
 }
 
-/// The fold of a row, by its place in its partition.
+/// The fold of a row, given its index in the partition.
 pub(super) fn fold(row: usize) -> usize {
     (hash(0, 0, row as u64) % FOLDS as u64) as usize
 }
 
 impl Crowded {
-    /// The columns that have more categories than bins. There are none if labels are several classes, which have no mean.
+    /// The columns that have more categories than bins. Empty for multiclass objectives, whose labels have no mean.
     pub fn all(summary: &Summary, objective: Objective) -> Vec<Crowded> {
         let columns = summary.columns.iter().enumerate();
         let crowded = columns.filter_map(|(column, summary)| match summary {
@@ -105,7 +105,7 @@ impl Crowded {
         crowded.into_iter().map(divide).collect()
     }
 
-    /// The bins of the column, from what each rare category has in each fold.
+    /// Builds the column's bins from the per-fold tallies of its rare categories.
     fn bins(&self, tallies: &[[Tally; FOLDS]]) -> ColumnBins {
         let wholes: Vec<Tally> = tallies.iter().map(|folds| Tally::of_all(folds)).collect();
         let all = Tally::of_all(&wholes);
@@ -144,10 +144,10 @@ impl Crowded {
 }
 
 impl Tallies {
-    /// Counts the rows of a partition that trees learn from.
+    /// Tallies the training rows of a partition.
     ///
     /// # Errors
-    /// If a column is missing or holds no texts.
+    /// If a column is missing or is not a string column.
     pub fn of(crowded: &[Crowded], features: &[FeatureSpec], partition: &Partition<'_>) -> Result<Tallies> {
         let tally = |crowded: &Crowded| {
             same_size("features", features.len().max(crowded.column + 1), features.len())?;
@@ -168,10 +168,10 @@ impl Tallies {
     }
 }
 
-/// Replaces the bins of the crowded columns. The tallies are those of all partitions, in their order.
+/// Replaces the bins of the pooled columns. `tallies` must cover all partitions, in order.
 ///
 /// # Errors
-/// If they are those of other columns.
+/// If the tallies do not match the columns.
 pub fn pool(columns: &mut [ColumnBins], crowded: &[Crowded], tallies: &[Tallies]) -> Result<()> {
     for (place, column) in crowded.iter().enumerate() {
         let mut sums = vec![[Tally::default(); FOLDS]; column.rare.len()];
@@ -198,7 +198,7 @@ impl Tally {
     }
 }
 
-/// The values at which each pool but the first begins, of values with their rows.
+/// Computes the boundaries between pools from (value, row count) pairs.
 fn cuts(mut values: Vec<(f64, u64)>) -> Vec<f64> {
     values.sort_by(|one, other| one.0.total_cmp(&other.0));
     let all: u64 = values.iter().map(|(_, rows)| rows).sum();

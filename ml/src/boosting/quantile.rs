@@ -1,15 +1,15 @@
-//! Quantiles over all workers, exact to an `f32`: the digits of the answer are found one after another, from the highest.
+//! Distributed quantiles, exact to `f32` precision, found by radix selection from the most significant digit.
 //!
-//! Invariant: each digit depends on whole sums of weights alone.
+//! Invariant: each digit depends only on integer sums of weights.
 
 use super::message::{Answer, Rank, same_size};
 use super::partition::descended;
 use crate::error::Result;
 
-/// A number has so many digits of 8 bits.
+/// Number of 8-bit digits in a value.
 const DIGITS: u32 = 4;
 
-/// The search for one quantile in each of some leaves.
+/// The state of a per-leaf quantile search.
 #[derive(Debug, Clone)]
 pub(super) struct Quantiles {
     share: f64,
@@ -19,12 +19,12 @@ pub(super) struct Quantiles {
 #[derive(Debug, Clone)]
 struct Leaf {
     rank: Rank,
-    /// The weight that has to lie below the answer, once the total is known, less what is known to.
+    /// The weight below the quantile that is not yet accounted for. Set once the total is known.
     below: Option<i128>,
 }
 
 impl Quantiles {
-    /// Looks for this quantile in these leaves.
+    /// Starts a search for the quantile in each of `leaves`.
     pub(super) fn new(share: f64, leaves: Vec<u32>) -> Quantiles {
         let leaf = |node| Leaf {
             rank: Rank {
@@ -40,12 +40,12 @@ impl Quantiles {
         }
     }
 
-    /// What has to be counted next.
+    /// The digit counts to request next.
     pub(super) fn ranks(&self) -> Vec<Rank> {
         self.leaves.iter().map(|leaf| leaf.rank).collect()
     }
 
-    /// Takes the counts of the next digit.
+    /// Applies the counts of the next digit.
     pub(super) fn advance(&mut self, answer: Answer) -> Result<()> {
         let counts = match answer {
             Answer::Digits(counts) => counts,
@@ -55,7 +55,7 @@ impl Quantiles {
         for (leaf, counts) in self.leaves.iter_mut().zip(counts) {
             let total: i128 = counts.iter().sum();
             if total == 0 {
-                // Without rows, the answer is 0.
+                // An empty leaf has quantile 0.
                 leaf.rank.digits = 1 << (8 * leaf.rank.known + 7);
                 leaf.rank.known += 1;
                 continue;

@@ -1,7 +1,7 @@
-//! LambdaRank (Burges, 2010) as LightGBM computes it: rows of one query push each other up and down, the more the further the order of
-//! their answers would gain by it.
+//! LambdaRank (Burges, 2010) as implemented by LightGBM. Each pair of rows in a query contributes a gradient, weighted by its
+//! effect on the ranking.
 //!
-//! Invariant: what a query pushes depends on its own rows alone, so it is the same in every shard that holds its partition.
+//! Invariant: a query's gradients depend only on its own rows, so they are the same in any shard that holds its partition.
 
 use std::ops::Range;
 
@@ -9,20 +9,20 @@ use super::message::{Extent, fixed};
 use super::objective::exp;
 use crate::error::{Error, Result};
 
-/// Rows of a query.
+/// Maximum rows per query.
 const QUERY_ROWS_MAX: usize = 10_000;
-/// Pairs count if one of them is among so many first ones, and so does an order.
+/// The NDCG cutoff. A pair counts only if one of its rows ranks within it.
 const FIRST: usize = 30;
-/// Keeps pairs of nearly equal scores from counting too much.
+/// Limits the weight of pairs with nearly equal scores.
 const NEAR: f64 = 0.01;
 
-/// The queries of some rows.
+/// Rows grouped by query.
 #[derive(Debug, Default)]
 pub(super) struct Queries {
     /// The rows of the first query, then those of the second, and so on.
     rows: Vec<u32>,
     queries: Vec<Query>,
-    /// The weight of each place in an order.
+    /// The discount of each rank.
     discounts: Vec<f64>,
 }
 
@@ -30,22 +30,22 @@ pub(super) struct Queries {
 struct Query {
     rows: Range<usize>,
     is_held_out: bool,
-    /// What the best order of its first rows is worth.
+    /// The ideal DCG, truncated at `FIRST`.
     best: f64,
 }
 
-/// What the rows of a query know of each other.
+/// Scratch space for ranking one query.
 #[derive(Debug, Default)]
 struct Order {
-    /// The rows by their scores, the greatest first.
+    /// The rows by descending score.
     rows: Vec<u32>,
     /// Gradient and curvature of each row, in the order of `rows`.
     pushed: Vec<(f64, f64)>,
 }
 
 impl Queries {
-    /// Adds the queries of a partition whose first row is `first`. Rows with the same number are of one query; those that are held out
-    /// are compared with each other only.
+    /// Adds the queries of a partition that starts at row `first`. Rows with the same ID form a query. Held-out rows are only
+    /// compared with each other.
     pub(super) fn add(
         &mut self,
         first: usize,
@@ -59,7 +59,7 @@ impl Queries {
         for rows in order.chunk_by(|one, other| of(*one) == of(*other)) {
             if rows.len() > QUERY_ROWS_MAX {
                 return Err(Error::Limit {
-                    what: "rows of a query".to_owned(),
+                    what: "rows per query".to_owned(),
                     actual: rows.len() as u64,
                     limit: QUERY_ROWS_MAX as u64,
                 });
@@ -81,8 +81,7 @@ impl Queries {
         Ok(())
     }
 
-    /// Finds the gradient and the curvature of every row for these scores, and says how far they reach and how good the orders are. The
-    /// loss of a query is what its order lacks of the best one: 1 less the NDCG.
+    /// Computes the gradient and curvature of every row, and returns their maxima and the loss. The loss of a query is 1 - NDCG.
     pub(super) fn push(
         &self,
         (labels, scores): (&[f64], &[f64]),
@@ -121,7 +120,7 @@ impl Queries {
         extent
     }
 
-    /// The share of the best order that an order is worth. Where no row is better than another, every order is the best.
+    /// The NDCG of a ranking. It is 1 if the ideal DCG is 0.
     fn worth(&self, order: &[u32], labels: &[f64], best: f64) -> f64 {
         if best == 0.0 {
             return 1.0;
@@ -131,7 +130,7 @@ impl Queries {
         worth.map(|(gain, discount)| gain * discount).sum::<f64>() / best
     }
 
-    /// Lets the rows of a query push each other.
+    /// Accumulates the pairwise gradients of one query.
     fn compare(&self, order: &mut Order, (labels, scores): (&[f64], &[f64]), best: f64) {
         let Order { rows, pushed } = order;
         pushed.clear();
@@ -175,7 +174,7 @@ impl Queries {
     }
 }
 
-/// What a row with this label is worth at the top.
+/// The undiscounted DCG gain of a label.
 fn gain(label: f64) -> f64 {
     libm::exp2(label) - 1.0
 }
@@ -197,10 +196,10 @@ mod tests {
         assert_eq!(
             pushed[4..],
             [(0.0, 0.0); 2],
-            "rows that are held out teach nothing"
+            "held-out rows have no gradient"
         );
         let sum: f64 = pushed.iter().map(|(gradient, _)| gradient).sum();
-        assert!(sum.abs() < 1e-12, "what one gains another loses");
+        assert!(sum.abs() < 1e-12, "gradients sum to zero");
         // scikit-learn's ndcg_score with the gains 2^label - 1.
         let third = |place: f64| 1.0 / libm::log2(place + 2.0);
         let learnt = (third(1.0) + 3.0 * third(2.0)) / (3.0 + third(1.0));

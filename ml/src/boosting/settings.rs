@@ -1,4 +1,4 @@
-//! What can be set of a training, with values that do well untouched.
+//! Training hyperparameters and their defaults.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,97 +6,97 @@ use super::calibration::Method;
 use super::objective::Objective;
 use crate::error::{Error, Result};
 
-/// Trees of a forest, over all classes.
+/// Maximum trees per forest, over all classes.
 pub const TREES_MAX: u32 = 100_000;
-/// Leaves of a tree.
+/// Maximum leaves per tree.
 pub const LEAVES_MAX: u32 = 65_536;
-/// Levels of splits.
+/// Maximum tree depth.
 pub const DEPTH_MAX: u32 = 64;
-/// Classes that can be told apart.
+/// Maximum number of classes.
 pub const CLASSES_MAX: u32 = 1_000;
 
-/// What the trees do together.
+/// How the trees are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum Ensemble {
-    /// Each tree mends what those before it left over; the answer is their sum.
+    /// Each tree fits the residuals of the previous ones. The prediction is their sum.
     Boosted {
-        /// The share of each tree that is used.
+        /// The shrinkage applied to each tree.
         learning_rate: f64,
     },
-    /// The trees do not know of each other; the answer is their mean. One tree is a decision tree.
+    /// The trees are independent, and the prediction is their mean. A single tree is a decision tree.
     Averaged {
-        /// Whether rows are drawn with replacement for each tree, as for random forests.
+        /// Whether rows are sampled with replacement for each tree, as for random forests.
         replacement: bool,
     },
 }
 
-/// Which leaf is divided next.
+/// Which leaf is split next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Growth {
-    /// The one that gains most.
+    /// The leaf with the highest gain.
     LeafWise,
-    /// All of a level, and then those of the next: fewer rounds between the workers.
+    /// Level by level, which needs fewer round trips to the workers.
     DepthWise,
 }
 
-/// How answers may follow a column while all others stay.
+/// A monotonic constraint on a feature.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Monotone {
-    /// As they like.
+    /// Unconstrained.
     Free,
-    /// They never fall when it rises.
+    /// Predictions are non-decreasing in the feature.
     Rising,
-    /// They never rise when it rises.
+    /// Predictions are non-increasing in the feature.
     Falling,
 }
 
-/// The settings of a training. The defaults are those of [`Settings::new`].
+/// Training hyperparameters. See [`Settings::new`] for the defaults.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
-    /// What is minimised.
+    /// The loss to minimize.
     pub objective: Objective,
-    /// What the trees do together.
+    /// How the trees are combined.
     pub ensemble: Ensemble,
     /// Rounds; each grows one tree per output.
     pub rounds: u32,
-    /// Which leaf is divided next.
+    /// Which leaf is split next.
     pub growth: Growth,
-    /// Leaves of a tree.
+    /// Maximum leaves per tree.
     pub leaves_max: u32,
-    /// Levels of splits.
+    /// Maximum tree depth.
     pub depth_max: u32,
-    /// Rows of a leaf. While a tree grows they are estimated from the curvature, as LightGBM does.
+    /// Minimum rows per leaf. While a tree grows, row counts are estimated from the curvature, as in LightGBM.
     pub leaf_rows_min: u32,
-    /// Sum of curvatures of a leaf.
+    /// Minimum sum of curvatures (Hessians) per leaf.
     pub leaf_curvature_min: f64,
-    /// What a split has to gain.
+    /// Minimum gain of a split.
     pub gain_min: f64,
-    /// Penalty on the absolute values of leaves.
+    /// L1 penalty on leaf values.
     pub l1: f64,
-    /// Penalty on the squares of leaves.
+    /// L2 penalty on leaf values.
     pub l2: f64,
-    /// The share of rows drawn for each tree.
+    /// The fraction of rows sampled for each tree.
     pub row_share: f64,
-    /// The share of columns drawn for each tree.
+    /// The fraction of columns sampled for each tree.
     pub column_share: f64,
-    /// The share of a tree's columns drawn for each node.
+    /// The fraction of a tree's columns sampled for each node.
     pub node_column_share: f64,
-    /// One per feature, or none.
+    /// One constraint per feature, or empty.
     pub monotone: Vec<Monotone>,
-    /// A weight for the rows of each class, or none.
+    /// One weight per class, or empty.
     pub class_weights: Vec<f64>,
-    /// Rounds without a better loss on the rows held out, after which training ends; 0 for never.
+    /// Stop after this many rounds without an improvement in held-out loss. 0 disables early stopping.
     pub patience: u32,
-    /// Seed of all draws.
+    /// Seed for all sampling.
     pub seed: u64,
-    /// How probabilities are corrected by the rows held out, if at all.
+    /// How to calibrate probabilities on the held-out rows, if at all.
     #[serde(default)]
     pub calibration: Option<Method>,
 }
 
 impl Settings {
-    /// Gradient boosting with the defaults of LightGBM, except for `leaf_curvature_min` and `l2`: with these, rare labels do not throw
-    /// the scores about.
+    /// Gradient boosting with LightGBM's defaults, except for `leaf_curvature_min` and `l2`, which keep scores stable with rare
+    /// labels.
     pub fn new(objective: Objective) -> Settings {
         Settings {
             objective,
@@ -121,7 +121,7 @@ impl Settings {
         }
     }
 
-    /// A random forest over so many features. Each node may ask for a draw of them, as many as their square root.
+    /// A random forest in which each node samples `sqrt(features)` features.
     pub fn random_forest(objective: Objective, features: usize) -> Settings {
         Settings {
             ensemble: Ensemble::Averaged { replacement: true },
@@ -134,7 +134,7 @@ impl Settings {
         }
     }
 
-    /// One tree, whose leaves answer with the mean of their labels.
+    /// A single tree whose leaves predict their mean label.
     pub fn decision_tree(objective: Objective) -> Settings {
         Settings {
             ensemble: Ensemble::Averaged { replacement: false },
@@ -147,7 +147,7 @@ impl Settings {
         }
     }
 
-    /// Refuses settings outside their range, for so many features.
+    /// Validates the settings for the given number of features.
     ///
     /// # Errors
     /// [`Error::Setting`] or [`Error::Limit`] with the name and the value.
@@ -194,7 +194,7 @@ impl Settings {
         self.check_lists(features)
     }
 
-    /// Trees that are averaged learn means, and have no loss from round to round.
+    /// Averaged trees fit means and have no per-round loss.
     fn check_averaged(&self) -> Result<()> {
         if !matches!(
             self.objective,
@@ -203,7 +203,7 @@ impl Settings {
             return Err(Error::Setting {
                 name: "objective",
                 value: format!("{:?}", self.objective),
-                expected: "trees that are averaged learn classes or means",
+                expected: "averaged trees support only classification and squared loss",
             });
         }
         let patience = f64::from(self.patience);
@@ -211,7 +211,7 @@ impl Settings {
             "patience",
             patience,
             self.patience == 0,
-            "must be 0 for trees that are averaged",
+            "must be 0 for averaged trees",
         )
     }
 
@@ -242,12 +242,12 @@ impl Settings {
     }
 }
 
-/// Refuses what is not a number above 0.
+/// Checks that `value` is finite and positive.
 pub(crate) fn above_zero(name: &'static str, value: f64) -> Result<()> {
     within(name, value, value > 0.0, "must be above 0")
 }
 
-/// Refuses what is outside its range or not finite.
+/// Rejects a value that is out of range or not finite.
 pub(crate) fn within(name: &'static str, value: f64, allowed: bool, expected: &'static str) -> Result<()> {
     if allowed && value.is_finite() {
         return Ok(());

@@ -1,8 +1,8 @@
-//! What a worker holds: the rows of some partitions in bins, with their scores, and where they are in the tree that grows.
+//! A worker's training state: the binned rows of its partitions, their scores, and their nodes in the current tree.
 //!
-//! It does what an [`Order`] says and answers with whole numbers. Nothing else passes between the worker and the coordinator.
+//! A shard executes each [`Order`] and responds with integers. Nothing else passes between the worker and the coordinator.
 //!
-//! Invariant: the answers of several shards add up to the answer of one shard with all their rows, bit by bit.
+//! Invariant: the sum of several shards' responses is bit-identical to the response of one shard with all their rows.
 
 use std::ops::Range;
 
@@ -18,7 +18,7 @@ use super::partition::{Partition, Rows};
 use super::plan::Plan;
 use crate::error::Result;
 
-/// The rows of some partitions.
+/// The rows of one or more partitions.
 #[derive(Debug)]
 pub struct Shard {
     plan: Plan,
@@ -29,50 +29,50 @@ pub struct Shard {
     gradients: Gradients,
     tree: Growing,
     accumulator: Accumulator,
-    /// For bins that are not in memory.
+    /// Read buffer for bins that are not in memory.
     buffer: Vec<u8>,
 }
 
-/// A shard whose rows come partition by partition.
+/// Builds a shard one partition at a time.
 #[derive(Debug)]
 pub struct Intake {
     plan: Plan,
     rows: Rows,
 }
 
-/// Where the rows are in the tree that grows.
+/// The assignment of rows to the nodes of the current tree.
 #[derive(Debug, Default)]
 struct Growing {
     output: usize,
     scales: Vec<Scale>,
-    /// The rows drawn for the tree, those of a node side by side and ascending.
+    /// The sampled rows, grouped by node and ascending within each node.
     rows: Vec<u32>,
-    /// The others, held out or not drawn.
+    /// Rows that are held out or not sampled.
     outside: Vec<u32>,
-    /// The place of each node's rows.
+    /// Each node's range in `rows`.
     nodes: Vec<Range<usize>>,
     spare: Vec<u32>,
 }
 
 impl Intake {
-    /// No rows yet, and room for so many.
+    /// Creates an empty builder with capacity for `room` rows.
     ///
     /// # Errors
-    /// If the plan cannot be carried out, or there would be too many rows.
+    /// If the plan is invalid, or there would be too many rows.
     pub fn new(plan: Plan, room: usize, keep: Keep) -> Result<Intake> {
         let rows = Rows::new(&plan, room, keep)?;
         Ok(Intake { plan, rows })
     }
 
-    /// Takes in the rows of a partition. After an error it is of no use.
+    /// Adds the rows of a partition. The builder is unusable after an error.
     ///
     /// # Errors
-    /// If a column is missing, a label or weight cannot be used, or the bins cannot be kept.
+    /// If a column is missing, a label or weight is invalid, or the bins cannot be stored.
     pub fn take(&mut self, partition: &Partition<'_>) -> Result<()> {
         self.rows.take(&self.plan, partition)
     }
 
-    /// The shard with all rows that were taken in.
+    /// Builds the shard.
     pub fn finish(self) -> Shard {
         let Intake { plan, rows } = self;
         let outputs = plan.settings.objective.outputs();
@@ -92,7 +92,7 @@ impl Intake {
 }
 
 impl Shard {
-    /// Takes in the rows of these partitions.
+    /// Builds a shard from `partitions`.
     ///
     /// # Errors
     /// As [`Intake::take`].
@@ -105,14 +105,14 @@ impl Shard {
         Ok(intake.finish())
     }
 
-    /// Does what the coordinator says.
+    /// Executes a command from the coordinator.
     ///
     /// # Errors
-    /// If the order does not fit the rows or the orders before it.
+    /// If the command is inconsistent with the rows or with earlier commands.
     pub fn answer(&mut self, order: &Order) -> Result<Answer> {
         match order {
             Order::Survey => {
-                // A new coordinator may find rows that have trained before.
+                // A previous coordinator may already have trained on these rows.
                 self.scores.fill(0.0);
                 self.tree.draw_all(&self.rows);
                 Ok(Answer::Survey(self.rows.survey(self.plan.settings.objective)))
@@ -177,7 +177,7 @@ impl Shard {
         self.histograms(&wanted).map(Answer::Histograms)
     }
 
-    /// The histograms of some nodes. If their bins are not in memory, they are read once for all.
+    /// Builds the histograms of `nodes`. Bins that are not in memory are read in a single pass.
     fn histograms(&mut self, nodes: &[u32]) -> Result<Vec<Histogram>> {
         let node = |node: &u32| &self.tree.rows[self.tree.nodes[*node as usize].clone()];
         let mut left: Vec<&[u32]> = nodes.iter().map(node).collect();
@@ -237,7 +237,7 @@ impl Shard {
         Ok(self.extent())
     }
 
-    /// Counts the rows held out by what a forest of these trees says of them.
+    /// Counts the held-out rows by the margin that `trees` predict for them.
     fn judge(&self, (score, averaged): (f64, u32), trees: &[GrownTree]) -> Result<Answer> {
         let start = if averaged > 0 { 0.0 } else { score };
         let mut sums = vec![start; self.rows.count()];
@@ -257,7 +257,7 @@ impl Shard {
         Ok(Answer::Margins(margins))
     }
 
-    /// Adds a tree to the scores of all rows, if trees learn from scores.
+    /// Adds a tree to the scores of all rows, unless the trees are averaged.
     fn add(&mut self, tree: &GrownTree) -> Result<()> {
         if self.plan.is_averaged() {
             return Ok(());
@@ -267,7 +267,7 @@ impl Shard {
         self.rows.add(tree, 0..rows as u32, scores)
     }
 
-    /// How far the next gradients reach, and the loss of the rows held out.
+    /// Computes the bounds of the next gradients and the held-out loss.
     fn extent(&mut self) -> Answer {
         let settings = &self.plan.settings;
         let objective = settings.objective;
@@ -288,7 +288,7 @@ impl Shard {
                 extent.curvature_max = extent.curvature_max.max(curvature * weight);
             }
         }
-        // Trees that are averaged have no scores that could be judged.
+        // Averaged trees have no scores to evaluate.
         if self.plan.is_averaged() {
             return Answer::Extent(extent);
         }
@@ -314,7 +314,7 @@ impl Shard {
 }
 
 impl Growing {
-    /// Puts all rows that trees learn from into the root.
+    /// Assigns all training rows to the root.
     fn draw_all(&mut self, rows: &Rows) {
         if !rows.are_all_learnt() {
             self.draw(rows, |_| true);
@@ -327,7 +327,7 @@ impl Growing {
         self.nodes.push(0..self.rows.len());
     }
 
-    /// Puts the drawn rows into the root.
+    /// Assigns the sampled rows to the root.
     fn draw(&mut self, rows: &Rows, is_drawn: impl Fn(usize) -> bool) {
         self.rows.clear();
         self.outside.clear();
@@ -340,7 +340,7 @@ impl Growing {
         self.nodes.push(0..self.rows.len());
     }
 
-    /// Sends the rows of a node to its children, in their order.
+    /// Partitions a node's rows between its children, preserving their order.
     fn divide(&mut self, rows: &Rows, division: &Division, buffer: &mut Vec<u8>) -> Result<()> {
         let known = self.nodes.len();
         same_size("nodes", known.max(division.node as usize + 1), known)?;

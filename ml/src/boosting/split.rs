@@ -1,6 +1,6 @@
-//! The best question to divide a node by, from its histogram alone.
+//! Finds the best split of a node from its histogram.
 //!
-//! Invariant: of equally good questions the first wins, in the order of features, then of the side of missing values, then of bins.
+//! Invariant: ties go to the first split, ordered by feature, then by the direction of missing values, then by bin.
 
 use std::ops::Range;
 
@@ -8,42 +8,42 @@ use super::grown::{Left, Question};
 use super::histogram::{BINS_MAX, Histogram, Scale, Sums};
 use super::settings::{Monotone, Settings};
 
-/// A question and what it does.
+/// A candidate split.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Candidate {
-    /// How much the loss falls, by the second-order estimate, times two.
+    /// Twice the second-order estimate of the loss reduction.
     pub(super) gain: f64,
     pub(super) question: Question,
-    /// What the rows that go left add up to.
+    /// The sums of the rows that go left.
     pub(super) left: Sums,
-    /// The penalty on the squares of the leaves below.
+    /// The L2 penalty of the child leaves.
     pub(super) l2: f64,
 }
 
-/// Categories up to so many are asked for one at a time.
+/// Columns with at most this many categories use one-vs-rest splits.
 const SINGLE_MAX: usize = 4;
-/// A set has at most so many categories.
+/// Maximum number of categories in a set.
 const SET_MAX: usize = 32;
-/// Categories are ordered by their gradient over their curvature plus this, and need so many rows.
+/// Categories are sorted by gradient / (curvature + this value), and need at least this many rows.
 const SET_SMOOTHING: f64 = 10.0;
-/// Sets are more easily right by chance, so their leaves are held smaller.
+/// Extra L2 penalty for set splits, which overfit more easily.
 const SET_L2: f64 = 10.0;
-/// Rows by which a set has to grow before it is looked at again.
+/// Rows that a set must gain before it is evaluated again.
 const SET_ROWS_MIN: f64 = 100.0;
 
-/// A node whose best question is looked for.
+/// The split search for one node.
 pub(super) struct Search<'a> {
     pub(super) settings: &'a Settings,
     pub(super) scale: Scale,
     pub(super) histogram: &'a Histogram,
     pub(super) total: Sums,
-    /// Between these the answers of the node have to stay.
+    /// Lower and upper bounds on the node's output.
     pub(super) bounds: (f64, f64),
-    /// The penalty on the squares of the node's own leaf.
+    /// The L2 penalty of the node itself as a leaf.
     pub(super) l2: f64,
 }
 
-/// Sums as numbers, with the penalties.
+/// Converts fixed-point sums to regularized leaf values and gains.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Weights {
     gradient_unit: f64,
@@ -62,7 +62,7 @@ impl Weights {
         }
     }
 
-    /// The gradient after the penalty on absolute values, and the curvature with that on squares.
+    /// The L1-thresholded gradient and the L2-regularized curvature.
     #[inline(always)]
     fn of(&self, sums: Sums) -> (f64, f64) {
         let gradient = sums.gradient as f64 * self.gradient_unit;
@@ -74,7 +74,7 @@ impl Weights {
         (shrunk, sums.curvature as f64 * self.curvature_unit + self.l2)
     }
 
-    /// What the best leaf for these sums answers.
+    /// The optimal leaf value for these sums.
     pub(super) fn leaf(&self, sums: Sums) -> f64 {
         let (gradient, curvature) = self.of(sums);
         if curvature > 0.0 {
@@ -84,8 +84,7 @@ impl Weights {
         }
     }
 
-    /// What two leaves gain of which the left one is given, and both together; with one division, and without the penalty on absolute
-    /// values.
+    /// The gain of both leaves, given the left sums and the total. Uses a single division and assumes no L1 penalty.
     #[inline(always)]
     fn gain_of_both(&self, left: Sums, total: (f64, f64)) -> f64 {
         let (left, left_curvature) = self.of(left);
@@ -94,7 +93,7 @@ impl Weights {
         (left * left * right_curvature + right * right * left_curvature) / (left_curvature * right_curvature)
     }
 
-    /// What a leaf with another answer gains.
+    /// The gain of a leaf with the given output.
     fn gain_of(&self, sums: Sums, answer: f64) -> f64 {
         let (gradient, curvature) = self.of(sums);
         -(2.0 * gradient * answer + curvature * answer * answer)
@@ -102,7 +101,7 @@ impl Weights {
 }
 
 impl Search<'_> {
-    /// The best question for these features, each with its bins in the histogram.
+    /// Finds the best split among `columns`, each given with its bin range in the histogram.
     pub(super) fn best(
         &self,
         columns: impl Iterator<Item = (usize, Range<usize>, bool)>,
@@ -111,7 +110,7 @@ impl Search<'_> {
         let weights = Weights::new(self.scale, self.settings.l1, self.settings.l2);
         let own = Weights::new(self.scale, self.settings.l1, self.l2);
         let own_answer = own.leaf(self.total).clamp(self.bounds.0, self.bounds.1);
-        // What rounding alone can make is no gain.
+        // Ignore gains that are within rounding error.
         let own_gain = own.gain_of(self.total, own_answer) * (1.0 + 1e-12) + self.settings.gain_min;
         let is_plain = self.bounds == (f64::NEG_INFINITY, f64::INFINITY) && self.settings.l1 == 0.0;
         let total = weights.of(self.total);
@@ -141,7 +140,8 @@ impl Search<'_> {
         })
     }
 
-    /// The least sum of curvatures of a child: what is set, and what stands for the least number of rows.
+    /// The minimum curvature sum of a child: the configured minimum or the equivalent of the minimum row count, whichever is
+    /// larger.
     fn least_curvature(&self) -> Option<i64> {
         let per_row = self.total.curvature as f64 / self.histogram.rows.max(1) as f64;
         let rows = (f64::from(self.settings.leaf_rows_min) * per_row).round();
@@ -150,7 +150,7 @@ impl Search<'_> {
         (self.total.curvature >= 2 * least).then_some(least)
     }
 
-    /// The gain of two leaves that stay within the bounds; less than any other if they break the direction.
+    /// The gain of two leaves clamped to the bounds, or negative infinity if they violate the monotonic constraint.
     fn bounded_gain(&self, weights: &Weights, direction: Monotone, left: Sums, right: Sums) -> f64 {
         let answer = |sums| weights.leaf(sums).clamp(self.bounds.0, self.bounds.1);
         let (low, high) = (answer(left), answer(right));
@@ -165,7 +165,7 @@ impl Search<'_> {
         weights.gain_of(left, low) + weights.gain_of(right, high)
     }
 
-    /// The best cut through a column of numbers.
+    /// Finds the best threshold for a numeric column.
     #[inline(always)]
     fn cut(
         &self,
@@ -182,7 +182,7 @@ impl Search<'_> {
                 break;
             }
             let mut left = if missing_left { missing } else { Sums::default() };
-            // With all numbers on the left, only missing ones are right.
+            // If all values go left, only missing ones go right.
             let end = bins.len() - usize::from(missing_left || !has_missing);
             for (place, sums) in bins[..end].iter().enumerate().skip(1) {
                 left = left.and(*sums);
@@ -214,8 +214,8 @@ impl Search<'_> {
         })
     }
 
-    /// The best set of categories, as LightGBM looks for it: single ones if there are few, and else the first ones in ascending and
-    /// in descending order of their own answers.
+    /// Finds the best category set as LightGBM does: one-vs-rest for few categories, otherwise prefixes of the categories in
+    /// ascending and descending order of leaf value.
     fn set(&self, column: usize, bins: &[Sums], least: i64) -> Option<Candidate> {
         let rows_per_curvature = self.histogram.rows as f64 / self.total.curvature as f64;
         let rows = |sums: Sums| sums.curvature as f64 * rows_per_curvature;

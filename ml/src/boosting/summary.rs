@@ -1,6 +1,6 @@
-//! What the bins of a column are chosen from: a summary of each partition, merged by the coordinator.
+//! Per-partition column summaries, which the coordinator merges to choose bins.
 //!
-//! Invariant: summaries can be merged in any order, because merging only counts and cutting down happens once, in the partition.
+//! Invariant: summaries can be merged in any order, because merging only adds counts and truncation happens once, per partition.
 
 use std::collections::BTreeMap;
 
@@ -13,17 +13,17 @@ use crate::feature::FeatureSpec;
 use crate::frame::{ColumnValues, Frame};
 use crate::sketch::{Point, finite, join, sort, summarised};
 
-/// The points that a partition keeps of a column of numbers.
+/// Maximum points per partition for a numeric column.
 pub const POINTS_MAX: usize = 512;
-/// The categories that a partition keeps of a column of texts: its most frequent ones.
+/// Maximum categories per partition for a string column. The most frequent are retained.
 pub const CATEGORIES_MAX: usize = 10_000;
 
 /// The distribution of one column.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum ColumnSummary {
-    /// Points that stand for the finite numbers, ascending.
+    /// Points that summarize the finite values, in ascending order.
     Numbers(Vec<Point>),
-    /// How often each text appears.
+    /// The count of each string.
     Texts(BTreeMap<String, u64>),
 }
 
@@ -43,29 +43,29 @@ impl ColumnSummary {
     }
 }
 
-/// What a partition keeps of finite numbers in ascending order.
+/// Summarizes a partition's sorted finite values.
 pub(crate) fn points(sorted: &[f64]) -> Vec<Point> {
     let mut points = summarised(sorted, POINTS_MAX);
-    // Both zeros are one value.
+    // Normalize -0.0 to 0.0.
     points.iter_mut().for_each(|point| point.value += 0.0);
     points
 }
 
-/// Of different texts, each with its rows, at most so many: the most frequent first, and of equally frequent ones the first by its bytes.
+/// The `limit` most frequent strings, by descending count. Ties are broken by byte order.
 pub(crate) fn ranked(mut counts: Vec<(&str, u64)>, limit: usize) -> Vec<(&str, u64)> {
     counts.sort_by(|one, other| other.1.cmp(&one.1).then(one.0.cmp(other.0)));
     counts.truncate(limit);
     counts
 }
 
-/// Texts by their rows, the most frequent first; of equally frequent ones the first by its bytes.
+/// Sorts strings by descending count. Ties are broken by byte order.
 pub(super) fn by_frequency(counts: &BTreeMap<String, u64>) -> Vec<&String> {
     let mut ranked: Vec<(&String, &u64)> = counts.iter().collect();
     ranked.sort_by(|one, other| other.1.cmp(one.1));
     ranked.into_iter().map(|(name, _)| name).collect()
 }
 
-/// The distributions of all features in some partitions.
+/// The distributions of all features in one or more partitions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     /// One per feature.
@@ -76,7 +76,7 @@ impl Summary {
     /// Summarises the features of one partition.
     ///
     /// # Errors
-    /// If a feature's column is missing or holds other values.
+    /// If a feature's column is missing or has the wrong type.
     pub fn of(features: &[FeatureSpec], frame: &Frame) -> Result<Summary> {
         let column = |(position, feature): (usize, &FeatureSpec)| {
             let column = frame.column_near(&feature.name, position)?;
@@ -92,7 +92,7 @@ impl Summary {
     /// Adds the summary of other partitions.
     ///
     /// # Errors
-    /// [`Error::Shape`] if it is one of other features.
+    /// [`Error::Shape`] if the features differ.
     pub fn add(&mut self, other: &Summary) -> Result<()> {
         let other_features = || Error::Shape {
             what: "summary",

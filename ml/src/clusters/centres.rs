@@ -1,26 +1,26 @@
-//! Centres laid out so that a row is compared with several of them at a time, by inner products over the columns that it has.
+//! A SIMD layout of the centres that compares a sparse row with several at once, using inner products.
 //!
-//! Invariant: the nearest centre is the one that a plain loop over all columns finds. Where rounding could decide, that loop does.
+//! Invariant: the result matches a scalar loop over all columns, which is the fallback whenever rounding could affect it.
 
 use crate::forest::kernel::machine::Wide;
 use crate::model::parameters::nearest;
 use crate::preprocess::encode::{Design, DesignRow};
 
-/// How far a squared distance by inner products can be off, as a share of the squares of both lengths. A sum over 2,048 columns is off by
-/// less than a quarter of it.
+/// Error bound of a squared distance computed from inner products, relative to the sum of both squared norms. The error over
+/// 2,048 columns is under a quarter of this.
 const ERROR: f64 = 2e-12;
-/// A row is compared with so many centres at a time, which stay in registers.
+/// Number of centres compared with a row at once, in registers.
 const TOGETHER: usize = 8;
-/// For fewer rows it does not pay to lay the centres out.
+/// With fewer rows, building the layout is not worthwhile.
 const ROWS_MIN: usize = 8;
 
-/// Centres with which many rows are compared.
+/// Centres prepared for comparison with many rows.
 pub(crate) struct Centres<'a> {
     plain: &'a [Vec<f64>],
     columns: usize,
-    /// Group after group, each column by column.
+    /// Groups of `TOGETHER` centres, each in column-major order.
     groups: Vec<[f64; TOGETHER]>,
-    /// The squared length of each. Places without a centre are infinitely far away.
+    /// The squared norm of each centre. Unused lanes hold infinity.
     squares: Vec<[f64; TOGETHER]>,
     longest: f64,
 }
@@ -29,9 +29,9 @@ pub(crate) struct Centres<'a> {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Nearest {
     pub(super) centre: usize,
-    /// Its distance is not greater than this.
+    /// Upper bound on the distance to this centre.
     pub(super) upper: f64,
-    /// That of no other centre is less than this.
+    /// Lower bound on the distance to any other centre.
     pub(super) lower: f64,
 }
 
@@ -58,7 +58,7 @@ impl<'a> Centres<'a> {
         centres
     }
 
-    /// How far a squared distance from a row of this squared length can be off.
+    /// Error bound of a squared distance from a row with this squared norm.
     #[inline(always)]
     pub(super) fn error(&self, square: f64) -> f64 {
         ERROR * (self.longest + square)
@@ -92,7 +92,7 @@ impl<'a> Centres<'a> {
                 lower: (next - error).max(0.0).sqrt(),
             };
         }
-        // Rounding could decide, or a distance is no number.
+        // Rounding could affect the result, or a distance is NaN.
         Nearest {
             centre: self.nearest_by_columns(row),
             upper: (least + 4.0 * error).max(0.0).sqrt(),
@@ -108,12 +108,12 @@ impl<'a> Centres<'a> {
     }
 }
 
-/// What is known of a row in each place of the groups. No step depends on a comparison, which the processor could not foresee.
+/// A row's smallest distances in each lane. Updates are branchless, to avoid mispredictions.
 struct Places {
     least: [f64; TOGETHER],
-    /// The least distance but one.
+    /// The second smallest distance.
     next: [f64; TOGETHER],
-    /// The group with the least distance.
+    /// The group with the smallest distance.
     group: [f64; TOGETHER],
 }
 
@@ -129,10 +129,10 @@ impl Default for Places {
 
 #[allow(
     clippy::needless_range_loop,
-    reason = "so written, all places take one step together"
+    reason = "this form vectorizes across lanes"
 )]
 impl Places {
-    /// Takes in the distances from a group.
+    /// Updates the minima with the distances to one group.
     #[inline(always)]
     fn add(&mut self, group: f64, distance: impl Fn(usize) -> f64) {
         for place in 0..TOGETHER {
@@ -185,7 +185,7 @@ pub(super) fn square(row: DesignRow<'_>) -> f64 {
     row.numeric.iter().map(|value| value * value).sum::<f64>() + row.set.len() as f64
 }
 
-/// The place of the centre nearest to each row; on a tie, the first.
+/// The index of the centre nearest to each row; on a tie, the first.
 pub(crate) fn places(centres: &[Vec<f64>], design: &Design) -> Vec<f64> {
     let rows = (0..design.rows()).map(|row| design.row(row));
     if design.rows() < ROWS_MIN {
@@ -223,7 +223,7 @@ mod tests {
         let rows = numbers.iter().zip(&sets);
         let rows: Vec<DesignRow<'_>> = rows.map(|(numeric, set)| DesignRow { numeric, set }).collect();
         for clusters in [1, 2, 7, 8, 9, 40] {
-            // Every third centre is there twice, and some lie on rows.
+            // Every third centre is a duplicate, and some coincide with rows.
             let centre = |place: usize| {
                 let row = rows[place - place % 3 / 2];
                 let mut centre = vec![0.0; 5];

@@ -1,23 +1,23 @@
-//! The rows of a clustering, each with its nearest centre.
+//! The assignment of rows to their nearest centres.
 //!
-//! A row is compared with all centres only if another one can have come nearer (Hamerly, 2010).
+//! A row is compared with all centres only if another centre may have become closer (Hamerly, 2010).
 //!
-//! Invariant: which centre is the nearest does not depend on what was known before, only how soon it is found.
+//! Invariant: cached bounds affect only speed, never the assignment.
 
 use super::centres::{Centres, square};
 use crate::forest::kernel::machine::Wide;
 use crate::preprocess::encode::{Design, DesignRow};
 
-/// A centre is nearer for certain if it is nearer by this factor.
+/// Safety factor for comparing distance bounds.
 const CERTAIN: f64 = 1.0 + 1e-9;
-/// With so many centres all are as quickly compared with as one.
+/// Comparing a row with up to this many centres is as fast as with one.
 const FEW: usize = 8;
 
-/// The squared distance of two rows, added up in the order of the columns.
+/// The squared distance between two rows, summed in column order.
 pub(crate) fn between(one: DesignRow<'_>, other: DesignRow<'_>) -> f64 {
     let numbers = one.numeric.iter().zip(other.numeric);
     let mut sum: f64 = numbers.map(|(left, right)| (left - right) * (left - right)).sum();
-    // Each column that only one of them has adds 1. Both lists ascend.
+    // Each column that is set in only one row adds 1. Both lists are sorted.
     let (mut left, mut right) = (one.set, other.set);
     while let ([first, rest @ ..], [second, others @ ..]) = (left, right) {
         if first <= second {
@@ -33,19 +33,19 @@ pub(crate) fn between(one: DesignRow<'_>, other: DesignRow<'_>) -> f64 {
     (0..left.len() + right.len()).fold(sum, |sum, _| sum + 1.0)
 }
 
-/// The squared distance of a dense row from a centre, added up in the order of the columns.
+/// The squared distance of a dense row from a centre, summed in column order.
 pub(crate) fn squared(centre: &[f64], dense: &[f64]) -> f64 {
     centre.iter().zip(dense).map(|(c, x)| (c - x) * (c - x)).sum()
 }
 
-/// Which row belongs to which centre, and what is known of its distances.
+/// Each row's centre and distance bounds.
 #[derive(Debug)]
 pub(crate) struct Members {
     /// The position of the centre of each row.
     nearest: Vec<u32>,
-    /// The row is not farther from its centre than this.
+    /// Upper bound on each row's distance to its centre.
     upper: Vec<f64>,
-    /// It is not nearer to any other centre than this.
+    /// Lower bound on each row's distance to any other centre.
     lower: Vec<f64>,
     /// The squared length of each row.
     squares: Vec<f64>,
@@ -53,7 +53,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// Rows of which nothing is known yet.
+    /// Creates the initial state, with no distance bounds.
     pub(crate) fn of(design: &Design, clusters: usize) -> Members {
         let rows = design.rows();
         Members {
@@ -81,8 +81,8 @@ impl Members {
         self.squares.iter().sum()
     }
 
-    /// Finds the nearest centre of every row; on a tie, the first. Tells of each row that gets another one: the row, the centre before,
-    /// and the new one.
+    /// Assigns every row to its nearest centre, the first on a tie. Calls `moves` with the row, old centre and new centre for
+    /// each change.
     pub(crate) fn assign(
         &mut self,
         design: &Design,
@@ -98,7 +98,7 @@ impl Members {
                         continue;
                     }
                     let (here, own) = ((design.row(row), self.squares[row]), self.nearest[row] as usize);
-                    // Often it is enough to know how far its own centre is now.
+                    // Tightening the upper bound is often enough.
                     if self.clusters > FEW {
                         self.upper[row] = centres.upper(here, own);
                         if self.upper[row] * CERTAIN < self.lower[row] {
@@ -116,7 +116,7 @@ impl Members {
         );
     }
 
-    /// Keeps what is known of the distances true when the centres have moved.
+    /// Updates the distance bounds after the centres have moved.
     pub(crate) fn follow(&mut self, old: &[Vec<f64>], new: &[Vec<f64>]) {
         let centres = old.iter().zip(new);
         let ways: Vec<f64> = centres

@@ -1,4 +1,4 @@
-//! The rows of a partition with their clusters, and the sums that it sends.
+//! A partition's cluster assignments and the sums that it reports.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,18 +7,18 @@ use crate::boosting::objective::whole;
 use crate::error::{Error, Result};
 use crate::preprocess::encode::{Design, DesignRow};
 
-/// Sums are whole numbers of this part of 1, so that a row can leave a cluster without a trace. The numbers of a design have the standard
-/// deviation 1: none is greater than the root of their number, and together they are not greater than their number.
+/// Fixed-point scale of the sums, so that removing a row is exact. Design values are standardized: with n rows, no value exceeds
+/// sqrt(n) and no sum exceeds n.
 const UNIT: f64 = (1_u64 << 32) as f64;
-/// The root of more rows than there can be.
+/// An upper bound on the square root of the row count.
 const VALUE_MAX: f64 = (1 << 18) as f64;
 
-/// What one partition contributes to a round.
+/// One partition's contribution to a round.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClusterSums {
-    /// Rows of each cluster.
+    /// The row count of each cluster.
     rows: Vec<i64>,
-    /// Sums of their columns in units, cluster by cluster.
+    /// Fixed-point column sums, grouped by cluster.
     sums: Vec<i64>,
     /// The sum of the squared lengths of all rows.
     squares: f64,
@@ -28,11 +28,11 @@ impl ClusterSums {
     /// Adds the sums of the next partition, in partition order.
     ///
     /// # Errors
-    /// [`Error::Shape`] if they are of other centres.
+    /// [`Error::Shape`] if the shapes differ.
     pub fn merge(&mut self, next: &ClusterSums) -> Result<()> {
         if self.sums.len() != next.sums.len() {
             return Err(Error::Shape {
-                what: "sums of the clusters",
+                what: "cluster sums",
                 expected: self.sums.len(),
                 actual: next.sums.len(),
             });
@@ -47,27 +47,27 @@ impl ClusterSums {
         Ok(())
     }
 
-    /// Refuses the sums of other centres.
+    /// Checks that the sums match the shape of `centres`.
     pub(super) fn check(&self, centres: &[Vec<f64>]) -> Result<()> {
         let expected = centres.iter().map(Vec::len).sum();
         if self.sums.len() == expected {
             return Ok(());
         }
         Err(Error::Shape {
-            what: "sums of the clusters",
+            what: "cluster sums",
             expected,
             actual: self.sums.len(),
         })
     }
 
-    /// The mean of the rows of a cluster; nothing if it has none.
+    /// The mean of a cluster's rows, or `None` if it is empty.
     pub(super) fn mean(&self, cluster: usize) -> Option<impl Iterator<Item = f64>> {
         let columns = self.sums.len() / self.rows.len();
         let (rows, sums) = (self.rows[cluster], &self.sums[cluster * columns..][..columns]);
         (rows > 0).then(|| sums.iter().map(move |sum| *sum as f64 / UNIT / rows as f64))
     }
 
-    /// Adds a row to a cluster, or takes it away.
+    /// Adds a row to a cluster, or removes it.
     fn count(&mut self, cluster: usize, row: DesignRow<'_>, times: i64) {
         let columns = self.sums.len() / self.rows.len();
         let sums = &mut self.sums[cluster * columns..][..columns];
@@ -80,7 +80,7 @@ impl ClusterSums {
         self.rows[cluster] += times;
     }
 
-    /// The sum of the squared distances of all rows from their centres, by the squares of both lengths and their product.
+    /// The sum of the squared distances of all rows from their centres, computed from norms and inner products.
     pub(super) fn inertia(&self, centres: &[Vec<f64>]) -> f64 {
         let mut inertia = self.squares;
         let sums = self.sums.chunks_exact(centres.first().map_or(1, Vec::len).max(1));
@@ -89,7 +89,7 @@ impl ClusterSums {
                 inertia += place * (place * *rows as f64 - 2.0 * (*sum as f64 / UNIT));
             }
         }
-        // Rounding can lead a little below 0.
+        // Rounding can make the result slightly negative.
         if inertia < 0.0 { 0.0 } else { inertia }
     }
 
@@ -108,7 +108,7 @@ impl ClusterSums {
     }
 }
 
-/// The rows of a partition with what is known of their distances from the centres of the round before.
+/// A partition's rows, with bounds on their distances to the previous round's centres.
 #[derive(Debug)]
 pub struct Clustered {
     design: Design,
@@ -118,7 +118,7 @@ pub struct Clustered {
 }
 
 impl Clustered {
-    /// Rows of which nothing is known yet.
+    /// Creates the initial state, with no distance bounds.
     pub fn new(design: Design, clusters: usize) -> Clustered {
         let members = Members::of(&design, clusters);
         let mut sums = ClusterSums {
@@ -136,9 +136,9 @@ impl Clustered {
         }
     }
 
-    /// The bytes that so many rows take at most, for so many features.
+    /// An upper bound on memory use, in bytes.
     pub fn bytes(rows: u64, features: usize) -> u64 {
-        // A number or the place of a 1, and a mark if it is missing; nearest centre, two bounds, length and the end of the row.
+        // Per feature: a value or one-hot index, and a missing indicator. Per row: centre, two bounds, norm and end offset.
         rows * (12 * features as u64 + 36)
     }
 

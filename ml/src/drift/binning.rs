@@ -1,14 +1,13 @@
-//! Evidently's binning of two raw samples, quirks included, for figures that match its own.
+//! Evidently's binning of two raw samples, quirks included, so that results match.
 //!
-//! A reference with more than 20 distinct values is cut into equal bins over both samples together, as many
-//! as NumPy's "sturges" rule gives; otherwise every distinct value is a bin. Profiles do not use this: their
-//! bins are frozen.
+//! If the reference has more than 20 distinct values, the combined range is split into equal-width bins by NumPy's "sturges"
+//! rule. Otherwise each distinct value is a bin. Profiles have fixed bins and do not use this.
 //!
 //! Invariant: both histograms are over the same bins, in ascending order.
 
 use super::distance::shares;
 
-/// Distinct reference values up to which every value is a bin.
+/// With up to this many distinct reference values, each value is a bin.
 const DISTINCT_VALUES_MAX: usize = 20;
 
 /// The finite values in ascending order.
@@ -18,7 +17,7 @@ pub fn sorted_finite(values: &[f64]) -> Vec<f64> {
     finite
 }
 
-/// Shares of reference and current on common bins.
+/// Proportions of the reference and current samples over common bins.
 pub fn common_shares(reference: &[f64], current: &[f64]) -> (Vec<f64>, Vec<f64>) {
     let (reference, current) = (sorted_finite(reference), sorted_finite(current));
     if distinct(&reference).len() > DISTINCT_VALUES_MAX {
@@ -35,7 +34,7 @@ pub fn common_shares(reference: &[f64], current: &[f64]) -> (Vec<f64>, Vec<f64>)
     )
 }
 
-/// Shares on Evidently's bins for the Hellinger distance: "sturges" over the distinct values of both samples.
+/// Proportions over Evidently's bins for the Hellinger distance: "sturges" over the distinct values of both samples.
 pub fn distinct_shares(reference: &[f64], current: &[f64]) -> (Vec<f64>, Vec<f64>) {
     let (reference, current) = (sorted_finite(reference), sorted_finite(current));
     let edges = sturges_edges(&distinct(&merged(&reference, &current)));
@@ -45,7 +44,7 @@ pub fn distinct_shares(reference: &[f64], current: &[f64]) -> (Vec<f64>, Vec<f64
     )
 }
 
-/// Equal bins as NumPy's `histogram_bin_edges(values, bins="sturges")`, for sorted values.
+/// Equal-width bins as in NumPy's `histogram_bin_edges(values, bins="sturges")`, for sorted values.
 pub fn sturges_edges(sorted: &[f64]) -> Vec<f64> {
     let (Some(first), Some(last)) = (sorted.first().copied(), sorted.last().copied()) else {
         return vec![0.0, 1.0];
@@ -61,7 +60,7 @@ pub fn sturges_edges(sorted: &[f64]) -> Vec<f64> {
     edges
 }
 
-/// Counts of sorted values per bin `[edge, next edge)`, the last one closed; values outside are left out.
+/// Counts of sorted values per bin `[edge, next edge)`, the last one closed; values outside are ignored.
 pub fn histogram(sorted: &[f64], edges: &[f64]) -> Vec<u64> {
     let last = edges.len() - 1;
     let below = |position: usize| {

@@ -1,13 +1,12 @@
-//! Distances between two distributions given as shares of the same bins.
+//! Distances between two distributions, given as proportions over the same bins.
 //!
-//! Invariant: both slices have one share per bin, none negative, and each adds up to about 1 unless said
-//! otherwise. Bins of one slice without a partner in the other are left out, so slices of one length must be
-//! given.
+//! Invariant: both slices have one non-negative proportion per bin and sum to about 1, unless noted otherwise. They must have
+//! equal length, because extra bins are ignored.
 
-/// Share that stands in for 0 when every other share is larger (Evidently).
+/// Substitute for a proportion of 0 when all others are larger (as in Evidently).
 const EMPTY_SHARE: f64 = 0.0001;
 
-/// The shares of some counts; all 0 when nothing was counted.
+/// Converts counts to proportions. All are 0 if the total is 0.
 pub fn shares(counts: &[u64]) -> Vec<f64> {
     let total: u64 = counts.iter().sum();
     counts
@@ -22,8 +21,8 @@ pub fn shares(counts: &[u64]) -> Vec<f64> {
         .collect()
 }
 
-/// Replaces shares of 0 as Evidently does, so that logarithms stay finite: by 0.0001, or by a millionth of
-/// the least share when that is no larger than 0.0001. The shares are not normalised again.
+/// Replaces zeros as Evidently does, to keep logarithms finite: with 0.0001, or with a millionth of the smallest proportion if
+/// that is at most 0.0001. Does not renormalize.
 pub fn fill_empty(shares: &[f64]) -> Vec<f64> {
     let least = shares
         .iter()

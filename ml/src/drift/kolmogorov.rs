@@ -7,13 +7,13 @@
 //! except that one-sided tails beyond 10⁶ rows use the approximation of Maag and Dicaire (1971), good to
 //! about 1/n.
 //!
-//! Invariant: the result is in [0, 1] and falls as the statistic grows.
+//! Invariant: the result is in [0, 1] and decreases as the statistic grows.
 
 use std::f64::consts::PI;
 
 /// Sample size up to which the one-sided tail is summed.
 const SUMMED_ROWS_MAX: u64 = 1_000_000;
-/// A long sum is thinned out to a stride that leaves about so many terms, and at most twice as many.
+/// Long sums are strided to leave between this many and twice this many terms.
 const SUMMED_TERMS: u64 = 512;
 /// Scaling that keeps the Durbin matrix within the range of f64.
 const BIG: f64 = 340_282_366_920_938_463_463_374_607_431_768_211_456.0;
@@ -45,7 +45,7 @@ pub fn survival(rows: u64, statistic: f64) -> f64 {
 /// P(D⁺ ≥ d) = d Σ C(n, j) (d + j/n)^(j−1) (1 − d − j/n)^(n−j) over j ≤ n(1 − d) (Birnbaum and Tingey 1951).
 /// Every term is positive, so nothing cancels.
 ///
-/// Every `stride`-th term stands for its neighbours. In the tail the terms are a smooth hill that vanishes at both ends, for which the
+/// Every `stride`-th term represents its neighbours. In the tail the terms form a smooth peak that vanishes at both ends, for which the
 /// error of this trapezoidal rule falls exponentially (Trefethen and Weideman 2014, SIAM Review 56/3).
 fn one_sided(rows: u64, d: f64, stride: u64) -> f64 {
     let n = rows as f64;

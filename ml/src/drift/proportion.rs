@@ -1,16 +1,14 @@
-//! Tests of counts: Pearson's chi-squared and the pooled two-proportion z-test.
+//! Hypothesis tests on counts: Pearson's chi-squared and the pooled two-proportion z-test.
 //!
-//! Invariant: p-values are in [0, 1]; nothing counted on one side gives a p-value of 1, for there is no
-//! evidence.
+//! Invariant: p-values are in [0, 1]. An empty sample is no evidence, so it gives a p-value of 1.
 
 use crate::error::{Error, Result};
 
-/// Terms after which the incomplete gamma function has converged for every argument in use.
+/// Enough terms for the incomplete gamma function to converge for every argument in use.
 const TERMS_MAX: u32 = 100_000;
 
-/// Chi-squared p-value of current counts against the reference's shares, as `scipy.stats.chisquare` on
-/// expected counts `reference · n_current / n_reference`, with one degree of freedom less than categories. A
-/// category that the reference never had and the current rows have makes it 0.
+/// Chi-squared p-value of the current counts, as `scipy.stats.chisquare` with expected counts `reference · n_current /
+/// n_reference` and `categories - 1` degrees of freedom. It is 0 if the current rows have a category that the reference lacks.
 pub fn chi_squared_p(reference: &[u64], current: &[u64]) -> Result<f64> {
     if reference.len() != current.len() {
         let (expected, actual) = (reference.len(), current.len());
@@ -44,7 +42,7 @@ pub fn chi_squared_p(reference: &[u64], current: &[u64]) -> Result<f64> {
     Ok(chi_squared_survival(categories - 1, statistic))
 }
 
-/// The probability that a chi-squared variable of that many degrees of freedom is at least `statistic`.
+/// The probability that a chi-squared variable with `freedom` degrees of freedom is at least `statistic`.
 pub fn chi_squared_survival(freedom: u32, statistic: f64) -> f64 {
     upper_gamma(f64::from(freedom) / 2.0, statistic / 2.0)
 }

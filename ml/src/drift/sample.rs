@@ -1,6 +1,6 @@
 //! Statistics of two raw samples: Kolmogorov-Smirnov, Wasserstein and energy distance, as SciPy defines them.
 //!
-//! Invariant: values that are not finite are left out; a sample without finite values is refused.
+//! Invariant: non-finite values are ignored, and a sample with no finite values is rejected.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,15 +11,15 @@ use super::kolmogorov;
 
 /// Sample size up to which the two-sample p-value counts lattice paths exactly (SciPy's 'auto').
 const EXACT_ROWS_MAX: usize = 10_000;
-/// Least standard deviation by which a Wasserstein distance is divided (Evidently).
+/// Lower bound on the standard deviation that normalizes a Wasserstein distance (as in Evidently).
 const DEVIATION_MIN: f64 = 0.001;
 
 /// The outcome of a two-sample Kolmogorov-Smirnov test.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct KolmogorovSmirnov {
-    /// The greatest gap between the two cumulative distributions.
+    /// The largest gap between the two cumulative distributions.
     pub statistic: f64,
-    /// The probability of a gap at least as great between two samples of one continuous distribution.
+    /// The probability of a gap at least as large between two samples of one continuous distribution.
     pub p_value: f64,
 }
 
@@ -77,7 +77,7 @@ fn finite(reference: &[f64], current: &[f64]) -> Result<(Vec<f64>, Vec<f64>)> {
     let (reference, current) = (sorted_finite(reference), sorted_finite(current));
     if reference.is_empty() || current.is_empty() {
         return Err(Error::TooFew {
-            what: "finite values of a sample",
+            what: "finite values in a sample",
             actual: 0,
             needed: 1,
         });
@@ -85,8 +85,8 @@ fn finite(reference: &[f64], current: &[f64]) -> Result<(Vec<f64>, Vec<f64>)> {
     Ok((reference, current))
 }
 
-/// Visits every distinct pooled value in ascending order with the way to the next one (0 at the end) and the
-/// gap F₁ − F₂ right of it.
+/// Visits each distinct pooled value in ascending order, passing the distance to the next value (0 at the end) and F₁ − F₂ just
+/// after it.
 fn walk(left: &[f64], right: &[f64], mut visit: impl FnMut(f64, f64)) {
     let (mut i, mut j) = (0, 0);
     while i < left.len() || j < right.len() {
@@ -134,7 +134,7 @@ fn outside_square(rows: u64, height: u64) -> f64 {
     2.0 * sum
 }
 
-/// The general case: the share of paths that touched the border, column by column (Viehmann, arXiv
+/// The general case: the fraction of paths that touched the border, column by column (Viehmann, arXiv
 /// 2102.08037).
 fn outside_band(rows: u64, others: u64, divisor: u64, height: u64) -> f64 {
     let (rise, run) = (others / divisor, rows / divisor);

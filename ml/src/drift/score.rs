@@ -1,11 +1,11 @@
-//! The verdict on a window of counts against the reference profile of a model.
+//! Scores the drift of a window of counts against a model's reference profile.
 //!
 //! The PSI of two samples of one distribution is not 0 but about (bins − 1)(1/n + 1/m), and the square of their Jensen-Shannon
 //! distance about an eighth of that. These expectations are subtracted before thresholds are applied, and an empty bin then
 //! counts as half a row, so small windows raise no false alarms. The Kolmogorov-Smirnov gap is read at the bin edges, so it is
 //! never above that of the raw values.
 //!
-//! Invariants: counts must lie on the profile's bins; below `rows_min` rows there are figures and no verdict.
+//! Invariants: counts must use the profile's bins. Below `rows_min` rows, statistics are reported without a verdict.
 
 use std::collections::BTreeSet;
 
@@ -22,22 +22,22 @@ use super::sample::asymptotic_p;
 /// The name under which the prediction is scored.
 pub const PREDICTION: &str = "prediction";
 
-/// When a feature counts as drifted, and when a dataset does. A threshold that is absent is not applied.
+/// Drift thresholds for features and for the dataset. Unset thresholds are not applied.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Thresholds {
-    /// Least population stability index above its expectation without drift.
+    /// Minimum population stability index above its expectation without drift.
     pub psi: Option<f64>,
-    /// Least Jensen-Shannon distance above its expectation without drift.
+    /// Minimum Jensen-Shannon distance above its expectation without drift.
     pub jensen_shannon: Option<f64>,
-    /// Least Kolmogorov-Smirnov gap, of numeric features.
+    /// Minimum Kolmogorov-Smirnov statistic, for numeric features.
     pub kolmogorov_smirnov: Option<f64>,
-    /// Least share of rows with a category that training never had.
+    /// Minimum fraction of rows with a category not seen in training.
     pub new_category_share: Option<f64>,
-    /// Least share of drifted features that makes the dataset drifted.
+    /// Minimum fraction of drifted features for dataset drift.
     pub drift_share: f64,
     /// Features (or `prediction`) whose drift alone makes the dataset drifted.
     pub watched: BTreeSet<String>,
-    /// Rows below which there is no verdict.
+    /// Minimum rows for a verdict.
     pub rows_min: u64,
 }
 
@@ -55,14 +55,14 @@ impl Default for Thresholds {
     }
 }
 
-/// The figures of one feature.
+/// The drift statistics of one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FeatureDrift {
     /// The feature, or `prediction`.
     pub feature: String,
     /// Population stability index over all bins, missing values included.
     pub psi: f64,
-    /// The value of the index to be expected without drift.
+    /// The expected PSI without drift.
     pub psi_expected: f64,
     /// The index above that expectation, with an empty bin counted as half a row. The threshold applies to this value.
     pub psi_surplus: f64,
@@ -70,24 +70,23 @@ pub struct FeatureDrift {
     pub jensen_shannon: f64,
     /// Hellinger distance over the same bins.
     pub hellinger: f64,
-    /// Kolmogorov-Smirnov gap of the values present, of numeric features.
+    /// Kolmogorov-Smirnov statistic of the non-missing values, for numeric features.
     pub kolmogorov_smirnov: Option<f64>,
     /// Its p-value.
     pub kolmogorov_smirnov_p: Option<f64>,
-    /// Wasserstein distance over the reference's standard deviation, from bins; values beyond the edges count
-    /// as on them.
+    /// Binned Wasserstein distance divided by the reference's standard deviation. Values are clamped to the outer edges.
     pub wasserstein: Option<f64>,
-    /// Chi-squared p-value, of categorical features.
+    /// Chi-squared p-value, for categorical features.
     pub chi_squared_p: Option<f64>,
-    /// Share of rows with a category that training never had.
+    /// Fraction of rows with a category not seen in training.
     pub new_category_share: f64,
-    /// Some of those categories.
+    /// Examples of unseen categories.
     pub new_categories: Vec<String>,
-    /// Share of missing values in training.
+    /// Fraction of missing values in training.
     pub missing_share_reference: f64,
-    /// Share of missing values in the window.
+    /// Fraction of missing values in the window.
     pub missing_share: f64,
-    /// p-value of the hypothesis that both missing shares are equal.
+    /// p-value of the hypothesis that both missing rates are equal.
     pub missing_p: f64,
     /// Whether a threshold is reached.
     pub drifted: bool,
@@ -104,16 +103,16 @@ pub enum Verdict {
     Drifted,
 }
 
-/// The figures of a window.
+/// The drift statistics of a window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DriftReport {
-    /// Rows of the window.
+    /// Number of rows in the window.
     pub rows: u64,
     /// One entry per feature, in signature order.
     pub features: Vec<FeatureDrift>,
     /// The predictions; not part of `drifted_share`.
     pub prediction: FeatureDrift,
-    /// Share of features that drifted.
+    /// Fraction of features that drifted.
     pub drifted_share: f64,
     /// Drifted features that are watched.
     pub watched_drifted: Vec<String>,
@@ -141,7 +140,7 @@ pub fn score(
             (FeatureShape::Categorical(_), (FeatureCounts::Numeric(_), _))
             | (_, (FeatureCounts::Numeric(_), FeatureCounts::Categorical(_)))
             | (_, (FeatureCounts::Categorical(_), FeatureCounts::Numeric(_))) => {
-                unreachable!("counts that fit a profile have its kinds")
+                unreachable!("feature kinds were checked against the profile")
             }
         };
         drift.drifted = is_drifted(&drift, thresholds);
@@ -253,13 +252,13 @@ fn categorical_drift(
     Ok(drift)
 }
 
-/// Raises each share to at least that of half a row: an empty bin shows that its share is small, not how small.
+/// Raises each proportion to at least half a row: an empty bin shows that its proportion is small, but not how small.
 fn no_less_than_half_a_row(shares: &[f64], rows: u64) -> Vec<f64> {
     shares.iter().map(|share| share.max(0.5 / rows as f64)).collect()
 }
 
-/// The figures that numeric and categorical features have in common, over their bins and the rows without a value. Bins that are
-/// empty on both sides are left out.
+/// The statistics common to numeric and categorical features, over their bins and missing values. Bins that are empty on both
+/// sides are skipped.
 fn over_cells(
     name: &str,
     before: &[u64],

@@ -1,4 +1,4 @@
-//! How well several classes are told apart.
+//! Multiclass evaluation metrics.
 
 use std::collections::BTreeMap;
 
@@ -6,33 +6,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::metrics;
 
-/// The metrics of single classes are among those of a model if there are at most so many; its report has all of them.
+/// A model's metrics include per-class values for up to this many classes. Its report always has all of them.
 const NAMED_MAX: usize = 20;
 
-/// The rows of one class.
+/// Row counts for one class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClassRows {
     /// Rows with this label.
     pub rows: u64,
     /// Rows for which the class was predicted.
     pub predicted: u64,
-    /// Rows that are in both.
+    /// True positives.
     pub hits: u64,
 }
 
 impl ClassRows {
-    /// The share of its rows that are found; nothing if it has none.
+    /// Recall, or `None` if the class has no rows.
     pub fn recall(&self) -> Option<f64> {
         (self.rows > 0).then(|| self.hits as f64 / self.rows as f64)
     }
 
-    /// The share of the rows for which it was predicted that have it; nothing if it never was.
+    /// Precision, or `None` if the class was never predicted.
     pub fn precision(&self) -> Option<f64> {
         (self.predicted > 0).then(|| self.hits as f64 / self.predicted as f64)
     }
 }
 
-/// Sums for the probabilities of several classes.
+/// Sums for multiclass metrics.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClassSums {
     rows: u64,
@@ -42,7 +42,7 @@ pub struct ClassSums {
 }
 
 impl ClassSums {
-    /// The sums of some rows; `shares` has the probabilities of all classes, row by row.
+    /// Computes the sums. `shares` holds the class probabilities in row-major order.
     pub(super) fn of(labels: &[f64], shares: &[f64]) -> ClassSums {
         let classes = shares.len() / labels.len().max(1);
         let mut sums = ClassSums {
@@ -53,7 +53,7 @@ impl ClassSums {
         };
         for (label, shares) in labels.iter().zip(shares.chunks_exact(classes.max(1))) {
             let (label, predicted) = (*label as usize, first_greatest(shares));
-            // A class that the model has never seen is as unlikely as can be.
+            // An unseen class has probability 0.
             let share = shares.get(label).copied().unwrap_or(0.0);
             sums.loss += metrics::row_log_loss(1.0, share);
             sums.correct += u64::from(label == predicted);
@@ -93,7 +93,7 @@ impl ClassSums {
         &self.classes
     }
 
-    /// Recall and precision of the classes with these names, such as `recall:fraud`; nothing if there are too many.
+    /// Per-class recall and precision, such as `recall:fraud`. Empty if there are too many classes.
     pub(super) fn by_name(&self, names: &[String]) -> BTreeMap<String, f64> {
         let classes = self
             .classes
@@ -111,7 +111,7 @@ impl ClassSums {
     }
 }
 
-/// The most probable class; of equally probable ones the first.
+/// The most probable class, the first on a tie.
 pub(crate) fn first_greatest(shares: &[f64]) -> usize {
     let greater = |best: usize, class: usize| if shares[class] > shares[best] { class } else { best };
     (1..shares.len()).fold(0, greater)

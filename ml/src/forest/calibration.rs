@@ -1,25 +1,25 @@
-//! From the margin of a classifier to a probability that comes true as often as it says.
+//! Maps a classifier's margin to a calibrated probability.
 //!
-//! Invariant: the higher the margin, the higher the probability, or equal.
+//! Invariant: the mapping is non-decreasing.
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::logistic::probability;
 
-/// A function that was fitted to rows which the trees had not seen.
+/// A calibration function fitted on held-out rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Calibration {
-    /// The logistic function of a line (Platt, 1999).
+    /// Platt scaling (Platt, 1999).
     Sigmoid {
-        /// What the margin is multiplied by, 0 or above.
+        /// The non-negative factor applied to the margin.
         slope: f64,
-        /// What is then added.
+        /// Added to the scaled margin.
         intercept: f64,
     },
-    /// Points with straight lines between them (isotonic regression). Outside the first and the last point, theirs counts.
+    /// Isotonic regression: linear interpolation between points, clamped at both ends.
     Isotonic {
-        /// The margins, ascending, each a number of `f32`.
+        /// The margins, ascending, each representable as `f32`.
         margins: Vec<f64>,
         /// The probabilities.
         shares: Vec<f64>,
@@ -32,7 +32,7 @@ impl Calibration {
         match self {
             Calibration::Sigmoid { slope, intercept } => probability(slope * margin + intercept),
             Calibration::Isotonic { margins, shares } => {
-                // Other libraries hand on margins as `f32`, and where the line is steep the difference would be seen.
+                // Other libraries pass margins as `f32`, and the difference shows on steep segments.
                 let margin = f64::from(margin as f32);
                 let after = margins.partition_point(|known| *known <= margin);
                 if after == 0 || after == margins.len() {
@@ -45,7 +45,7 @@ impl Calibration {
         }
     }
 
-    /// Refuses a function that falls, or answers something else than probabilities.
+    /// Checks that the function is non-decreasing and returns probabilities.
     ///
     /// # Errors
     /// [`Error::Artifact`].
@@ -68,7 +68,7 @@ impl Calibration {
         }
         Err(Error::Artifact {
             what: "calibration",
-            reason: "it does not rise from 0 to 1".to_owned(),
+            reason: "expected a non-decreasing function with values from 0 to 1".to_owned(),
         })
     }
 }

@@ -1,6 +1,6 @@
-//! Sets of categories, which are small whole numbers.
+//! Bitsets of small integer categories.
 
-/// The largest category that a set can hold, so that no file makes a set that fills the memory.
+/// The largest category in a set. Bounds the memory that a model file can allocate.
 pub const CATEGORY_MAX: u32 = (1 << 24) - 1;
 
 /// A set of categories.
@@ -11,7 +11,7 @@ pub struct Categories {
 }
 
 impl Categories {
-    /// The set of these categories; those above [`CATEGORY_MAX`] are left out, because no input is one.
+    /// Builds a set. Categories above [`CATEGORY_MAX`] are dropped, because no input can match them.
     pub fn of(categories: impl IntoIterator<Item = u32>) -> Categories {
         let mut words = Vec::new();
         for category in categories
@@ -29,9 +29,9 @@ impl Categories {
         }
     }
 
-    /// Whether a value, without its fraction, is in the set. Negative values and NaN are not.
+    /// Whether the truncated value is in the set. Negative values and NaN are not.
     pub fn has(&self, value: f64) -> bool {
-        // A value between -1 and 0 is category 0 for the libraries, which cut the fraction off.
+        // The libraries truncate, so a value between -1 and 0 is category 0.
         if !(value > -1.0 && value <= f64::from(CATEGORY_MAX)) {
             return false;
         }
@@ -41,7 +41,7 @@ impl Categories {
         word.is_some_and(|word| word >> (category % 64) & 1 == 1)
     }
 
-    /// Takes in the categories of another set.
+    /// Adds the categories of another set.
     pub(super) fn join(&mut self, other: &Categories) {
         if self.words.len() < other.words.len() {
             let (shorter, longer) = (std::mem::take(&mut self.words), other.words.clone());

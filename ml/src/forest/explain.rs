@@ -1,13 +1,13 @@
-//! How much each input adds to the margins of a row: exact SHAP values over the paths of the trees.
+//! Exact path-dependent SHAP values: each input's contribution to a row's margins.
 //!
-//! A tree is asked what it answers if only some inputs are known: at a node that tests an unknown one it goes both ways, weighted by the
-//! training rows that went there. The value of an input is what it adds to that answer, averaged over all orders in which the inputs may
-//! become known (Lundberg et al., "Consistent individualized feature attribution for tree ensembles", 2018). LightGBM's `pred_contrib`
-//! and XGBoost's `pred_contribs` are the same numbers, with other rounding.
+//! With only some inputs known, a split on an unknown input follows both branches, weighted by their training rows. An input's
+//! SHAP value is its marginal contribution to that prediction, averaged over all orderings of the inputs (Lundberg et al.,
+//! "Consistent individualized feature attribution for tree ensembles", 2018). Up to rounding, this matches LightGBM's
+//! `pred_contrib` and XGBoost's `pred_contribs`.
 //!
-//! The average over all orders is an integral: each other input is known with likelihood `t`, and `t` goes from 0 to 1 (Owen,
-//! "Multilinear extensions of games", 1972). For a tree that is a polynomial in `t`, so a few points of it give the integral without an
-//! error (`points`), and one walk over the tree is enough for all inputs.
+//! The average over orderings is an integral over `t` from 0 to 1, where each other input is known with probability `t` (Owen,
+//! "Multilinear extensions of games", 1972). For a tree the integrand is a polynomial, so quadrature with a few points is exact,
+//! and one traversal covers all inputs.
 
 mod points;
 
@@ -16,23 +16,23 @@ use super::{Forest, Precision, goes_left};
 use crate::error::{Error, Result};
 use points::{Point, points};
 
-/// Rows that are explained at a time.
+/// Number of rows explained at once.
 const LANES: usize = 8;
 
-/// One number for each of these rows.
+/// One value per row of a block.
 type Lanes = [f64; LANES];
 
-/// The most nodes on the way to a leaf.
+/// Maximum supported tree depth.
 const DEPTH_MAX: usize = 512;
 
-/// A forest that can be explained.
+/// Computes SHAP values for a forest.
 #[derive(Debug)]
 pub struct Explainer<'a> {
     forest: &'a Forest,
     /// The input to which each column belongs.
     owners: Vec<u32>,
     inputs: usize,
-    /// The most nodes on the way to a leaf.
+    /// The depth of the deepest tree.
     depth: usize,
     points: Vec<Point>,
     /// The margins if no input is known.
@@ -43,25 +43,24 @@ impl Explainer<'_> {
     /// Explains a forest that passed [`Forest::check`] and whose trees have their `cover`. Each column is an input.
     ///
     /// # Errors
-    /// [`Error::Unexplained`] if a tree has no cover, a leaf is linear, or one has more than 512 nodes above it.
+    /// [`Error::Unexplained`] if a tree has no cover, a leaf is linear, or a tree is deeper than 512 levels.
     pub fn new(forest: &Forest) -> Result<Explainer<'_>> {
         let inputs = forest.columns;
         Explainer::of_inputs(forest, (inputs, (0..inputs as u32).collect()))
     }
 
-    /// The same for columns that are made of so many inputs: for each column, the position of its input. The columns of an input
-    /// become known together.
+    /// Like [`Explainer::new`], but groups columns by the input that they derive from. `owners` gives each column's input index.
     ///
     /// # Errors
     /// As [`Explainer::new`].
     ///
     /// # Panics
-    /// If there are not as many positions as the forest has columns, or one is not that of an input.
+    /// If `owners` does not have one entry per column, or an index is out of range.
     pub fn of_inputs(forest: &Forest, (inputs, owners): (usize, Vec<u32>)) -> Result<Explainer<'_>> {
-        assert_eq!(owners.len(), forest.columns, "a column has an input");
+        assert_eq!(owners.len(), forest.columns, "every column maps to an input");
         assert!(
             owners.iter().all(|owner| (*owner as usize) < inputs),
-            "inputs are counted"
+            "input indices are in range"
         );
         let (mut expected, mut depth) = (forest.start.clone(), 0);
         for (number, tree) in forest.trees.iter().enumerate() {
@@ -83,17 +82,16 @@ impl Explainer<'_> {
         })
     }
 
-    /// The number of values of a row: for each output one for each input, and the expected margin at the end. Together they are the
-    /// margin of the row.
+    /// The number of values per row: for each output, one per input followed by the expected margin. These sum to the row's
+    /// margin.
     pub fn width(&self) -> usize {
         self.expected.len() * (self.inputs + 1)
     }
 
-    /// Explains the rows of a batch, which are given column by column, NaN where missing. `answers` holds the [`Explainer::width`]
-    /// values of the first row, then those of the second, and so on.
+    /// Explains a column-major batch, with NaN for missing values. Writes [`Explainer::width`] values per row to `answers`.
     ///
     /// # Panics
-    /// If there are not as many columns as the forest has, or they are shorter than the answers need.
+    /// If the number of columns is wrong, or they have fewer rows than `answers`.
     pub fn explain(&self, columns: &[&[f64]], answers: &mut [f64]) {
         assert_eq!(columns.len(), self.forest.columns, "a batch has all its columns");
         let factor = self.forest.scale / self.forest.divisor;
@@ -117,7 +115,7 @@ impl Explainer<'_> {
         }
     }
 
-    /// Up to eight values of a column as the forest sees them.
+    /// Up to eight values of a column, rounded to the forest's precision.
     fn lanes(&self, values: &[f64]) -> Lanes {
         let mut lanes = [0.0; LANES];
         for (lane, value) in lanes.iter_mut().zip(values) {
@@ -130,7 +128,7 @@ impl Explainer<'_> {
     }
 }
 
-/// The share of the rows at a node that went on to a child. Where there were none, neither child is likely.
+/// The fraction of a node's training rows that went to `child`, or 0 if it had none.
 fn share(tree: &Tree, node: usize, child: u32) -> f64 {
     match tree.cover[node] {
         0.0 => 0.0,
@@ -138,10 +136,10 @@ fn share(tree: &Tree, node: usize, child: u32) -> f64 {
     }
 }
 
-/// Adds what a tree answers on average to the sums of all outputs, and says how many nodes are above its deepest leaf.
+/// Adds a tree's expected output to `sums` and returns its depth.
 fn expect(tree: &Tree, sums: &mut [f64]) -> std::result::Result<usize, &'static str> {
     if tree.cover.is_empty() {
-        return Err("does not say how many training rows came to its nodes");
+        return Err("has no training row counts (cover) for its nodes");
     }
     if !tree.cover.iter().all(|rows| rows.is_finite() && *rows >= 0.0) {
         return Err("has a negative number of training rows at a node");
@@ -156,7 +154,7 @@ fn expect(tree: &Tree, sums: &mut [f64]) -> std::result::Result<usize, &'static 
                 for child in [split.left, split.right] {
                     let depth = above[place] + 1;
                     if std::mem::replace(&mut above[child as usize], depth) != 0 {
-                        return Err("has two nodes with one child");
+                        return Err("has a node with two parents");
                     }
                     likely[child as usize] = likely[place] * share(tree, place, child);
                 }
@@ -172,32 +170,32 @@ fn expect(tree: &Tree, sums: &mut [f64]) -> std::result::Result<usize, &'static 
         }
     }
     if depth > DEPTH_MAX {
-        return Err("has a leaf with more than 512 nodes above it");
+        return Err("is deeper than 512 levels");
     }
     Ok(depth)
 }
 
-/// What the way to a node says of an input.
+/// The splits on one input along the path to a node.
 #[derive(Debug, Clone, Copy)]
 struct Turns {
-    /// The share of the training rows that took these turns, of those that came to them.
+    /// The product of the cover fractions of these splits.
     share: f64,
-    /// Which rows take them.
+    /// Which rows satisfy all of these splits.
     taken: [bool; LANES],
 }
 
-/// The memory of a walk over a tree with some rows.
+/// Scratch space for traversing a tree with a block of rows.
 struct Walk<'a> {
     points: &'a [Point],
     owners: &'a [u32],
     inputs: usize,
     /// For each input.
     turns: Vec<Turns>,
-    /// For each depth and point, how likely a row comes to the node there.
+    /// For each depth and point, the probability that a row reaches the current node.
     reached: Vec<Lanes>,
-    /// For each depth and point, the answers below the node there, each with its likelihood.
+    /// For each depth and point, the probability-weighted sum of the leaves below the current node.
     answers: Vec<Lanes>,
-    /// What each input adds to each output.
+    /// Each input's contribution to each output.
     sums: Vec<Lanes>,
 }
 
@@ -219,14 +217,14 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Adds what the inputs add to the answers of a tree.
+    /// Accumulates one tree's contributions.
     fn add(&mut self, tree: &Tree, columns: &[Lanes]) {
         for place in 0..tree.width as usize {
             self.visit((tree, place), columns, 0, 0);
         }
     }
 
-    /// Walks from a node to the leaves below it, for one of the outputs to which they add.
+    /// Traverses the subtree at `node` for one output.
     fn visit(&mut self, (tree, output): (&Tree, usize), columns: &[Lanes], node: usize, depth: usize) {
         let level = depth * self.points.len()..(depth + 1) * self.points.len();
         let split = match &tree.nodes[node] {
@@ -261,7 +259,7 @@ impl<'a> Walk<'a> {
         self.turns[input] = before;
     }
 
-    /// How likely the rows come to a child, from how likely they come to its parent.
+    /// Computes the probability of reaching a child from that of its parent.
     fn descend(&mut self, depth: usize, (before, after): (&Turns, &Turns), turn: f64) {
         let count = self.points.len();
         let (above, below) = self.reached.split_at_mut((depth + 1) * count);
@@ -276,7 +274,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Adds the answers below a child to those of its parent, and what its turn adds to them to the sum of its input.
+    /// Adds a child's subtree sum to its parent's, and the split's contribution to its input's sum.
     fn ascend(&mut self, depth: usize, (before, after): (&Turns, &Turns), sum: usize) {
         let count = self.points.len();
         let (above, below) = self.answers.split_at_mut((depth + 1) * count);

@@ -1,18 +1,18 @@
-//! The exponential function with the same bits as on the machines where models are trained.
+//! An `exp` that is bit-identical to glibc's, which training libraries call.
 //!
-//! Libraries take `exp` from the C library. The method here is that of ARM's optimized routines, which glibc has had since 2.28,
-//! with the fused multiplications of its build for x86-64: `exp(x)` is `2^(k/128)` from a table times `exp(r)` from a polynomial,
-//! where `r` is what remains of `x`. 60 million values gave the same bits as glibc 2.36, from the smallest number to infinity.
+//! This is the algorithm from ARM's optimized routines, in glibc since 2.28, with the fused multiply-adds of its x86-64 build:
+//! `exp(x)` is `2^(k/128)` from a table times a polynomial for `exp(r)`, where `r` is the remainder. It matched glibc 2.36 on 60
+//! million values, from the smallest number to infinity.
 
 use std::f64::consts::LOG2_E;
 
-/// The table divides each power of two into so many steps.
+/// Table entries per power of two.
 const STEPS: u64 = 128;
-/// Added to a number and taken off again, it leaves a whole number, which is also in the last bits of the sum.
+/// Adding and subtracting this rounds to an integer, which also appears in the low bits of the sum.
 const ROUND: f64 = 6_755_399_441_055_744.0;
 /// `-ln(2) / 128` in two parts, so that multiples of the first are exact.
 const STEP: (f64, f64) = (-0.005_415_212_348_111_709, -1.286_402_311_163_834_4e-14);
-/// The polynomial from the second to the fifth power.
+/// Polynomial coefficients for degrees 2 to 5.
 const POWERS: [f64; 4] = [
     0.499_999_999_999_967_86,
     0.166_666_666_666_658_86,
@@ -31,7 +31,7 @@ const ROOTS: [u128; 7] = [
     0xb504_f333_f9de_6484_597d_89b3_754a_be9f,
 ];
 
-/// For each `i`, the bits of `2^(i/128)` as `f64`, and what this rounding lost, as a part of it.
+/// For each `i`, the bits of `2^(i/128)` as `f64`, and its relative rounding error.
 static TABLE: [(u64, f64); STEPS as usize] = table();
 
 const fn table() -> [(u64, f64); STEPS as usize] {
@@ -48,7 +48,7 @@ const fn table() -> [(u64, f64); STEPS as usize] {
         }
         let rounded = (power + (1 << 74)) >> 75;
         let lost = power.wrapping_sub(rounded << 75) as i128;
-        // The first of the 53 bits counts one up in the exponent.
+        // The leading bit of the 53-bit significand increments the exponent.
         let bits = rounded as u64 + (1022 << 52);
         table[step] = (bits, lost as f64 / (rounded << 75) as f64);
         step += 1;
@@ -56,7 +56,7 @@ const fn table() -> [(u64, f64); STEPS as usize] {
     table
 }
 
-/// The product of two numbers in units of `2^-127`, which is below 2.
+/// Multiplies two fixed-point numbers in units of `2^-127`. The product must be below 2.
 const fn product(one: u128, other: u128) -> u128 {
     const LOW: u128 = u64::MAX as u128;
     let first = (one >> 64) * (other & LOW) + (((one & LOW) * (other & LOW)) >> 64);
@@ -80,7 +80,7 @@ pub(super) fn exp(x: f64) -> f64 {
     let (steps, whole) = (shifted.to_bits(), shifted - ROUND);
     let rest = whole.mul_add(STEP.1, whole.mul_add(STEP.0, x));
     let (bits, lost) = TABLE[(steps % STEPS) as usize];
-    // The whole powers of two go to the exponent.
+    // Add the integer power of two to the exponent.
     let bits = bits.wrapping_add((steps / STEPS) << 52);
 
     let square = rest * rest;
@@ -90,7 +90,7 @@ pub(super) fn exp(x: f64) -> f64 {
         let power = f64::from_bits(bits);
         power.mul_add(more, power)
     } else if x > 0.0 {
-        // The power alone can be too large for a number.
+        // The power alone can overflow.
         let power = f64::from_bits(bits.wrapping_sub(1009 << 52));
         power.mul_add(more, power) * f64::from_bits((1009 + 1023) << 52)
     } else {
@@ -98,7 +98,7 @@ pub(super) fn exp(x: f64) -> f64 {
     }
 }
 
-/// `power * (1 + more) * 2^-1022`, rounded once although the result may have fewer bits than others.
+/// `power * (1 + more) * 2^-1022`, rounded once even if the result is subnormal.
 fn small(power: f64, more: f64) -> f64 {
     let added = power * more;
     let mut value = power + added;

@@ -1,15 +1,16 @@
-//! The fast form of a forest, compiled from the plain one. It gives the same bits as [`Forest::predict`].
+//! Compiled forest inference, bit-identical to [`Forest::predict`].
 //!
-//! Every condition of a forest asks on which side of some numbers a value lies. So each column has its list of *cuts*, a value is
-//! replaced once by its *bin*, the number of cuts that are not above it, and the trees see nothing but small whole numbers
-//! (`cuts`, `conditions`). Then there are four ways to the leaves:
+//! Every split compares a value with thresholds, so each column gets a sorted list of *cuts*. Each value is replaced once by its
+//! *bin*, the number of cuts at or below it, and the trees only see small integers (`cuts`, `conditions`). There are four
+//! kernels:
 //!
-//! - `pages`, for few rows, lets 64 nodes answer at once, if the processor can look up bytes and trees ask for few (`questions`);
-//! - `masks`, for few rows and small trees, knows for every few bins which leaves a row in them can still reach;
-//! - `walk`, for few rows and large trees, goes from the roots to the leaves of several trees at a time;
-//! - `bits`, for many rows, decides with one operation per node to which side of it the leaves of 512 rows lie.
+//! - `pages`, for small batches, evaluates 64 nodes at once if the CPU has byte permutes and a row fits in few bytes
+//!   (`questions`);
+//! - `masks`, for small batches and small trees, precomputes the reachable leaves for each range of bins;
+//! - `walk`, for small batches and large trees, traverses several trees at once;
+//! - `bits`, for large batches, evaluates a node for 512 rows in one operation.
 //!
-//! All of them add the leaves of a row in the order of the trees and in the precision of the forest.
+//! All of them sum a row's leaves in tree order and at the forest's precision.
 
 mod bits;
 mod conditions;
@@ -37,16 +38,16 @@ use number::{Number, Sums};
 use pages::Pages;
 use walk::Walk;
 
-/// From so many rows on, it is faster to score them as bits than in any other way but pages.
+/// Batch size from which the bitset kernel is faster than all others except the page kernel.
 const BITS_ROWS_MIN: usize = 24;
 
-/// From so many rows on, it is faster to score them as bits than by pages.
+/// Batch size from which the bitset kernel is faster than the page kernel.
 const BITS_ROWS_MIN_OF_PAGES: usize = 40;
 
-/// From so many rows on, the bins of a column are found together.
+/// Batch size from which values are binned a column at a time.
 const BLOCK_BINS_MIN: usize = 8;
 
-/// The most threads whose working memory is kept between calls.
+/// Maximum number of scratch buffers retained between calls.
 const IDLE_MAX: usize = 64;
 
 /// A forest compiled for speed. Threads can share it.
@@ -54,16 +55,16 @@ const IDLE_MAX: usize = 64;
 pub struct Kernel {
     forest: Forest,
     engine: Arc<Engine>,
-    /// The working memory of calls that have ended. The next ones take it, so that they need not ask for memory.
+    /// A pool of scratch buffers, so that later calls do not allocate.
     idle: Mutex<Vec<Scratch>>,
 }
 
-/// The numbers that are added.
+/// The compiled forest, by accumulator type.
 #[derive(Debug)]
 enum Engine {
     Single(Compiled<f32>),
     Double(Compiled<f64>),
-    /// Neither can say what the forest does: the plain form answers.
+    /// The forest cannot be compiled, so the reference implementation is used.
     Plain,
 }
 
@@ -73,12 +74,12 @@ struct Compiled<N> {
     cuts: Vec<Cuts>,
     leaves: Leaves<N>,
     few: Few,
-    /// Missing if a tree has too many leaves.
+    /// `None` if a tree has too many leaves.
     bits: Option<Bits>,
     wide: Wide,
 }
 
-/// How few rows are scored.
+/// The kernel for small batches.
 #[derive(Debug)]
 enum Few {
     Pages(Box<Pages>),
@@ -115,7 +116,7 @@ impl Kernel {
         Kernel::with(forest, Wide::detect())
     }
 
-    /// One for each kind of registers that this processor has. They differ in speed alone.
+    /// One kernel per SIMD level that this CPU supports. They differ only in speed.
     pub fn variants(forest: &Forest) -> Vec<Kernel> {
         Wide::all()
             .map(|wide| Kernel::with(forest.clone(), wide))
@@ -130,22 +131,22 @@ impl Kernel {
         }
     }
 
-    /// The forest that it was made from.
+    /// The source forest.
     pub fn forest(&self) -> &Forest {
         &self.forest
     }
 
-    /// Answers the margins from now on: averaged if the forest averages, and not transformed.
+    /// Disables the output transform, so that the kernel returns margins. Averaging still applies.
     pub fn answer_margins(&mut self) {
         self.forest.transform = Transform::Identity;
     }
 
-    /// The number of answers of a row.
+    /// The number of outputs per row.
     pub fn outputs(&self) -> usize {
         self.forest.outputs()
     }
 
-    /// The memory that the compiled form holds, in bytes.
+    /// Memory used by the compiled form, in bytes.
     pub fn bytes(&self) -> usize {
         match &*self.engine {
             Engine::Single(compiled) => compiled.bytes(),
@@ -154,20 +155,19 @@ impl Kernel {
         }
     }
 
-    /// Scores the rows of a batch, which are given column by column, NaN where missing. `answers` holds the answers of the first
-    /// row, then those of the second, and so on.
+    /// Scores a column-major batch, with NaN for missing values. Writes to `answers` in row-major order.
     ///
     /// # Panics
-    /// If there are not as many columns as the forest has, they differ in length, or `answers` is not `outputs` times as long.
+    /// If the number of columns is wrong, they differ in length, or `answers` is not `outputs` times as long.
     pub fn predict(&self, columns: &[&[f64]], answers: &mut [f64]) {
         let rows = answers.len() / self.outputs();
-        assert_eq!(answers.len(), rows * self.outputs(), "a row has all its answers");
+        assert_eq!(answers.len(), rows * self.outputs(), "the output buffer holds complete rows");
         assert_eq!(columns.len(), self.forest.columns, "a batch has all its columns");
         assert!(
             columns.iter().all(|column| column.len() == rows),
             "every column has one value per row"
         );
-        // Nothing can panic while the memory is taken or given back, so it is whole whatever happened to another thread.
+        // Nothing can panic while the lock is held, so poisoning is safe to ignore.
         let idle = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         let mut scratch = idle().pop().unwrap_or_default();
         match &*self.engine {
@@ -201,7 +201,7 @@ impl Engine {
 }
 
 impl Few {
-    /// The fastest way that there is for the forest.
+    /// Selects the fastest kernel that supports the forest.
     fn of(forest: &Forest, shapes: &[Vec<Spot>], conditions: &Conditions, wide: Wide) -> Option<Few> {
         if let Some(pages) = Pages::of(forest, shapes, conditions, wide) {
             return Some(Few::Pages(Box::new(pages)));
@@ -215,7 +215,7 @@ impl Few {
         }
     }
 
-    /// From so many rows on, it is faster to score them as bits.
+    /// The batch size from which the bitset kernel is faster.
     fn bits_from(&self) -> usize {
         match self {
             Few::Pages(_) => BITS_ROWS_MIN_OF_PAGES,
@@ -225,7 +225,7 @@ impl Few {
 }
 
 impl<N: Number> Compiled<N> {
-    /// Nothing if the forest does what the compiled forms cannot say.
+    /// Returns `None` if no kernel supports the forest.
     fn of(forest: &Forest, wide: Wide) -> Option<Compiled<N>> {
         let shapes: Vec<_> = forest.trees.iter().map(leaves::spots).collect::<Option<_>>()?;
         let leaves = Leaves::of(forest, &shapes)?;
@@ -285,7 +285,7 @@ impl<N: Number> Compiled<N> {
         for start in start {
             sums.resize(
                 sums.len() + bits::ROWS,
-                N::exactly(*start).expect("it was when compiled"),
+                N::exactly(*start).expect("checked during compilation"),
             );
         }
         bits.add(&self.leaves, &self.cuts, block, sums, &mut scratch.bits);
@@ -296,7 +296,7 @@ impl<N: Number> Compiled<N> {
         }
     }
 
-    /// The bins of the rows, row by row.
+    /// Bins the rows in row-major order.
     fn put_into_bins(&self, block: Block<'_>, all: &mut Vec<u16>) {
         let width = self.cuts.len();
         all.clear();
@@ -309,7 +309,7 @@ impl<N: Number> Compiled<N> {
         }
         all.resize(block.rows * width, 0);
         let mut bins = [0; bits::ROWS];
-        // Column by column, because the search takes equally many steps for all values of one.
+        // Work column by column, because all searches in a column take the same number of steps.
         for (place, cuts) in self.cuts.iter().enumerate() {
             cuts.bins(block.values(cuts.column), &mut bins[..block.rows], self.wide);
             for (bin, to) in bins.iter().zip(all[place..].iter_mut().step_by(width)) {
@@ -323,7 +323,7 @@ impl<N: Number> Compiled<N> {
         sums.clear();
         for _ in 0..block.rows {
             let start = start.iter();
-            sums.extend(start.map(|start| N::exactly(*start).expect("it was when compiled")));
+            sums.extend(start.map(|start| N::exactly(*start).expect("checked during compilation")));
         }
         self.put_into_bins(block, &mut scratch.bins);
         match &self.few {

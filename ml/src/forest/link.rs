@@ -1,9 +1,9 @@
-//! From margins to answers in `f32`: XGBoost's objectives.
+//! XGBoost's link functions, computed in `f32`.
 //!
-//! XGBoost calls `expf` of the machine's C library, and so does `f32::exp`; another exponential would differ in the last bit of one
-//! answer in a thousand.
+//! XGBoost and `f32::exp` both call the system's `expf`. Another implementation would differ in the last bit of one prediction in
+//! a thousand.
 
-/// How the margins of a row become its answers. Margins are `f32` in an `f64`, and so are the answers.
+/// Converts a row's margins to predictions. Both are `f32` values stored as `f64`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Link {
     /// `1 / (1 + exp(-margin))` for each output: `binary:logistic`.
@@ -12,7 +12,7 @@ pub enum Link {
     Softmax,
     /// `exp(margin)` for each output: `count:poisson`, `reg:gamma`.
     Exponential,
-    /// 1 for the greatest margin, for the first of equal ones, and 0 for the others: `multi:softmax`, which names the class alone.
+    /// One-hot encoding of the largest margin, the first on a tie: `multi:softmax`, which predicts only the class.
     Greatest,
     /// 1 for each margin above 0, else 0: `binary:hinge`.
     Positive,
@@ -21,7 +21,7 @@ pub enum Link {
 }
 
 impl Link {
-    /// Changes the margins of one row to its answers.
+    /// Converts one row's margins to predictions in place.
     pub(super) fn apply(self, margins: &mut [f64]) {
         let each = |margins: &mut [f64], answer: fn(f32) -> f32| {
             for margin in margins {
@@ -55,7 +55,7 @@ fn logistic(margin: f32) -> f32 {
     1.0 / ((-margin).min(88.7).exp() + 1.0)
 }
 
-/// The powers are added as `f64`, and divided by as `f32`.
+/// Sums the exponentials in `f64` and divides in `f32`.
 fn softmax(margins: &mut [f64]) {
     let greatest = margins.iter().copied().fold(f64::NEG_INFINITY, f64::max) as f32;
     let mut sum = 0.0;

@@ -1,15 +1,15 @@
-//! From the margins of a row to its answers, with the arithmetic of the library that trained the forest.
+//! Converts margins to predictions, with the arithmetic of the library that trained the forest.
 
 use super::calibration::Calibration;
 use super::exponential::exp;
 use super::link::Link;
 
-/// How margins become answers. Variants name the numbers that the library computes with.
+/// The output transform. Each variant documents the precision that the library uses.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Transform {
     /// The margins themselves.
     Identity,
-    /// One of XGBoost's, in `f32`.
+    /// An XGBoost link function, in `f32`.
     Single(Link),
     /// `1 / (1 + exp(-steepness * margin))` for each output, in `f64`: LightGBM's binary and one-versus-all objectives.
     Logistic {
@@ -18,7 +18,7 @@ pub enum Transform {
     },
     /// The softmax over all outputs, in `f64`: LightGBM's multi-class objective.
     Softmax,
-    /// Each margin divided by the sum of all: means of trees that are nearly probabilities.
+    /// Each margin divided by their sum, for averaged trees whose outputs are approximate probabilities.
     Shares,
     /// `exp(margin)`, in `f64`: LightGBM's Poisson, gamma and Tweedie objectives.
     Exponential,
@@ -26,14 +26,14 @@ pub enum Transform {
     Square,
     /// `log(1 + exp(margin))`, in `f64`: LightGBM's `cross_entropy_lambda`.
     Softplus,
-    /// Probabilities that were fitted to labels.
+    /// Calibrated probabilities.
     Calibrated(Calibration),
-    /// Of two outputs, the first stays and the second becomes `exp(2 * margin)`, in `f64`: CatBoost's mean with its variance.
+    /// Of two outputs, the first is unchanged and the second becomes `exp(2 * margin)`, in `f64`: CatBoost's mean with its variance.
     Variance,
 }
 
 impl Transform {
-    /// Changes the margins of one row to its answers. The number of outputs stays.
+    /// Converts one row's margins to predictions in place.
     pub fn apply(&self, margins: &mut [f64]) {
         match self {
             Transform::Identity => {}
@@ -69,13 +69,13 @@ impl Transform {
         }
     }
 
-    /// Says why it does not fit so many outputs.
+    /// Validates the transform for the given number of outputs.
     pub(super) fn check(&self, outputs: usize) -> Result<(), String> {
         match self {
             Transform::Softmax if outputs < 2 => Err(format!("softmax over {outputs} outputs")),
-            Transform::Variance if outputs != 2 => Err(format!("a mean and a variance in {outputs} outputs")),
+            Transform::Variance if outputs != 2 => Err(format!("mean and variance need 2 outputs, found {outputs}")),
             Transform::Logistic { steepness } if !steepness.is_finite() => {
-                Err(format!("steepness {steepness} of the logistic function"))
+                Err(format!("logistic steepness {steepness} is not finite"))
             }
             Transform::Identity
             | Transform::Single(_)
@@ -104,7 +104,7 @@ fn softmax(margins: &mut [f64]) {
     }
 }
 
-/// If no class has a share, all have the same.
+/// Falls back to a uniform distribution if the sum is not positive.
 fn shares(margins: &mut [f64]) {
     let sum: f64 = margins.iter().sum();
     let equal = 1.0 / margins.len() as f64;

@@ -11,22 +11,22 @@ pub const ZERO: f64 = 1e-35_f32 as f64;
 pub struct Tree {
     /// The first output to which its leaves add.
     pub output: u32,
-    /// To how many outputs, one after another, each leaf adds.
+    /// The number of consecutive outputs that each leaf adds to.
     pub width: u32,
     /// The nodes; children come after their parents.
     pub nodes: Vec<Node>,
     /// The values of the leaves, `width` for each.
     pub values: Vec<f64>,
-    /// How many training rows came to each node, or their weight; empty if that is not known. Only explanations read it.
+    /// The count or weight of training rows at each node. Empty if unknown. Used only for explanations.
     pub cover: Vec<f64>,
 }
 
 /// A node.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Node {
-    /// Leads on to one of two children.
+    /// An internal node.
     Split(Split),
-    /// Ends the walk.
+    /// A terminal node.
     Leaf(Leaf),
 }
 
@@ -37,9 +37,9 @@ pub struct Split {
     pub column: u32,
     /// Which values go left.
     pub rule: Rule,
-    /// Whether a missing number goes left.
+    /// Whether a missing value goes left.
     pub missing_left: bool,
-    /// Whether zero is missing, too.
+    /// Whether zero also counts as missing.
     pub zero_is_missing: bool,
     /// The position of the left child.
     pub left: u32,
@@ -50,13 +50,13 @@ pub struct Split {
 /// Which values go left.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Rule {
-    /// Those below this number. A library that compares with `<=` has the next greater number here.
+    /// Values below this threshold. For libraries that compare with `<=`, it is the next representable number.
     Below(f64),
     /// These categories.
     Among(Categories),
 }
 
-/// The end of a walk. `first` is the position of its first value in [`Tree::values`].
+/// A leaf. `first` is the position of its first value in [`Tree::values`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Leaf {
     /// Adds its values.
@@ -84,7 +84,7 @@ impl Leaf {
     }
 }
 
-/// The cover of all nodes, which come after their parents, from that of the leaves.
+/// Computes the cover of every node from that of the leaves. Children must follow their parents.
 pub fn cover(nodes: &[Node], leaf: impl Fn(&Leaf) -> f64) -> Vec<f64> {
     let mut cover = vec![0.0; nodes.len()];
     for (position, node) in nodes.iter().enumerate().rev() {
@@ -111,7 +111,7 @@ impl Tree {
         }
     }
 
-    /// Adds what the row's leaf holds to the sums of all outputs.
+    /// Adds the row's leaf values to the output sums.
     pub(super) fn add(&self, row: &[f64], sums: &mut [f64], precision: Precision) {
         let leaf = self.leaf(row);
         let first = leaf.first() as usize;
@@ -127,14 +127,14 @@ impl Tree {
         }
     }
 
-    /// Says what keeps the tree from being walked over rows of so many columns.
+    /// Validates the tree for the given numbers of columns and outputs.
     pub(super) fn check(&self, columns: usize, outputs: usize) -> Result<(), String> {
         if self.nodes.is_empty() {
             return Err("it has no nodes".to_owned());
         }
         if !self.cover.is_empty() && self.cover.len() != self.nodes.len() {
             let (cover, nodes) = (self.cover.len(), self.nodes.len());
-            return Err(format!("it has the training rows of {cover} of {nodes} nodes"));
+            return Err(format!("it has {cover} cover values for {nodes} nodes"));
         }
         let end = u64::from(self.output) + u64::from(self.width);
         if self.width == 0 || end > outputs as u64 {
@@ -176,7 +176,7 @@ impl Tree {
             return Err(format!("has values up to {end} of {}", self.values.len()));
         };
         if let Some(value) = values.iter().find(|value| !value.is_finite()) {
-            return Err(format!("answers {value}"));
+            return Err(format!("has non-finite value {value}"));
         }
         let Leaf::Linear { constant, terms, .. } = leaf else {
             return Ok(());
@@ -186,7 +186,7 @@ impl Tree {
         }
         let finite = constant.is_finite() && terms.iter().all(|(_, weight)| weight.is_finite());
         if !finite || terms.iter().any(|(column, _)| *column as usize >= columns) {
-            return Err("has a linear function that cannot be computed".to_owned());
+            return Err("has an invalid linear function".to_owned());
         }
         Ok(())
     }

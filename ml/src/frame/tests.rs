@@ -1,4 +1,4 @@
-//! Tests of frames.
+//! Frame tests.
 
 use super::*;
 
@@ -36,7 +36,7 @@ fn a_wrong_kind_is_named_with_its_column() {
     let error = sample().floats("c").unwrap_err();
     assert_eq!(
         error.to_string(),
-        "column \"c\" must hold float values and holds text values"
+        "column \"c\" must hold float values but holds text values"
     );
     assert_eq!(
         sample().texts("z"),

@@ -1,24 +1,24 @@
-//! The texts of a column, side by side in one piece of memory: a value costs its bytes and eight more, and no allocation of its own.
+//! A string column in one contiguous buffer, with eight bytes of overhead per value and no per-value allocation.
 //!
-//! Invariant: it is written and read as a list of optional texts, and equal texts make equal lists however they came in.
+//! Invariant: it serializes as a list of optional strings, and equality does not depend on how it was built.
 
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Marks the end of a value that is missing. No text is so long that its end has this bit.
+/// Flag in an end offset that marks a missing value. No real offset has this bit set.
 const MISSING: usize = 1 << (usize::BITS - 1);
 
-/// One text for each row, or none.
+/// One optional string per row.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Texts {
     joined: String,
-    /// Where each value ends, and so the next one begins.
+    /// The end offset of each value.
     ends: Vec<usize>,
 }
 
 impl Texts {
-    /// No values yet, with room for the places of so many.
+    /// Creates an empty column with capacity for `rows` offsets.
     pub fn with_capacity(rows: usize) -> Texts {
         Texts {
             joined: String::new(),
@@ -33,7 +33,7 @@ impl Texts {
         self.ends.push(self.joined.len() | mark);
     }
 
-    /// Gives back the room that is not used.
+    /// Releases unused capacity.
     pub fn shrink_to_fit(&mut self) {
         self.joined.shrink_to_fit();
         self.ends.shrink_to_fit();
@@ -49,7 +49,7 @@ impl Texts {
         self.ends.is_empty()
     }
 
-    /// The text of a row; nothing if it is missing.
+    /// The string at `row`, or `None` if it is missing.
     ///
     /// # Panics
     /// If there is no such row.
@@ -62,7 +62,7 @@ impl Texts {
         (end & MISSING == 0).then(|| &self.joined[start..end])
     }
 
-    /// The values in their order.
+    /// Iterates over the values in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = Option<&str>> + Clone {
         (0..self.len()).map(|row| self.at(row))
     }

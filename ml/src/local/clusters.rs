@@ -1,7 +1,7 @@
-//! k-means: centres drawn by k-means++ with a seeded generator, then Lloyd's rounds, with the same bits as those of linfa.
+//! Single-node k-means: seeded k-means++, then Lloyd iterations that are bit-identical to linfa's.
 //!
-//! Clusters with nodes of release 0.1 train it so; others do it by all nodes, see [`clusters`](crate::clusters). The old centre counts as
-//! one more member of its cluster, so a cluster never empties.
+//! Used while the cluster has nodes on release 0.1. Otherwise, see [`clusters`](crate::clusters). The old centre counts as an
+//! extra member of its cluster, so a cluster is never empty.
 //!
 //! Invariant: the same rows in the same order and the same seed give the same centres, on any machine.
 
@@ -17,7 +17,7 @@ use crate::preprocess::encode::Design;
 
 use super::Grown;
 
-/// Movement of the centres below which the rounds end.
+/// Iteration stops when the centres move less than this.
 const TOLERANCE: f64 = 1e-6;
 
 pub(super) fn fit(
@@ -58,7 +58,7 @@ pub(super) fn fit(
     if !inertia.is_finite() {
         return Err(Error::Fit {
             algorithm: "k_means",
-            reason: "rows are too far apart for numbers".to_owned(),
+            reason: "distances between rows overflow".to_owned(),
         });
     }
     Ok((
@@ -95,7 +95,7 @@ fn draw_centres(design: &Design, clusters: usize, mut generator: Xoshiro256Plus)
     chosen.into_iter().map(centre).collect()
 }
 
-/// The means of the rows of each centre and of itself.
+/// The mean of each cluster's rows and its old centre.
 fn means(members: &Members, design: &Design, old: &[Vec<f64>]) -> Vec<Vec<f64>> {
     let mut sums = vec![vec![0.0; design.columns()]; old.len()];
     let mut counts = vec![1_u32; old.len()];
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
     use crate::preprocess::encode::DesignRow;
 
-    /// Numbers in clumps, many rows twice, and two categorical features.
+    /// Numeric blobs with many duplicate rows, and two categorical features.
     fn design(rows: usize) -> Design {
         let spread = |number: usize, factor: f64| (number as f64 * factor).fract();
         let numbers: Vec<[f64; 3]> = (0..rows)

@@ -12,7 +12,7 @@ use crate::model::parameters::{GaussianClass, Parameters};
 
 use super::Labelled;
 
-/// The serialised form of linfa's model: class to its statistics.
+/// The serialised form of linfa's model: statistics per class.
 #[derive(Deserialize)]
 struct Serialised {
     class_info: Classes,

@@ -1,6 +1,6 @@
-//! linfa's decision tree and random forest, rewritten as flat trees of our own.
+//! linfa's decision tree and random forest, converted to our flat trees.
 //!
-//! Invariant: parents come before children in the array; a leaf holds the share of label 1 among the training
+//! Invariant: parents come before children in the array; a leaf holds the fraction of label 1 among the training
 //! rows that reach it, so a forest's mean over trees is a probability and no vote can be tied.
 
 use linfa::traits::Fit;
@@ -15,7 +15,7 @@ use crate::model::tree::{Node, Tree};
 
 use super::{Grown, Labelled};
 
-/// The share of the rows and columns on which each tree of a forest is fitted.
+/// The fraction of the rows and columns on which each tree of a forest is fitted.
 pub(super) struct Draw {
     pub(super) row_share: f64,
     pub(super) column_share: f64,
@@ -40,7 +40,7 @@ pub(super) fn fit_tree(data: &Labelled, depth_max: u32, leaf_rows_min: u32) -> R
     )))
 }
 
-/// Grows a forest tree by tree: the draws, and so the trees, are those of linfa's ensemble.
+/// Fits a forest one tree at a time, with the same samples and trees as linfa's ensemble.
 pub(super) fn fit_forest(
     data: &Labelled,
     (trees, depth_max): (u32, u32),
@@ -114,7 +114,7 @@ fn index(position: usize) -> u32 {
     u32::try_from(position).expect("a tree over at most 2^24 rows has fewer than 2^32 nodes")
 }
 
-/// Replaces the votes of the leaves by the share of label 1 among the training rows that reach them.
+/// Replaces the votes of the leaves by the fraction of label 1 among the training rows that reach them.
 fn set_shares(tree: &mut Tree, data: &Labelled) {
     let mut counts = vec![(0_u32, 0_u32); tree.nodes.len()];
     for (row, label) in data.records().rows().into_iter().zip(data.targets()) {

@@ -1,9 +1,9 @@
-//! Logistic regression for more than two classes: what a partition contributes to the same descent.
+//! Per-partition sums for multinomial logistic regression, which uses the same solver as the binary case.
 //!
 //! The probabilities are the softmax of one score per class, as in scikit-learn. A point holds the weights of the first class, those of
-//! the second, and so on, then the intercepts. The Hessian is that of all classes together, so it limits the number of columns.
+//! the second, and so on, then the intercepts. The Hessian spans all classes, so it limits the number of columns.
 //!
-//! Invariant: as for two classes, a point and the rows give one result, bit for bit.
+//! Invariant: the sums are bit-for-bit deterministic, as in the binary case.
 
 use crate::error::{Error, Result};
 use crate::linear::{Coefficients, check_lengths};
@@ -13,7 +13,7 @@ use crate::symmetric::PackedSymmetric;
 
 use super::LogisticSums;
 
-/// The columns that a design can have for so many classes.
+/// The maximum number of design columns for the given number of classes.
 pub(crate) fn columns_max(classes: usize) -> usize {
     if classes > 2 {
         DESIGN_COLUMNS_MAX / classes
@@ -22,7 +22,7 @@ pub(crate) fn columns_max(classes: usize) -> usize {
     }
 }
 
-/// The sums of one partition at a point; `labels` are the numbers of the classes.
+/// The sums of one partition at a point; `labels` are class indices.
 ///
 /// # Errors
 /// [`Error::Shape`] if labels, weights or point do not fit the design.
@@ -87,8 +87,8 @@ pub(crate) fn softmax(scores: &mut [f64], label: usize) -> f64 {
     libm::log(sum) - of_label
 }
 
-/// Adds what one row has to the Hessian: for each pair of classes the product of the row with itself, by how much the probability of one
-/// changes with the score of the other.
+/// Adds one row to the Hessian. Each pair of classes gets the row's outer product, scaled by the derivative of one class's
+/// probability with respect to the other's score.
 fn add_curvature(
     hessian: &mut PackedSymmetric,
     (row, columns): (DesignRow<'_>, usize),
@@ -110,7 +110,7 @@ fn add_curvature(
     }
 }
 
-/// The coefficients of each class. The intercepts have the mean 0, because a number added to all of them changes nothing.
+/// The coefficients of each class. Intercepts are centred on 0, because softmax is shift-invariant.
 pub(crate) fn coefficients(point: &[f64], classes: usize) -> Vec<Coefficients> {
     let columns = point.len() / classes - 1;
     let (of_columns, intercepts) = point.split_at(classes * columns);

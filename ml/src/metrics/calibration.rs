@@ -1,4 +1,4 @@
-//! The calibration of probabilities: observed against predicted shares, in ten equal bins of [0, 1].
+//! Probability calibration: observed versus predicted rates in ten equal bins of [0, 1].
 //!
 //! Invariant: the rows of all bins add up to the rows given; a probability of exactly 1 is in the last bin.
 
@@ -16,7 +16,7 @@ pub struct CalibrationBin {
     pub rows: u64,
     /// Mean probability of these rows; 0 when there are none.
     pub predicted: f64,
-    /// Share of label 1 among these rows; 0 when there are none.
+    /// Fraction of label 1 among these rows; 0 when there are none.
     pub observed: f64,
 }
 
@@ -37,7 +37,7 @@ pub fn table(labels: &[f64], probabilities: &[f64]) -> Result<Vec<CalibrationBin
     Ok(bins)
 }
 
-/// The mean gap between predicted and observed share, weighted by rows (ECE).
+/// Expected calibration error (ECE): the row-weighted mean gap between predicted and observed rates.
 pub fn expected_error(labels: &[f64], probabilities: &[f64]) -> Result<f64> {
     let bins = table(labels, probabilities)?;
     let gap = |bin: &CalibrationBin| bin.rows as f64 * (bin.predicted - bin.observed).abs();

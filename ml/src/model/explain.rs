@@ -1,8 +1,8 @@
-//! How much each feature adds to the margin of a row.
+//! Per-feature contributions to a row's margin.
 //!
-//! The margin of a linear model is a sum with one part for each feature; several classes have one margin each. What a feature adds is its
-//! part less the mean of that part over the reference rows; these are the SHAP values of the model for rows like those. Grown trees have
-//! exact values by the shares of the training rows at their nodes. The trees of libraries do not keep these.
+//! A linear model's margin (one per class) is a sum of one term per feature. A feature's SHAP value is its term minus the mean of
+//! that term over the reference rows. Natively trained trees have exact values based on node cover, which library-fitted trees do
+//! not store.
 
 use crate::error::{Error, Result};
 use crate::frame::Frame;
@@ -12,12 +12,11 @@ use super::Model;
 use super::parameters::Parameters;
 
 impl Model {
-    /// For each row, and each margin of it, one value for each feature, in the order of the signature, and the margin that is expected if
-    /// no feature is known. Together they are the margin: the prediction of a linear regression, the log-odds of a logistic or boosted
-    /// classifier.
+    /// For each row and margin, returns one value per feature in signature order, followed by the expected margin. These sum to
+    /// the margin: the prediction of a linear regression, or the log-odds of a logistic or boosted classifier.
     ///
     /// # Errors
-    /// [`Error::Unexplained`] if the model keeps too little or the profile does not fit it, else as [`Model::predict`].
+    /// [`Error::Unexplained`] if the model has no exact SHAP values or the profile does not match, otherwise as [`Model::predict`].
     pub fn explain(&self, frame: &Frame, profile: &ReferenceProfile) -> Result<Vec<f64>> {
         if let Some(grown) = &self.grown {
             return grown.explain(&self.artifact.features, frame);
@@ -34,7 +33,7 @@ impl Model {
             | Parameters::Bayes(_)
             | Parameters::Grown(_) => {
                 let algorithm = self.artifact.algorithm.known().name;
-                let reason = format!("a model of `{algorithm}` does not keep what exact values need");
+                let reason = format!("`{algorithm}` models do not store the data needed for exact SHAP values");
                 return Err(Error::Unexplained { reason });
             }
         };

@@ -1,4 +1,4 @@
-//! Grown trees, compiled for speed.
+//! Natively trained forests, compiled for inference.
 
 use super::parameters::Parameters;
 use crate::boosting::forest::GrownForest;
@@ -8,7 +8,7 @@ use crate::forest::explain::Explainer;
 use crate::forest::kernel::Kernel;
 use crate::frame::Frame;
 
-/// Compiled trees with their bins, which say how texts are given to them.
+/// A compiled forest and the bins that encode its string inputs.
 #[derive(Debug, Clone)]
 pub(super) struct Grown {
     kernel: Kernel,
@@ -16,7 +16,7 @@ pub(super) struct Grown {
 }
 
 impl Grown {
-    /// Nothing if the model has other parameters. They must have been checked.
+    /// Returns `None` for other model types. The parameters must have been validated.
     pub(super) fn of(parameters: &Parameters) -> Option<Grown> {
         match parameters {
             Parameters::Grown(forest) => Some(Grown {
@@ -38,7 +38,7 @@ impl Grown {
         }
     }
 
-    /// The answers for every row, one for each output.
+    /// Returns one prediction per row and output.
     pub(super) fn predict(&self, features: &[FeatureSpec], frame: &Frame) -> Result<Vec<f64>> {
         let inputs = self.forest.inputs(features, frame)?;
         let inputs: Vec<&[f64]> = inputs.iter().map(AsRef::as_ref).collect();
@@ -47,7 +47,7 @@ impl Grown {
         Ok(answers)
     }
 
-    /// For each row what each feature adds to its margin, and the margin that is expected if none is known.
+    /// Returns each row's feature contributions, followed by the expected margin.
     pub(super) fn explain(&self, features: &[FeatureSpec], frame: &Frame) -> Result<Vec<f64>> {
         let inputs = self.forest.inputs(features, frame)?;
         let inputs: Vec<&[f64]> = inputs.iter().map(AsRef::as_ref).collect();

@@ -1,4 +1,4 @@
-//! What each algorithm learns, and how one design row is scored with it. No training library is needed here.
+//! The fitted parameters of each algorithm, and how they score a design row. Needs no training library.
 //!
 //! Invariant: parameters that passed `check` for a number of columns score every row of that many columns.
 
@@ -54,16 +54,16 @@ impl Coefficients {
     }
 }
 
-/// What was learnt.
+/// A model's fitted parameters.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Parameters {
     /// Predicts the linear score.
     Linear(Coefficients),
     /// Predicts the logistic function of the linear score.
     Logistic(Coefficients),
-    /// Predicts the share of label 1 in the leaf.
+    /// Predicts the fraction of label 1 in the leaf.
     Tree(Tree),
-    /// Predicts the mean over trees of the share of label 1 in the leaf.
+    /// Predicts the mean over trees of the fraction of label 1 in the leaf.
     Forest(Vec<Tree>),
     /// Predicts the posterior probability of label 1.
     NaiveBayes {
@@ -77,7 +77,7 @@ pub enum Parameters {
         /// One centre per cluster, each with one value per design column.
         centres: Vec<Vec<f64>>,
     },
-    /// Predicts with trees over the features themselves, not over design columns.
+    /// Predicts with trees over the raw features, not design columns.
     Grown(GrownForest),
     /// Predicts the softmax of one linear score for each of more than two classes.
     Softmax(Vec<Coefficients>),
@@ -86,7 +86,7 @@ pub enum Parameters {
 }
 
 impl Parameters {
-    /// What a prediction means.
+    /// The kind of prediction.
     pub fn output(&self) -> Output {
         match self {
             Parameters::Linear(_) => Output::Number,
@@ -100,7 +100,7 @@ impl Parameters {
         }
     }
 
-    /// The number of classes that are told apart, 0 for numbers and clusters.
+    /// The number of classes, or 0 for regression and clustering.
     pub(super) fn classes(&self) -> usize {
         match self {
             Parameters::Linear(_) | Parameters::KMeans { .. } => 0,
@@ -129,7 +129,7 @@ impl Parameters {
         }
     }
 
-    /// Adds the probabilities of all classes for one row, if there are more than two; `scratch` is what `scratch()` gave.
+    /// Appends one row's class probabilities, if there are more than two classes. `scratch` must come from `scratch()`.
     pub fn shares(&self, row: DesignRow<'_>, scratch: &mut [f64], shares: &mut Vec<f64>) -> bool {
         let first = shares.len();
         match self {
@@ -150,10 +150,10 @@ impl Parameters {
         true
     }
 
-    /// Scores one row; `scratch` is what `scratch()` gave.
+    /// Scores one row; `scratch` must come from `scratch()`.
     ///
     /// # Panics
-    /// If the parameters give [`shares`](Parameters::shares), or are [`Parameters::Grown`], which need the features.
+    /// If the parameters are multiclass, or are [`Parameters::Grown`], which needs the raw features.
     pub fn predict(&self, row: DesignRow<'_>, scratch: &mut [f64]) -> f64 {
         match self {
             Parameters::Linear(coefficients) => coefficients.score(row),
@@ -175,12 +175,12 @@ impl Parameters {
                 row.write_dense(scratch);
                 nearest(centres, scratch).0 as f64
             }
-            Parameters::Grown(_) => unreachable!("a model compiles grown trees"),
-            Parameters::Softmax(_) | Parameters::Bayes(_) => unreachable!("several classes have shares"),
+            Parameters::Grown(_) => unreachable!("natively trained forests use the compiled kernel"),
+            Parameters::Softmax(_) | Parameters::Bayes(_) => unreachable!("multiclass models return probabilities"),
         }
     }
 
-    /// Refuses parameters that do not fit a design of that many columns or are not finite.
+    /// Checks that the parameters are finite and match the number of design columns.
     pub fn check(&self, columns: usize) -> Result<()> {
         match self {
             Parameters::Linear(coefficients) | Parameters::Logistic(coefficients) => {
@@ -190,7 +190,7 @@ impl Parameters {
             Parameters::Forest(trees) => {
                 if trees.is_empty() {
                     return Err(Error::TooFew {
-                        what: "trees of the forest",
+                        what: "trees in the forest",
                         actual: 0,
                         needed: 1,
                     });

@@ -1,6 +1,6 @@
 //! A decision tree as a flat array of nodes.
 //!
-//! Invariant (`check`): a node's children come after it, so walking a tree ends.
+//! Invariant (`check`): a node's children come after it, so traversal terminates.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,20 +9,20 @@ use crate::error::{Error, Result};
 /// One node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Node {
-    /// Sends a row left when its value in `column` is below `threshold`, and else right.
+    /// Sends a row left when its value in `column` is below `threshold`, otherwise right.
     Split {
         /// The design column.
         column: u32,
-        /// The first value that goes right.
+        /// The smallest value that goes right.
         threshold: f64,
         /// Position of the left child.
         left: u32,
         /// Position of the right child.
         right: u32,
     },
-    /// Answers.
+    /// A terminal node.
     Leaf {
-        /// The answer: the share of label 1 among the training rows of the leaf.
+        /// The prediction: the fraction of the leaf's training rows with label 1.
         value: f64,
     },
 }
@@ -55,7 +55,7 @@ impl Tree {
         position
     }
 
-    /// The answer for a dense design row.
+    /// The prediction for a dense design row.
     pub fn predict(&self, dense: &[f64]) -> f64 {
         match &self.nodes[self.leaf(dense)] {
             Node::Leaf { value } => *value,
@@ -63,7 +63,7 @@ impl Tree {
         }
     }
 
-    /// Refuses a tree that could not be walked over a design of that many columns.
+    /// Validates the tree for the given number of design columns.
     pub fn check(&self, columns: usize) -> Result<()> {
         let broken = |reason: String| Err(Error::Artifact { what: "tree", reason });
         if self.nodes.is_empty() {

@@ -1,4 +1,4 @@
-//! The trees of a model, compiled for speed. They give the same bits as [`Parameters::predict`].
+//! The trees of a model, compiled for speed. Bit-identical to [`Parameters::predict`].
 
 use super::parameters::Parameters;
 use super::tree::{Node, Tree};
@@ -7,19 +7,19 @@ use crate::forest::tree::{Leaf, Node as ForestNode, Rule, Split, Tree as ForestT
 use crate::forest::{Forest, Precision};
 use crate::preprocess::encode::Design;
 
-/// So many rows are scored together, so that their columns take little memory.
+/// Rows scored per block, which bounds the memory for dense columns.
 const ROWS: usize = 512;
 
-/// Compiled trees, and how design rows are given to them.
+/// Compiled trees and the mapping from design columns to their inputs.
 #[derive(Debug, Clone)]
 pub(super) struct Trees {
     kernel: Kernel,
-    /// For each design column its place among the columns that the trees read, if they read it.
+    /// The kernel input index of each design column, if the trees use it.
     places: Vec<Option<usize>>,
 }
 
 impl Trees {
-    /// Nothing if the model has no trees. The parameters must have been checked for a design of so many columns.
+    /// Returns `None` if the model has no trees. The parameters must have been validated for `columns`.
     pub(super) fn of(parameters: &Parameters, columns: usize) -> Option<Trees> {
         let trees = match parameters {
             Parameters::Tree(tree) => std::slice::from_ref(tree),
@@ -50,7 +50,7 @@ impl Trees {
         })
     }
 
-    /// The answer for every row.
+    /// Predicts every row.
     pub(super) fn predict(&self, design: &Design) -> Vec<f64> {
         let mut answers = vec![0.0; design.rows()];
         let mut dense = Vec::new();
@@ -94,7 +94,7 @@ fn converted(tree: &Tree, places: &[Option<usize>]) -> ForestTree {
             left,
             right,
         } => ForestNode::Split(Split {
-            column: places[*column as usize].expect("each column of a split has a place") as u32,
+            column: places[*column as usize].expect("every split column has an input index") as u32,
             rule: Rule::Below(*threshold),
             missing_left: false,
             zero_is_missing: false,
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
     use crate::preprocess::encode::DesignRow;
 
-    /// A full tree of this depth over 4 numbers and 3 sets.
+    /// A full tree of this depth over 4 numeric and 3 indicator columns.
     fn tree(random: &mut Xoshiro256Plus, depth: u32) -> Tree {
         let splits = 2_u32.pow(depth) - 1;
         let node = |position: u32| {

@@ -1,10 +1,8 @@
-//! From features to design rows, sparse: a dense slice of standardised numbers and the few 0/1 columns that
-//! are set.
+//! Encodes features as sparse design rows: a dense slice of standardised values, and the indices of the 0/1 columns that are set.
 //!
-//! Sums over rows then cost the square of the columns that are set, not of the columns there are.
+//! Sums over rows are then quadratic in the number of set columns, not in the total.
 //!
-//! Invariants: the set columns of a row ascend and lie after the numeric ones; encoding a row does not depend
-//! on the rows around it.
+//! Invariants: a row's set columns are ascending and follow the numeric ones. Each row is encoded independently.
 
 mod means;
 
@@ -63,7 +61,7 @@ pub struct Design {
 }
 
 impl Design {
-    /// The design of these rows.
+    /// Builds a design matrix from rows.
     #[cfg(test)]
     pub(crate) fn of(columns: usize, rows: &[DesignRow<'_>]) -> Design {
         let mut design = Design {
@@ -101,7 +99,7 @@ impl Design {
     }
 }
 
-/// Where a numeric feature goes.
+/// The encoding of a numeric feature.
 #[derive(Debug, Clone)]
 struct NumericSlot {
     mean: f64,
@@ -109,7 +107,7 @@ struct NumericSlot {
     missing: Option<u32>,
 }
 
-/// Where a categorical feature goes.
+/// The encoding of a categorical feature.
 #[derive(Debug, Clone)]
 struct CategoricalSlot {
     categories: Vec<String>,
@@ -133,7 +131,7 @@ pub(crate) enum Indicators {
     OneHot(Range<usize>),
 }
 
-/// A preprocessor made ready to encode: every feature knows its columns.
+/// A preprocessor with its column layout resolved.
 #[derive(Debug, Clone)]
 pub struct Encoder {
     names: Vec<String>,
@@ -198,7 +196,7 @@ impl Encoder {
         }
     }
 
-    /// Number of columns of the designs it makes, without the intercept.
+    /// Number of design columns, without the intercept.
     pub fn columns(&self) -> usize {
         self.columns
     }

@@ -1,26 +1,26 @@
-//! Which categories get a design column of their own when there is no room for all: the most frequent ones of all features,
-//! so that a column of ids takes no room from one of airports.
+//! Chooses which categories get a design column when not all fit: the most frequent across all features, so that an ID column
+//! cannot crowd out, say, an airport column.
 //!
-//! Invariant: the choice depends on the counts alone, and ties are settled by rank, place and name, so it is the same for any
+//! Invariant: the choice depends only on the counts, with ties broken by rank, feature index and name, so it is the same for any
 //! number of nodes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// The smallest number of rows of a category that gets a column if columns are scarce. From fewer rows almost nothing can be
-/// learnt, and each column makes the fit slower.
+/// Minimum rows for a category to get a column when not all fit. Rarer categories carry almost no signal, and each column slows
+/// the fit.
 pub(super) const ROWS_MIN: u64 = 5;
 
-/// Rows per category, of one feature.
+/// One feature's row count per category.
 pub(super) type Counts = BTreeMap<String, u64>;
 
-/// Keeps the `room` most frequent categories of all features together.
+/// Keeps the `room` most frequent categories across all features.
 pub(super) fn keep(features: Vec<Counts>, room: usize) -> Vec<Counts> {
     let mut kept = vec![Counts::new(); features.len()];
     let mut candidates = Vec::new();
     for (place, counts) in features.into_iter().enumerate() {
         let mut ranked: Vec<(String, u64)> = counts.into_iter().collect();
-        // The sort is stable and the names ascend: of equally frequent ones the first by bytes stays first.
+        // The sort is stable and the names are sorted, so ties stay in byte order.
         ranked.sort_by_key(|(_, rows)| Reverse(*rows));
         let frequent = ranked.into_iter().take_while(|(_, rows)| *rows >= ROWS_MIN);
         candidates.extend(

@@ -1,4 +1,4 @@
-//! What each partition reports so that preprocessing can be fitted: counts, means and squared deviations.
+//! Per-partition statistics for fitting the preprocessor: counts, means and squared deviations.
 //!
 //! Invariants: a partition's sums depend on its rows alone; merging is done in partition order, so the result
 //! is the same for any number of workers. Counts are exact; means use the pairwise update of Chan, Golub and
@@ -15,8 +15,8 @@ use crate::frame::Frame;
 use crate::frame::texts::Texts;
 use crate::sketch::{QuantileSketch, finite, sort};
 
-/// Distinct categories of a feature that are counted. If there are more, the rarest of each partition, and then of the merged
-/// partitions, are dropped. Their rows are still accounted for, because the number of all rows is known.
+/// Maximum distinct categories counted per feature. If there are more, the rarest of each partition, and then of the merged
+/// partitions, are dropped. Their rows are still accounted for, because the total row count is known.
 pub const DISTINCT_MAX: usize = 100_000;
 
 /// Sums of one numeric feature over its finite values.
@@ -30,9 +30,9 @@ pub struct NumericSums {
     pub mean: f64,
     /// Sum of squared deviations from the mean.
     pub squared_deviations: f64,
-    /// Least value; 0 when there are none.
+    /// Minimum value; 0 when there are none.
     pub min: f64,
-    /// Greatest value; 0 when there are none.
+    /// Maximum value; 0 when there are none.
     pub max: f64,
     /// Approximate quantiles, from which the bins of the reference profile are cut.
     pub sketch: QuantileSketch,
@@ -44,7 +44,7 @@ impl NumericSums {
         NumericSums::ordered(values).0
     }
 
-    /// The same, with the finite numbers in ascending order.
+    /// Like `of`, but also returns the sorted finite values.
     pub(super) fn ordered(values: &[f64]) -> (NumericSums, Vec<f64>) {
         let mut finite = finite(values);
         let missing = (values.len() - finite.len()) as u64;
@@ -110,7 +110,7 @@ pub struct CategoricalSums {
 }
 
 impl CategoricalSums {
-    /// Counts of a column of texts.
+    /// Counts the values of a string column.
     pub fn of(values: &Texts) -> CategoricalSums {
         let counts = counts(values);
         let known = counts.iter().map(|(_, rows)| rows).sum::<u64>();
@@ -125,7 +125,7 @@ impl CategoricalSums {
         self.add(counts, next.missing);
     }
 
-    /// The same from its texts, each with its rows, and its rows without one.
+    /// Adds (category, count) pairs and a count of missing values.
     pub(super) fn add<'a>(&mut self, counts: impl Iterator<Item = (&'a str, u64)>, missing: u64) {
         for (category, count) in counts {
             *self.counts.entry(category.to_owned()).or_default() += count;
@@ -134,7 +134,7 @@ impl CategoricalSums {
         self.forget_rarest();
     }
 
-    /// The `limit` most frequent categories (ties: the first by bytes).
+    /// The `limit` most frequent categories (ties broken by byte order).
     pub fn most_frequent(&self, limit: usize) -> BTreeMap<String, u64> {
         if self.counts.len() <= limit {
             return self.counts.clone();
@@ -149,7 +149,7 @@ impl CategoricalSums {
         kept.collect()
     }
 
-    /// How many of all `rows` have a category that is not among the kept ones.
+    /// The number of rows, out of `rows`, whose category is not in `kept`.
     pub fn others(&self, kept: &BTreeMap<String, u64>, rows: u64) -> u64 {
         rows.saturating_sub(self.missing + kept.values().sum::<u64>())
     }
@@ -164,9 +164,9 @@ impl CategoricalSums {
 /// Sums of one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FeatureSums {
-    /// Of a numeric feature.
+    /// For a numeric feature.
     Numeric(NumericSums),
-    /// Of a categorical feature.
+    /// For a categorical feature.
     Categorical(CategoricalSums),
 }
 
@@ -213,7 +213,7 @@ impl PreprocessSums {
                 (FeatureSums::Categorical(own), FeatureSums::Categorical(other)) => own.merge(other),
                 (FeatureSums::Numeric(_), FeatureSums::Categorical(_))
                 | (FeatureSums::Categorical(_), FeatureSums::Numeric(_)) => {
-                    let reason = format!("feature {position} is of another kind in another partition");
+                    let reason = format!("feature {position} has different kinds across partitions");
                     return Err(Error::Artifact {
                         what: "preprocessing sums",
                         reason,

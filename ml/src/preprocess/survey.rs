@@ -1,9 +1,9 @@
-//! What a partition tells of its features before trees grow: their sums, and what their bins are chosen from.
+//! Per-partition feature statistics collected before tree training: sums and binning summaries.
 //!
-//! The coordinator holds the surveys of all partitions at once. So they are small, and merged one feature at a time, of which only its shape
-//! and its bins are kept.
+//! The coordinator holds all partitions' statistics at once, so they are compact. They are merged one feature at a time,
+//! retaining only its shape and bins.
 //!
-//! Invariant: shapes and bins are those of the merged [`PreprocessSums`] and [`Summary`] of the same partitions.
+//! Invariant: shapes and bins equal those from the merged [`PreprocessSums`] and [`Summary`] of the same partitions.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::frame::texts::Texts;
 use crate::profile::FeatureProfile;
 use crate::sketch::{Point, QuantileSketch, join};
 
-/// The features of one partition.
+/// The feature statistics of one partition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Survey {
     rows: u64,
@@ -31,7 +31,7 @@ pub struct Survey {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 enum ColumnSurvey {
     Numbers(NumericSums, Vec<Point>),
-    /// The different texts, the most frequent first, and the rows of each.
+    /// The distinct strings and their counts, most frequent first.
     Texts {
         names: Texts,
         counts: Vec<u64>,
@@ -39,21 +39,21 @@ enum ColumnSurvey {
     },
 }
 
-/// What is kept of the surveys of all partitions.
+/// The merged statistics of all partitions.
 pub(crate) struct Surveyed {
-    /// Without quantiles and the counts of categories.
+    /// Excludes quantile sketches and category counts.
     pub(crate) sums: PreprocessSums,
     pub(crate) shapes: Vec<FeatureProfile>,
     pub(crate) bins: Vec<ColumnBins>,
-    /// Without the points of numbers: it tells which categories are to be pooled.
+    /// Excludes numeric points. Used to decide which categories to pool.
     pub(crate) summary: Summary,
 }
 
 impl Survey {
-    /// Surveys the features of one partition.
+    /// Computes the feature statistics of one partition.
     ///
     /// # Errors
-    /// If a feature's column is missing or holds other values.
+    /// If a feature's column is missing or has the wrong type.
     pub fn of(features: &[FeatureSpec], frame: &Frame) -> Result<Survey> {
         let rows = frame.rows() as u64;
         let column = |(position, spec): (usize, &FeatureSpec)| {
@@ -81,7 +81,7 @@ impl Survey {
 }
 
 impl Surveyed {
-    /// Merges the surveys of all partitions, which are in their order.
+    /// Merges the statistics of all partitions, given in order.
     pub(crate) fn of(features: &[FeatureSpec], surveys: Vec<Survey>) -> Result<Surveyed> {
         let rows = surveys.iter().map(|survey| survey.rows).sum();
         let mut partitions = Vec::with_capacity(surveys.len());
@@ -113,7 +113,7 @@ impl Surveyed {
     }
 }
 
-/// One feature in all partitions.
+/// Merges one feature across all partitions.
 fn merged(
     feature: &FeatureSpec,
     partitions: impl Iterator<Item = ColumnSurvey>,
@@ -144,7 +144,7 @@ fn merged(
             | (FeatureKind::Categorical, ColumnSurvey::Numbers(..)) => {
                 return Err(Error::Artifact {
                     what: "survey",
-                    reason: format!("`{}` is of another kind in a partition", feature.name),
+                    reason: format!("`{}` has the wrong kind in a partition", feature.name),
                 });
             }
         }
@@ -161,7 +161,7 @@ mod tests {
     use crate::frame::Column;
     use crate::profile::shape_features;
 
-    /// Columns of numbers and one of texts, which differ from partition to partition.
+    /// Partitions with different values in several numeric columns and one string column.
     fn partitions(count: usize, rows: usize, numbers: usize) -> (Vec<FeatureSpec>, Vec<Frame>) {
         let names: Vec<String> = (0..numbers).map(|column| format!("x{column}")).collect();
         let partition = |partition: usize| {

@@ -1,7 +1,7 @@
-//! Counters on the frozen bins of a profile: what each serving node gathers and the cluster adds up.
+//! Counters over a profile's bins, collected by each serving node and summed across the cluster.
 //!
-//! Invariants: only integers, so merging is exact, in any order and grouping; for every feature the counters
-//! add up to `rows`; the examples of new categories are the first by bytes, so they too merge in any order.
+//! Invariants: counters are integers, so merging is exact in any order. Each feature's counters sum to `rows`. Examples of new
+//! categories are the first in byte order, so they also merge in any order.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,10 @@ use crate::frame::Frame;
 
 use super::{CategoricalShape, FeatureShape, NumericShape, ReferenceProfile};
 
-/// New categories remembered by name, per feature.
+/// Maximum examples of new categories per feature.
 pub const NEW_EXAMPLES_MAX: usize = 16;
 
-/// Counts of a number.
+/// Counts for a numeric feature.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NumericCounts {
     /// Below the first edge.
@@ -62,18 +62,18 @@ impl NumericCounts {
     }
 }
 
-/// Counts of a text.
+/// Counts for a categorical feature.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CategoricalCounts {
     /// Per category of the profile.
     pub categories: Vec<u64>,
-    /// Categories that are not kept, when the profile was cut.
+    /// Categories outside the profile, if it was truncated.
     pub other: u64,
-    /// Categories that training never had.
+    /// Categories not seen in training.
     pub new: u64,
-    /// Some of their names.
+    /// Examples of new categories.
     pub new_examples: BTreeSet<String>,
-    /// No value.
+    /// Missing values.
     pub missing: u64,
 }
 
@@ -85,7 +85,7 @@ impl CategoricalCounts {
         }
     }
 
-    /// Counts a value and its place among the categories, if it is one of them.
+    /// Counts a value, given its category index if it has one.
     fn observe(&mut self, shape: &CategoricalShape, (value, place): (Option<&str>, Option<usize>)) {
         let Some(value) = value else {
             self.missing += 1;
@@ -123,9 +123,9 @@ impl CategoricalCounts {
 /// Counts of one feature.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FeatureCounts {
-    /// Of a number.
+    /// A numeric feature.
     Numeric(NumericCounts),
-    /// Of a text.
+    /// A categorical feature.
     Categorical(CategoricalCounts),
 }
 
@@ -136,12 +136,12 @@ pub struct ProfileCounts {
     pub rows: u64,
     /// One entry per feature, in profile order.
     pub features: Vec<FeatureCounts>,
-    /// Of the predictions.
+    /// Counts for the predictions.
     pub prediction: NumericCounts,
 }
 
 impl ProfileCounts {
-    /// No rows, on the bins of a profile.
+    /// Zero counts for the bins of a profile.
     pub fn zero(profile: &ReferenceProfile) -> ProfileCounts {
         let zero = |shape: &FeatureShape| match shape {
             FeatureShape::Numeric(shape) => FeatureCounts::Numeric(NumericCounts::zero(shape)),
@@ -220,7 +220,7 @@ impl ProfileCounts {
         Ok(())
     }
 
-    /// Refuses counts that were made on other bins.
+    /// Checks that both counts use the same bins.
     pub(crate) fn check_fits(&self, other: &ProfileCounts) -> Result<()> {
         same(
             "list of feature counts",
@@ -261,7 +261,7 @@ fn same(what: &'static str, expected: usize, actual: usize) -> Result<()> {
 }
 
 fn other_kind() -> Error {
-    let reason = "a feature is counted as another kind".to_owned();
+    let reason = "feature kinds do not match".to_owned();
     Error::Artifact {
         what: "profile counts",
         reason,

@@ -1,4 +1,4 @@
-//! What each partition contributes to the report of a model.
+//! Per-partition sums for a model's evaluation report.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::model::{Answers, Model};
 use crate::profile::{FeatureShape, ReferenceProfile};
 use crate::training::{TrainingRows, TrainingSpec};
 
-/// Rows of all partitions together that are explained.
+/// Maximum rows explained across all partitions.
 const EXPLAINED_MAX: usize = 2_000;
 
 /// Sums over the rows of some partitions.
@@ -23,11 +23,11 @@ pub struct ReportSums {
     pub(super) rows: u64,
     pub(super) held_out: bool,
     pub(super) evaluation: EvaluationSums,
-    /// Predictions in bins: those of the second of two classes, of each of several, or of a value.
+    /// Calibration bins: for the positive class, for each of several classes, or for a regression value.
     pub(super) bins: Vec<Vec<Bin>>,
-    /// For each feature with categories its slices: those of the profile, and rows without a value.
+    /// For each categorical feature, one slice per profile category and one for missing values.
     pub(super) slices: Vec<Vec<SliceSums>>,
-    /// Margin by margin the sum of the amounts that each feature adds, over the explained rows; empty if there are no explanations.
+    /// Sums of absolute SHAP values, by margin and then feature. Empty if the model cannot be explained.
     pub(super) amounts: Vec<f64>,
     pub(super) explained: u64,
 }
@@ -41,7 +41,7 @@ pub(super) struct Bin {
 }
 
 impl Bin {
-    /// Nothing if there are no rows.
+    /// Returns `None` if there are no rows.
     pub(super) fn mean(&self) -> Option<CalibrationBin> {
         let rows = self.rows as f64;
         (self.rows > 0).then(|| CalibrationBin {
@@ -52,13 +52,13 @@ impl Bin {
     }
 }
 
-/// Rows in which a feature has one value.
+/// Sums over the rows in which a feature has a given value.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct SliceSums {
     pub(super) rows: u64,
     /// Log losses, or squared errors.
     loss: f64,
-    /// Right answers, or absolute errors.
+    /// Correct predictions, or absolute errors.
     hits: f64,
     predicted: f64,
     observed: f64,
@@ -69,7 +69,7 @@ impl SliceSums {
         self.loss / self.rows.max(1) as f64
     }
 
-    /// The metrics of the slice. `predicted` and `observed` are means: of the value, or of the share of the second of two classes.
+    /// The metrics of the slice. `predicted` and `observed` are mean values, or positive rates for two classes.
     pub(super) fn metrics(&self, is_number: bool) -> BTreeMap<String, f64> {
         let rows = self.rows.max(1) as f64;
         let (loss, hits) = if is_number {
@@ -98,7 +98,7 @@ impl SliceSums {
 }
 
 impl ReportSums {
-    /// The sums of one of so many partitions: of the rows that judge, which are held out or not.
+    /// Computes the sums over one partition's evaluation rows. `partitions` is the total partition count.
     pub(crate) fn partial(
         (spec, (rows, held_out)): (&TrainingSpec, &(TrainingRows<'_>, bool)),
         (model, profile): (&Model, &ReferenceProfile),
@@ -129,12 +129,12 @@ impl ReportSums {
     /// Adds the sums of the next partition, in partition order.
     ///
     /// # Errors
-    /// If they are of another model.
+    /// If they belong to another model.
     pub fn merge(&mut self, next: &ReportSums) -> Result<()> {
         self.evaluation.merge(&next.evaluation)?;
         self.rows += next.rows;
         self.explained += next.explained;
-        // Where no row was explained, or no class has a row, there is nothing to add.
+        // These vectors are empty if no row was explained or no class has a row.
         self.amounts
             .resize(self.amounts.len().max(next.amounts.len()), 0.0);
         for (own, more) in self.amounts.iter_mut().zip(&next.amounts) {
@@ -156,7 +156,7 @@ impl ReportSums {
     }
 }
 
-/// What each feature adds to the margins of some rows, evenly spaced, whatever its sign. Nothing for a model that keeps too little.
+/// Sums absolute SHAP values over evenly spaced rows. Empty if the model cannot be explained.
 fn amounts(
     model: &Model,
     profile: &ReferenceProfile,
@@ -184,7 +184,7 @@ fn amounts(
     Ok((amounts, rows as u64))
 }
 
-/// Puts predictions into bins: probabilities into ten of equal width, values by the bins of the profile.
+/// Bins predictions: ten equal-width bins for probabilities, and the profile's bins for regression.
 fn bins((output, profile): (Output, &ReferenceProfile), labels: &[f64], answers: &Answers) -> Vec<Vec<Bin>> {
     let add = |bins: &mut Vec<Bin>, place: usize, (predicted, observed): (f64, f64)| {
         let bin = &mut bins[place.min(CALIBRATION_BINS - 1)];
@@ -220,7 +220,7 @@ fn bins((output, profile): (Output, &ReferenceProfile), labels: &[f64], answers:
     vec![bins]
 }
 
-/// The sums of the rows with each category of each feature. Categories that the profile does not keep are left out.
+/// Computes the sums for each category of each feature, skipping categories outside the profile.
 fn slices(
     (output, profile): (Output, &ReferenceProfile),
     frame: &Frame,

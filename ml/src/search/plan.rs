@@ -1,4 +1,4 @@
-//! What a search is to do: how many settings from which ranges, and what makes one better than another.
+//! The search plan: number of trials, hyperparameter ranges and scoring metric.
 
 use std::collections::BTreeMap;
 
@@ -9,46 +9,46 @@ use crate::algorithm::Algorithm;
 use crate::error::{Error, Result};
 use crate::training::fold::Split;
 
-/// Settings that one search tries.
+/// Maximum trials per search.
 pub const TRIALS_MAX: u32 = 1_000;
-/// Of so many settings one goes on, with so many times the rows.
+/// Each rung divides the number of trials and multiplies the rows by this factor.
 const FACTOR: u32 = 3;
-/// The metrics of which more is better.
+/// Metrics for which higher is better.
 const RISING: [&str; 5] = ["auc_binned", "accuracy", "r2", "ndcg", "auc"];
-/// The metrics that decide if none is named: the first one that there is.
+/// If no metric is specified, the first available one of these is used.
 const USUAL: [&str; 3] = ["validation_loss", "log_loss", "rmse"];
 
-/// How settings are tried.
+/// The search strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Method {
-    /// Each with all rows.
+    /// Random search: every trial uses all rows.
     Random,
-    /// All with few rows, and the best of them with more.
+    /// Successive halving: all trials start with few rows, and the best get more.
     Halving,
 }
 
 /// The plan of a search.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
-    /// How settings are tried.
+    /// The search strategy.
     pub method: Method,
-    /// The number of settings.
+    /// The number of trials.
     pub trials: u32,
-    /// How the rows are divided, once for each part of them that judges.
+    /// One train/validation split per fold.
     pub folds: Vec<Split>,
-    /// Seeds the draws.
+    /// The sampling seed.
     pub seed: u64,
-    /// The metric that decides; `None` for the loss of the algorithm.
+    /// The metric to optimize, or `None` for the algorithm's loss.
     pub metric: Option<String>,
     /// The hyper-parameters that are searched.
     pub ranges: BTreeMap<String, Range>,
 }
 
 impl Plan {
-    /// Refuses a plan that cannot be carried out: each end of each range must be a hyper-parameter that `make` accepts.
+    /// Validates the plan. `make` must accept the bounds of every range.
     ///
     /// # Errors
-    /// [`Error::Setting`] or [`Error::Limit`] with the name and the value, and what `make` refuses.
+    /// [`Error::Setting`] or [`Error::Limit`] with the name and the value, or the error from `make`.
     pub fn check(&self, make: impl Fn(&BTreeMap<String, f64>) -> Result<Algorithm>) -> Result<()> {
         between("search_trials", self.trials, 2, TRIALS_MAX)?;
         if let Some(metric) = &self.metric
@@ -79,7 +79,7 @@ impl Plan {
         Ok(())
     }
 
-    /// The hyper-parameters of a setting.
+    /// Samples the hyperparameters of a trial.
     pub(super) fn draw(&self, trial: u32) -> BTreeMap<String, f64> {
         let ranges = self.ranges.iter().enumerate();
         let drawn = ranges.map(|(place, (name, range))| {
@@ -91,7 +91,7 @@ impl Plan {
         drawn.collect()
     }
 
-    /// How often the settings are thinned out, and once more.
+    /// The number of rungs: one more than the number of halvings.
     pub(super) fn rungs(&self) -> u32 {
         match self.method {
             Method::Random => 1,
@@ -99,21 +99,21 @@ impl Plan {
         }
     }
 
-    /// The settings that reach a rung.
+    /// The number of trials that reach a rung.
     pub(super) fn survivors(&self, rung: u32) -> usize {
         (self.trials / FACTOR.pow(rung)).max(1) as usize
     }
 
-    /// The share of the rows that a rung learns from.
+    /// The fraction of rows that a rung trains on.
     pub(super) fn share(&self, rung: u32) -> f64 {
         1.0 / f64::from(FACTOR.pow(self.rungs() - 1 - rung))
     }
 
-    /// How good metrics are, the lower the better; NaN if the one that counts is missing.
+    /// Scores a set of metrics. Lower is better. NaN if the target metric is missing.
     pub fn score(&self, metrics: &BTreeMap<String, f64>) -> f64 {
         let value = |name: &str| metrics.get(name).copied();
         match self.metric.as_deref() {
-            // What is measured over partitions is in bins.
+            // Distributed evaluation computes only the binned AUC.
             Some("auc") => value("auc_binned").map_or(f64::NAN, |auc| -auc),
             Some(name) if RISING.contains(&name) => value(name).map_or(f64::NAN, |value| -value),
             Some(name) => value(name).unwrap_or(f64::NAN),

@@ -1,27 +1,27 @@
-//! The values that a search may give a hyper-parameter.
+//! Hyperparameter search spaces.
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 
-/// From this quotient of its ends on, a range is drawn from evenly in its orders of magnitude.
+/// A range is sampled log-uniformly if its bounds differ by at least this factor.
 const WIDE: f64 = 10.0;
 
 /// The values of one hyper-parameter.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Range {
-    /// Which values.
+    /// The candidate values.
     pub values: Values,
-    /// Whether they are whole numbers.
+    /// Whether they are integers.
     pub whole: bool,
 }
 
-/// Values to draw from.
+/// Values to sample from.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Values {
-    /// Everything from the first to the second.
+    /// An inclusive interval.
     Between(f64, f64),
-    /// These.
+    /// A list of choices.
     Among(Vec<f64>),
 }
 
@@ -32,7 +32,7 @@ impl Range {
         Range { values, whole }
     }
 
-    /// Reads `0.01..0.3` or `15,31,63`. A range between whole numbers has no others if `is_count` says so.
+    /// Parses `0.01..0.3` or `15,31,63`. With `is_count`, an interval contains only integers.
     ///
     /// # Errors
     /// [`Error::Setting`] if it is neither.
@@ -40,7 +40,7 @@ impl Range {
         let refused = || Error::Setting {
             name: "range",
             value: text.to_owned(),
-            expected: "must be LOW..HIGH or values with commas",
+            expected: "must be LOW..HIGH or a comma-separated list",
         };
         let number = |text: &str| text.trim().parse::<f64>().ok().filter(|value| value.is_finite());
         let values = match text.split_once("..") {
@@ -67,7 +67,7 @@ impl Range {
         })
     }
 
-    /// The values that have to be allowed so that all are.
+    /// The values that are sufficient to validate the whole range.
     pub fn ends(&self) -> Vec<f64> {
         match &self.values {
             Values::Between(low, high) => vec![*low, *high],
@@ -75,13 +75,13 @@ impl Range {
         }
     }
 
-    /// The value for a number that looks random.
+    /// Samples a value from a pseudorandom hash.
     pub(super) fn draw(&self, hash: u64) -> f64 {
         let chance = (hash >> 11) as f64 / (1_u64 << 53) as f64;
         match &self.values {
             Values::Among(values) => values[(chance * values.len() as f64) as usize],
             Values::Between(low, high) => {
-                // Each whole number has the same room around it.
+                // Widen the bounds, so that each integer gets an equally wide interval.
                 let (low, high) = if self.whole {
                     (low - 0.5, high + 0.5)
                 } else {
@@ -102,7 +102,7 @@ impl Range {
     }
 }
 
-/// The ranges that are worth a search if nobody names others: the name, the ends, and whether it is a count.
+/// An algorithm's default search ranges, listed as (name, low, high, is integer).
 pub fn default_ranges(algorithm: &str) -> impl Iterator<Item = (&'static str, Range)> {
     let ranges: &[(&str, f64, f64, bool)] = match algorithm {
         "gradient_boosting" | "gradient_boosting_regression" => &[

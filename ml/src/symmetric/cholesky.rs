@@ -1,21 +1,21 @@
-//! Cholesky's factor of a symmetric matrix, and the solutions that it gives.
+//! Blocked Cholesky factorization and solver.
 //!
-//! Method: several rows of the factor are finished at a time, and then added to all rows below while they are near. Each sum adds its
-//! products one after another in the order of the rows, so it has the bits that a plain loop would give it, on every machine.
+//! A block of rows is factored, then applied to all later rows while it is in cache. Products are summed in row order, so the
+//! result is bit-identical to a naive loop on every machine.
 //!
-//! Invariant: what stands before the diagonal of a row is never read.
+//! Invariant: elements left of the diagonal are never read.
 
 use super::{ALIASED_PIVOT, PackedSymmetric};
 use crate::forest::kernel::machine::Wide;
 
-/// Rows that are finished before they are added to the others.
+/// Rows per block.
 const BLOCK: usize = 32;
-/// Elements of a row that are added up together, in registers.
+/// Number of row elements accumulated at once, in registers.
 const TILE: usize = 16;
 
 type Tile = [f64; TILE];
 
-/// The upper factor, row by row. A row that earlier ones explain has the pivot 0, and nothing else.
+/// The upper factor in row-major order. A linearly dependent row is all zeros.
 pub(super) struct Factor {
     order: usize,
     /// Tiles in a row.
@@ -29,7 +29,7 @@ impl Factor {
         let mut factor = Factor {
             order,
             width,
-            // Sums begin as those of the standard library.
+            // Start from the same value as the standard library's `sum`.
             tiles: vec![[std::iter::empty::<f64>().sum(); TILE]; order * width],
         };
         Wide::detect().run(
@@ -47,7 +47,7 @@ impl Factor {
         factor
     }
 
-    /// The solution for these numbers on the right.
+    /// Solves for the given right-hand side.
     pub(super) fn solve(&self, right: &[f64]) -> Vec<f64> {
         let mut sums: Vec<f64> = vec![std::iter::empty::<f64>().sum(); self.order];
         let mut solution = right.to_vec();
@@ -71,13 +71,13 @@ impl Factor {
         solution
     }
 
-    /// The pivot of a row, and what stands after it.
+    /// The pivot of a row, and the elements after it.
     fn row(&self, row: usize) -> (f64, &[f64]) {
         let line = self.tiles[row * self.width..(row + 1) * self.width].as_flattened();
         (line[row], &line[row + 1..self.order])
     }
 
-    /// Adds the rows of the block that stand before a row to its sums, and makes it a row of the factor.
+    /// Applies the block's earlier rows to `row`, then factors it.
     #[inline(always)]
     fn finish(&mut self, matrix: &PackedSymmetric, first: usize, row: usize) {
         let (done, rest) = self.tiles.split_at_mut(row * self.width);
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
     use crate::preprocess::encode::DesignRow;
 
-    /// The same by a plain loop.
+    /// Naive reference implementation.
     fn plainly(matrix: &PackedSymmetric, right: &[f64]) -> Vec<f64> {
         let order = matrix.order();
         let mut lower = vec![vec![0.0; order]; order];
@@ -184,7 +184,7 @@ mod tests {
                     .map(|column| spread(row * order + column))
                     .collect();
                 if order > 20 {
-                    // Two columns are explained by others.
+                    // Two columns are linearly dependent.
                     (numbers[7], numbers[18]) = (numbers[3], 2.0 * numbers[5]);
                 }
                 let row = DesignRow {

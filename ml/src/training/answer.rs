@@ -1,6 +1,6 @@
-//! How a partition answers the tasks of a training.
+//! Executes training tasks on a partition.
 //!
-//! Invariant: an answer is a function of the task and the rows. What is kept from an earlier one only makes it faster.
+//! Invariant: a result depends only on the task and the rows. Cached state affects only speed.
 
 use super::TrainingSpec;
 use super::growing::{Place, judging, with_rows};
@@ -25,7 +25,7 @@ use crate::profile::ReferenceProfile;
 use crate::profile::counts::ProfileCounts;
 use crate::report::sums::ReportSums;
 
-/// What a worker keeps of a partition between the rounds of a clustering: the encoded rows and what is known of their distances.
+/// A worker's per-partition cache between k-means rounds: the encoded rows and their distance bounds.
 #[derive(Debug, Default)]
 pub struct Kept(Option<(Preprocessor, Clustered)>);
 
@@ -52,7 +52,7 @@ impl Kept {
 }
 
 impl Ready {
-    /// Answers for one partition, when nothing is kept.
+    /// Executes the task on a single partition, without a cache.
     ///
     /// # Errors
     /// If the rows cannot be used for the task.
@@ -61,7 +61,7 @@ impl Ready {
         self.answer_in((partition, &places[0]), &mut Kept::default())
     }
 
-    /// Answers for one of all partitions.
+    /// Executes the task on one partition of a dataset.
     ///
     /// # Errors
     /// As [`Ready::answer`].
@@ -145,11 +145,11 @@ impl Ready {
     fn model(&self) -> &Model {
         self.model
             .as_ref()
-            .expect("a task about a model has been given it")
+            .expect("the task's model was loaded")
     }
 }
 
-/// How the features are distributed, or which classes there are if these have names that are not known yet.
+/// Computes feature statistics, or class counts if the class names are not yet known.
 fn preprocess(spec: &TrainingSpec, partition: &Frame) -> Result<Partial> {
     if let Some(classes) = spec.unnamed(partition)? {
         return Ok(Partial::Classes(classes));
@@ -190,7 +190,7 @@ fn encode(spec: &TrainingSpec, preprocessor: &Preprocessor, partition: &Frame) -
     Encoder::new(preprocessor).encode(&spec.rows(partition)?.frame)
 }
 
-/// What a library has to fit.
+/// Builds the input of a library fit.
 pub(super) fn fitting(
     spec: &TrainingSpec,
     preprocessor: &Preprocessor,

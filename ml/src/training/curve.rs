@@ -1,4 +1,4 @@
-//! The learning curve of a training: its losses, step by step.
+//! The learning curve: the loss after each training step.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,16 +7,16 @@ use crate::boosting::coordinator::Round;
 /// The losses after each step: a round of trees, an evaluation of an objective, or a round of a clustering.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Curve {
-    /// On rows that are learnt from.
+    /// Training loss.
     pub learnt: Vec<f64>,
-    /// On those held out, if there are any.
+    /// Held-out loss, if any rows are held out.
     pub held_out: Vec<f64>,
 }
 
 impl Curve {
-    /// That of trees.
+    /// The curve of a tree ensemble.
     pub(super) fn of(rounds: &[Round]) -> Curve {
-        // Trees that are averaged do not know their loss.
+        // Averaged trees have no per-round loss.
         let learnt = rounds.iter().map(|round| round.learnt_loss);
         let is_known = rounds.iter().any(|round| round.learnt_loss != 0.0);
         Curve {
@@ -25,7 +25,7 @@ impl Curve {
         }
     }
 
-    /// Whether there is no step.
+    /// Whether the curve has no points.
     pub fn is_empty(&self) -> bool {
         self.learnt.is_empty() && self.held_out.is_empty()
     }

@@ -1,4 +1,4 @@
-//! The stage of training in which parameters are found: in one round of partials or in many.
+//! The parameter-fitting stage of training, which takes one or more rounds of partial results.
 //!
 //! Invariant: a failed step leaves no half-finished state, because the caller advances a copy and drops it on an error.
 
@@ -29,7 +29,7 @@ use super::growing::Growing;
 use super::reduce::{merge_in_order, unexpected};
 use super::task::{Partial, Task};
 
-/// How far the search for parameters has come.
+/// The state of the fit.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Fit {
     /// One round of Gram matrices.
@@ -38,21 +38,21 @@ pub(super) enum Fit {
     Descent(Descent),
     /// One round on one node.
     Local,
-    /// One round for the bins that the plan does not have yet. Only jobs that an earlier state of the program has begun come here.
+    /// One round to compute the plan's bins. Only reached by jobs that an earlier build started.
     Bins(Plan),
-    /// Trees, until they are grown.
+    /// Tree training.
     Trees(Growing),
-    /// One round of moments of the classes.
+    /// One round of per-class moments.
     Moments { variance_smoothing: f64 },
     /// One round per trial point, for more than two classes.
     Classes { descent: Descent, classes: usize },
-    /// One round for the first centres, then one each time they move.
+    /// One round for the initial centres, then one per iteration.
     Clusters(Clustering),
-    /// One round for the bins of the columns that have more categories.
+    /// One round to pool the categories of high-cardinality columns.
     Pools(Plan, Vec<Crowded>),
 }
 
-/// How far a search of many rounds has come.
+/// The progress of an iterative fit.
 #[derive(Debug, Default)]
 pub(super) struct Told {
     pub(super) iterations: u32,
@@ -60,7 +60,7 @@ pub(super) struct Told {
     pub(super) gradient_max: Option<f64>,
 }
 
-/// What the search found.
+/// The result of a fit.
 pub(super) struct Found {
     pub(super) parameters: Parameters,
     pub(super) metrics: BTreeMap<String, f64>,
@@ -88,7 +88,7 @@ impl Found {
 }
 
 impl Fit {
-    /// For so many rows and design columns.
+    /// Starts a fit for the given numbers of rows and design columns.
     pub(super) fn new(
         algorithm: &Algorithm,
         features: &[FeatureSpec],
@@ -133,7 +133,7 @@ impl Fit {
         })
     }
 
-    /// The same with the bins of trees, if these are known and needed.
+    /// Supplies the bins for tree training, if they are available and needed.
     pub(super) fn with_bins(self, bins: Option<(Vec<ColumnBins>, Summary)>) -> Fit {
         match (self, bins) {
             (Fit::Bins(plan), Some((columns, summary))) => binned(Plan { columns, ..plan }, &summary),
@@ -191,7 +191,7 @@ impl Fit {
         }
     }
 
-    /// What there is to tell of a search of many rounds.
+    /// The progress of an iterative fit.
     pub(super) fn told(&self) -> Told {
         match self {
             Fit::Descent(descent) | Fit::Classes { descent, .. } => Told {
@@ -236,7 +236,7 @@ impl Fit {
                 *self = step_pools(plan.clone(), crowded, partials)?;
                 Ok(None)
             }
-            // Its answers go to the coordinator of the trees.
+            // Shard responses go to the tree coordinator instead.
             Fit::Trees(_) => match partials.first() {
                 Some(partial) => Err(unexpected("grow", partial)),
                 None => Ok(None),
@@ -257,7 +257,7 @@ fn step_gram(l2: f64, partials: Vec<Partial>) -> Result<Found> {
     })
 }
 
-/// `intercepts` are as many as there are classes, if these are more than two.
+/// `intercepts` is the number of classes if there are more than two, otherwise 1.
 fn step_descent(descent: &mut Descent, intercepts: usize, partials: Vec<Partial>) -> Result<Option<Found>> {
     let due = descent.iterations();
     let take = |partial| match partial {
@@ -369,7 +369,7 @@ fn step_pools(mut plan: Plan, crowded: &[Crowded], partials: Vec<Partial>) -> Re
     Ok(growing(plan))
 }
 
-/// What follows when a plan has the bins for these distributions.
+/// The next state once the plan has its bins.
 fn binned(plan: Plan, summary: &Summary) -> Fit {
     match Crowded::all(summary, plan.settings.objective) {
         crowded if crowded.is_empty() => growing(plan),

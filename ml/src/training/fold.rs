@@ -1,6 +1,6 @@
-//! Which rows of a training set a trial learns from, and which it is judged by.
+//! Train/validation splits for search trials.
 //!
-//! Invariant: a row is on one side only, and that depends on its own values and its place in its partition, not on who asks.
+//! Invariant: each row has exactly one role, which depends only on its values and its index in the partition.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,48 +8,48 @@ use crate::boosting::hash::{hash, is_in};
 use crate::error::{Error, Result};
 use crate::frame::{ColumnValues, Frame};
 
-/// A division of the rows.
+/// A cross-validation fold.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Fold {
-    /// What divides them.
+    /// How the rows are split.
     pub split: Split,
-    /// The share of the rows to learn from that is drawn.
+    /// The fraction of training rows to sample.
     pub share: f64,
-    /// Seeds the draw.
+    /// The sampling seed.
     pub seed: u64,
 }
 
-/// What divides the rows.
+/// How rows are split into training and validation sets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Split {
-    /// Rows from before a time teach, and those from then until another time judge. Later ones do neither.
+    /// Trains on rows before `from` and validates on `from..until`. Later rows are unused.
     Time {
-        /// The column with the time.
+        /// The timestamp column.
         column: String,
-        /// The first time that judges.
+        /// The inclusive start of the validation period.
         from: f64,
-        /// The first time after them.
+        /// The exclusive end of the validation period.
         until: f64,
     },
-    /// All rows with one value of a column are on one side.
+    /// Group k-fold: rows with the same value in a column stay together.
     Group {
         /// The column.
         column: String,
-        /// So many parts there are, and each judges once.
+        /// The number of folds.
         parts: u32,
-        /// The part that judges.
+        /// The validation fold.
         part: u32,
     },
 }
 
-/// Parts of the rows that judge in turn.
+/// Maximum number of folds.
 const FOLDS_MAX: u32 = 20;
 
 impl Split {
-    /// Parts of equally many rows one after another, each judging what the rows before it have taught.
+    /// Time-series splits: consecutive blocks of equal size, each validating a model trained on the earlier rows.
     ///
     /// # Errors
-    /// If there are too many parts, or too few different times.
+    /// If there are too many folds or too few distinct timestamps.
     pub fn by_time(column: &str, mut times: Vec<f64>, folds: u32) -> Result<Vec<Split>> {
         check(folds)?;
         times.retain(|time| time.is_finite());
@@ -61,7 +61,7 @@ impl Split {
         starts.dedup();
         if starts.len() < parts {
             return Err(Error::TooFew {
-                what: "parts of the rows with times of their own",
+                what: "distinct timestamps at fold boundaries",
                 actual: starts.len() as u64,
                 needed: parts as u64,
             });
@@ -75,15 +75,15 @@ impl Split {
         Ok(starts.iter().skip(1).zip(ends).map(split).collect())
     }
 
-    /// Parts by the values of a column.
+    /// Group k-fold splits on a column.
     ///
     /// # Errors
-    /// If there are too many parts, or only one.
+    /// If there are too many folds, or only one.
     pub fn by_group(column: &str, parts: u32) -> Result<Vec<Split>> {
         check(parts)?;
         if parts == 1 {
             return Err(Error::TooFew {
-                what: "folds by a column",
+                what: "group folds",
                 actual: 1,
                 needed: 2,
             });
@@ -97,7 +97,7 @@ impl Split {
     }
 }
 
-/// Refuses too many parts of the rows, or none.
+/// Validates the number of folds.
 ///
 /// # Errors
 /// [`Error::Setting`].
@@ -112,7 +112,7 @@ pub fn check(folds: u32) -> Result<()> {
     })
 }
 
-/// What a row does in a trial.
+/// A row's role in a trial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
     Teaches,
@@ -121,7 +121,7 @@ pub(crate) enum Side {
 }
 
 impl Fold {
-    /// What each row of a partition does.
+    /// The role of each row of a partition.
     pub(crate) fn sides(&self, partition: &Frame) -> Result<Vec<Side>> {
         let sides: Vec<Side> = match &self.split {
             Split::Time { column, from, until } => {
@@ -150,7 +150,7 @@ impl Fold {
     }
 }
 
-/// A number for the value of a row, the same for equal values. Missing ones are equal, too.
+/// A hash key for a row's value. Equal values have equal keys, as do missing ones.
 fn key(values: &ColumnValues, row: usize) -> u64 {
     match values {
         ColumnValues::Float(numbers) => (numbers[row] + 0.0).to_bits(),
@@ -184,7 +184,7 @@ mod tests {
         let taught = sides[..300].iter().filter(|side| **side == Side::Teaches).count();
         assert!(
             (120..180).contains(&taught),
-            "half of the past is drawn, not {taught}"
+            "expected half of the earlier rows to be sampled, got {taught}"
         );
         assert!(sides[300..600].iter().all(|side| *side == Side::Judges));
         assert!(sides[600..].iter().all(|side| *side == Side::Rests));
@@ -198,7 +198,7 @@ mod tests {
             .iter()
             .map(|fold| match fold {
                 Split::Time { from, until, .. } => (*from, *until),
-                Split::Group { .. } => unreachable!("they are by time"),
+                Split::Group { .. } => unreachable!("expected a time split"),
             })
             .collect();
         assert_eq!(ends, [(25.0, 50.0), (50.0, 75.0), (75.0, f64::MAX)]);

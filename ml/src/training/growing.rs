@@ -1,7 +1,7 @@
-//! The stage of training in which trees grow. Workers keep their rows from answer to answer there, so it goes by the orders of a
-//! [`Coordinator`] instead of tasks for single partitions.
+//! The tree-growing stage of training. Workers hold their rows between requests, so it is driven by [`Coordinator`] commands
+//! instead of per-partition tasks.
 //!
-//! Invariant: the plan and the finished rounds are all that is needed to go on, anywhere.
+//! Invariant: the plan and the finished rounds are sufficient to resume on any node.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -20,43 +20,43 @@ use crate::boosting::shard::{Intake, Shard};
 use crate::error::{Error, Result};
 use crate::frame::{ColumnValues, Frame};
 
-/// Trees that grow.
+/// The state of tree training.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Growing {
     /// Features, bins and settings.
     pub plan: Plan,
-    /// The finished rounds. Whoever writes a trainer down appends them one by one, so that they are not among its fields.
+    /// The finished rounds. Not serialized, because checkpointing appends them one at a time.
     #[serde(skip)]
     pub rounds: Vec<Round>,
 }
 
 impl Growing {
-    /// Goes on after the finished rounds.
+    /// Creates a coordinator that resumes after the finished rounds.
     ///
     /// # Errors
-    /// If the plan cannot be carried out.
+    /// If the plan is invalid.
     pub fn coordinator(&self) -> Result<Coordinator> {
         Coordinator::new(self.plan.clone(), self.rounds.clone())
     }
 }
 
-/// Where a partition lies in its dataset.
+/// A partition's position in its dataset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// Its number, counted from 0.
+    /// The zero-based partition index.
     pub number: usize,
-    /// The rows of the partitions before it.
+    /// The number of rows in earlier partitions.
     pub first: usize,
-    /// Its rows.
+    /// The number of rows in this partition.
     pub rows: usize,
-    /// The rows of all partitions.
+    /// The number of rows in the dataset.
     pub rows_of_all: usize,
-    /// How many partitions there are.
+    /// The number of partitions.
     pub partitions: usize,
 }
 
 impl Place {
-    /// The places of partitions with so many rows each.
+    /// Computes the spans of partitions from their row counts.
     pub fn of_all(sizes: impl IntoIterator<Item = usize>) -> Vec<Place> {
         let sizes: Vec<usize> = sizes.into_iter().collect();
         let rows_of_all = sizes.iter().sum();
@@ -76,10 +76,10 @@ impl Place {
     }
 }
 
-/// Takes in the rows of the partitions with these numbers, of all partitions of a dataset.
+/// Builds a shard from the partitions whose indices are in `numbers`.
 ///
 /// # Errors
-/// If a partition does not exist, a column is missing, or a label cannot be used.
+/// If a partition does not exist, a column is missing, or a label is invalid.
 pub fn shard(spec: &TrainingSpec, plan: &Plan, partitions: &[Frame], numbers: &[u32]) -> Result<Shard> {
     let places = Place::of_all(partitions.iter().map(Frame::rows));
     let own = numbers.iter().map(|number| {
@@ -95,10 +95,10 @@ pub fn shard(spec: &TrainingSpec, plan: &Plan, partitions: &[Frame], numbers: &[
     })
 }
 
-/// Takes in the rows of some partitions, which are read one after another, and need no memory after that.
+/// Builds a shard by reading one partition at a time and releasing it afterwards.
 ///
 /// # Errors
-/// As [`shard`], and if a partition cannot be read or its bins not be kept.
+/// As [`shard`], and if a partition cannot be read or its bins cannot be stored.
 pub fn take_in<F: Borrow<Frame>>(
     spec: &TrainingSpec,
     plan: &Plan,
@@ -113,7 +113,7 @@ pub fn take_in<F: Borrow<Frame>>(
     Ok(intake.finish())
 }
 
-/// Does something with the rows of a partition as trees see them.
+/// Calls `work` with a partition's rows, prepared for tree training.
 pub(super) fn with_rows<T>(
     spec: &TrainingSpec,
     (partition, place): (&Frame, &Place),
@@ -131,7 +131,8 @@ pub(super) fn with_rows<T>(
     })
 }
 
-/// The rows of a partition that judge the finished model: those held out, or all if none are. Returns whether they were held out.
+/// The rows for evaluating the finished model: the held-out rows, or all if there are none. Also returns whether they were held
+/// out.
 pub(super) fn judging<'a>(
     spec: &TrainingSpec,
     partition: &'a Frame,
@@ -142,16 +143,16 @@ pub(super) fn judging<'a>(
     Ok((spec.rows_where(partition, judges)?, latest.is_some()))
 }
 
-/// What a row has in the column of queries.
+/// A row's value in the query column.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Name<'a> {
     Number(u64),
     Text(&'a str),
-    /// Nothing: this row is alone.
+    /// A missing value. The row forms its own query.
     Missing(usize),
 }
 
-/// A number for each row, the same for rows of one query; nothing if no order is learnt.
+/// The query ID of each row. Empty unless the objective is ranking.
 fn queries(spec: &TrainingSpec, frame: &Frame) -> Result<Vec<u32>> {
     let Algorithm::GrownTrees {
         queries: Some(column),
@@ -175,13 +176,13 @@ fn queries(spec: &TrainingSpec, frame: &Frame) -> Result<Vec<u32>> {
     Ok((0..frame.rows()).map(&mut number).collect())
 }
 
-/// For each row with a label whether it is held out. Nothing if none is.
+/// Whether each labelled row is held out. Empty if none is.
 fn held_out(spec: &TrainingSpec, partition: &Frame, place: &Place) -> Result<Vec<bool>> {
     let Some(label) = &spec.label else {
         return Ok(Vec::new());
     };
     if let Some(sides) = spec.sides(partition)? {
-        // While an algorithm is tried out, the rows that judge do so after every round.
+        // A search trial evaluates its validation rows after every round.
         let numbers = spec.numbers(partition, label)?;
         let sides = sides.into_iter().zip(numbers.iter());
         let taken = sides.filter(|(side, label)| *side != Side::Rests && !label.is_nan());

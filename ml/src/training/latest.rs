@@ -1,6 +1,6 @@
-//! The rows that a training holds out: the latest ones by their times, and of those with one time the last ones.
+//! Selects the held-out rows: the latest by timestamp, with ties broken by row order.
 //!
-//! Invariant: they are the last rows of the training set as a stable sort by time would leave it. So a set that is sorted needs no times.
+//! Invariant: they are the last rows after a stable sort by time, so a sorted training set needs no timestamps.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,19 +9,19 @@ use crate::algorithm::Algorithm;
 use crate::error::Result;
 use crate::frame::Frame;
 
-/// Where the rows that are held out begin.
+/// The start of the held-out rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Latest {
-    /// The column with the time of each row.
+    /// The timestamp column.
     column: String,
-    /// The time of the first of them.
+    /// The timestamp of the first held-out row.
     time: f64,
-    /// Its place among the rows of all partitions.
+    /// Its index across all partitions.
     row: u64,
 }
 
 impl Algorithm {
-    /// The same for rows with these times, which stand in a column: those of all partitions, in their order.
+    /// Sets the holdout boundary from `times`, the values of `column` across all partitions in order.
     pub fn dated(self, column: &str, times: &[f64]) -> Algorithm {
         let is_sorted = times.is_sorted_by(|one, next| one.total_cmp(next).is_le());
         let Some(learnt) = learnt(&self, times.len()).filter(|_| !is_sorted) else {
@@ -41,7 +41,7 @@ impl Algorithm {
     }
 }
 
-/// For each row of a partition whether it is among the latest; nothing if no row of any partition is held out.
+/// Whether each row of a partition is held out, or `None` if the dataset has no held-out rows.
 pub(super) fn rows(algorithm: &Algorithm, partition: &Frame, place: &Place) -> Result<Option<Vec<bool>>> {
     let rows = place.first..place.first + partition.rows();
     let Algorithm::Dated { latest, .. } = algorithm else {
@@ -56,7 +56,7 @@ pub(super) fn rows(algorithm: &Algorithm, partition: &Frame, place: &Place) -> R
     Ok(Some(rows.zip(times).map(is_latest).collect()))
 }
 
-/// Of so many rows the number to learn from, if that is not all.
+/// The number of training rows out of `rows`, or `None` if none are held out.
 fn learnt(algorithm: &Algorithm, rows: usize) -> Option<usize> {
     let held_out = (rows as f64 * algorithm.held_out_share()?) as usize;
     (held_out > 0).then(|| rows - held_out)
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
     use crate::frame::Column;
 
-    /// The rows that are held out of two partitions with these times.
+    /// The held-out rows of two partitions with these timestamps.
     fn held_out(numbers: &[(&str, f64)], times: [f64; 8]) -> Option<Vec<usize>> {
         let numbers = numbers.iter().map(|(name, value)| ((*name).to_owned(), *value));
         let algorithm = Algorithm::named("gradient_boosting", &numbers.collect(), 0).unwrap();

@@ -1,4 +1,4 @@
-//! The last stages of a training: what the model is worth on its rows, and how they are distributed.
+//! The final stages of training: evaluation and profiling.
 
 use super::reduce::{merge_in_order, unexpected};
 use super::task::Partial;
@@ -11,7 +11,7 @@ use crate::preprocess::sums::NumericSums;
 use crate::profile::counts::ProfileCounts;
 use crate::profile::{FeatureProfile, NumericShape, ReferenceProfile, prediction_shape};
 
-/// Takes the metrics into the model, and freezes the bins of its predictions.
+/// Adds the metrics to the model, and freezes the bins of its predictions.
 pub(super) fn after_evaluate(
     spec: &TrainingSpec,
     (mut artifact, shapes): (Artifact, Vec<FeatureProfile>),
@@ -31,7 +31,7 @@ pub(super) fn after_evaluate(
     let mut measured = sums.metrics();
     measured.extend(sums.class_metrics(spec.algorithm.classes()));
     if artifact.metrics.contains_key("ndcg") {
-        // An order has no errors.
+        // Error metrics do not apply to ranking.
         measured.retain(|name, _| name == "rows");
     }
     artifact.metrics.extend(measured);
@@ -42,7 +42,7 @@ pub(super) fn after_evaluate(
     })
 }
 
-/// Counts the rows on the bins.
+/// Merges the reference counts into the profile.
 pub(super) fn after_profile(
     artifact: Artifact,
     mut profile: ReferenceProfile,

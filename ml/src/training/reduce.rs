@@ -1,12 +1,12 @@
 //! Merging partials: always from first to last, so that sums of floats are reproducible.
 //!
-//! Invariant: a partial of another task ends the merge with an error that names both tasks.
+//! Invariant: a partial from another task aborts the merge with an error that names both tasks.
 
 use crate::error::{Error, Result};
 
 use super::task::Partial;
 
-/// Extracts the wanted sums from each partial, and adds them up in order.
+/// Extracts the sums from each partial, and adds them up in order.
 pub(super) fn merge_in_order<T>(
     partials: Vec<Partial>,
     take: impl Fn(Partial) -> Result<T>,
@@ -25,7 +25,7 @@ pub(super) fn merge_in_order<T>(
     Ok(merged)
 }
 
-/// The refusal of a partial that answers another task.
+/// The error for a partial result from the wrong task.
 pub(super) fn unexpected(expected: &'static str, actual: &Partial) -> Error {
     Error::UnexpectedPartial {
         expected,

@@ -1,4 +1,4 @@
-//! What the first look at all partitions has shown.
+//! The merged results of the first pass over all partitions.
 //!
 //! Invariant: partials are merged in the order given, and all are of one kind.
 
@@ -12,13 +12,13 @@ use crate::preprocess::sums::PreprocessSums;
 use crate::preprocess::survey::Surveyed;
 use crate::profile::{FeatureProfile, shape_features};
 
-/// The answers to `Task::Preprocess`, merged.
+/// The merged results of `Task::Preprocess`.
 pub(super) struct Seen {
     pub(super) sums: PreprocessSums,
     /// Rows whose label is above 0.
     pub(super) positives: u64,
     pub(super) shapes: Vec<FeatureProfile>,
-    /// The bins of trees, if any are to grow, and the counts of the texts among them.
+    /// The bins and category counts, if the algorithm trains trees.
     pub(super) bins: Option<(Vec<ColumnBins>, Summary)>,
 }
 

@@ -1,5 +1,5 @@
-//! What a coordinator asks of a partition, and the answer. A task carries all that its execution needs, so
-//! any worker that holds the partition's rows can answer it, again if need be.
+//! Training tasks and their partial results. A task is self-contained, so any worker that holds the partition's rows can execute
+//! or retry it.
 //!
 //! Invariant: `execute` is a pure function of the task and the partition.
 
@@ -29,162 +29,162 @@ use crate::profile::ReferenceProfile;
 use crate::profile::counts::ProfileCounts;
 use crate::report::sums::ReportSums;
 
-/// A question to every partition. Nodes of two releases tell the variants apart by their places, so a new one comes last.
+/// A task for every partition. The wire format identifies variants by index, so new ones must be appended.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Task {
-    /// How are the features distributed?
+    /// Computes feature statistics.
     Preprocess {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
     },
-    /// What are the Gram matrix and moments?
+    /// Computes the Gram matrix and moments.
     Gram {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
-        /// From features to design columns.
+        /// Maps features to design columns.
         preprocessor: Preprocessor,
     },
-    /// What are the loss, gradient and Hessian at this point?
+    /// Computes the loss, gradient and Hessian at a point.
     Gradient {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
-        /// From features to design columns.
+        /// Maps features to design columns.
         preprocessor: Preprocessor,
-        /// Evaluations made before this one.
+        /// The number of earlier evaluations.
         round: u32,
         /// One weight per design column, then the intercept.
         point: Vec<f64>,
     },
-    /// Which parameters does a library algorithm find? Asked only when there is one partition.
+    /// Fits a library algorithm. Requires a single partition.
     Local {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
-        /// From features to design columns.
+        /// Maps features to design columns.
         preprocessor: Preprocessor,
     },
-    /// How well does the model predict its training rows, and how are its predictions distributed?
+    /// Computes metrics on the training rows, and the distribution of predictions.
     Evaluate {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
         /// The model.
         artifact: Artifact,
     },
-    /// How many rows fall into each bin of the reference profile?
+    /// Counts the rows in each bin of the reference profile.
     Profile {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
         /// The model.
         artifact: Artifact,
         /// The profile with its edges frozen.
         profile: ReferenceProfile,
     },
-    /// How are the values of the features distributed, for their bins?
+    /// Summarizes feature values for binning.
     Bins {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
     },
-    /// Grows trees. It is asked of all partitions of a worker at once: see [`shard`](super::growing::shard).
+    /// Grows trees. Runs on all partitions of a worker at once: see [`shard`](super::growing::shard).
     Grow {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
         /// Features, bins and settings.
         plan: Plan,
     },
-    /// What are the moments of each class?
+    /// Computes the moments of each class.
     Moments {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
-        /// From features to design columns.
+        /// Maps features to design columns.
         preprocessor: Preprocessor,
     },
-    /// What are the rows among which the first centres of clusters are chosen?
+    /// Samples the rows from which the initial centres are chosen.
     Sample {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
-        /// From features to design columns.
+        /// Maps features to design columns.
         preprocessor: Preprocessor,
-        /// Which rows are drawn.
+        /// Selects the sampled rows.
         draw: Draw,
     },
-    /// What are the sums of the rows nearest to each of these centres?
+    /// Sums the rows nearest to each centre.
     Cluster {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
-        /// From features to design columns.
+        /// Maps features to design columns.
         preprocessor: Preprocessor,
-        /// Rounds before this one, and how many are allowed.
+        /// The completed and maximum numbers of rounds.
         rounds: (u32, u32),
-        /// One value per design column each.
+        /// The centres, each with one value per design column.
         centres: Vec<Vec<f64>>,
     },
-    /// What does the report of the model say of the rows that judge it?
+    /// Computes the sums for the evaluation report.
     Report {
-        /// What was trained.
+        /// The training spec.
         spec: TrainingSpec,
         /// The model.
         artifact: Artifact,
         /// Its profile, whose categories and bins the report uses.
         profile: ReferenceProfile,
     },
-    /// Which labels do the rare categories of these columns have?
+    /// Tallies the labels of rare categories.
     Pool {
-        /// What is trained.
+        /// The training spec.
         spec: TrainingSpec,
         /// The columns.
         crowded: Vec<Crowded>,
     },
 }
 
-/// The answer of one partition. Here, too, a new variant comes last.
+/// One partition's result. New variants must be appended, as for `Task`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Partial {
-    /// To `Task::Preprocess`.
+    /// Result of `Task::Preprocess`.
     Preprocess {
         /// Sums of the features.
         sums: PreprocessSums,
         /// Rows whose label is above 0.
         positives: u64,
     },
-    /// To `Task::Gram`.
+    /// Result of `Task::Gram`.
     Gram(GramSums),
-    /// To `Task::Gradient`.
+    /// Result of `Task::Gradient`.
     Gradient {
-        /// The task's round, so that a late answer is not mistaken for one at a later point.
+        /// The task's round, so that a late result is not mistaken for one at a later point.
         round: u32,
         /// Loss, gradient and Hessian.
         sums: LogisticSums,
     },
-    /// To `Task::Local`.
+    /// Result of `Task::Local`.
     Local(LocalFit),
-    /// To `Task::Evaluate`.
+    /// Result of `Task::Evaluate`.
     Evaluate {
         /// Sums of losses and errors.
         sums: EvaluationSums,
         /// Sums of the predictions.
         predictions: NumericSums,
     },
-    /// To `Task::Profile`.
+    /// Result of `Task::Profile`.
     Profile(ProfileCounts),
-    /// To `Task::Bins`.
+    /// Result of `Task::Bins`.
     Bins(Summary),
-    /// To `Task::Preprocess`, if the labels are the names of classes and these are not known yet.
+    /// Result of `Task::Preprocess` if the labels are class names that are not yet known.
     Classes(ClassCounts),
-    /// To `Task::Moments`.
+    /// Result of `Task::Moments`.
     Moments(ClassMoments),
-    /// To `Task::Sample`.
+    /// Result of `Task::Sample`.
     Sample(Design),
-    /// To `Task::Cluster`.
+    /// Result of `Task::Cluster`.
     Cluster(ClusterSums),
-    /// To `Task::Report`.
+    /// Result of `Task::Report`.
     Report(Box<ReportSums>),
-    /// To `Task::Preprocess`, if trees are to grow.
+    /// Result of `Task::Preprocess` for tree training.
     Surveyed {
-        /// Sums of the features, and what their bins are chosen from.
+        /// Feature sums and binning summaries.
         survey: Survey,
         /// Rows whose label is above 0.
         positives: u64,
     },
-    /// To `Task::Pool`.
+    /// Result of `Task::Pool`.
     Pool(Tallies),
 }
 
@@ -208,7 +208,7 @@ impl Task {
         }
     }
 
-    /// The bytes that a worker needs to keep what the next rounds can use again, for so many rows; 0 if there is nothing to keep.
+    /// The bytes that a worker caches between rounds for `rows` rows, or 0 if the task has no cache.
     pub fn kept_bytes(&self, rows: u64) -> u64 {
         if let Task::Cluster { spec, .. } = self {
             Clustered::bytes(rows, spec.features.len())
@@ -217,8 +217,8 @@ impl Task {
         }
     }
 
-    /// What a library has to fit for this task, if anything. That may take long: a caller that may have to cancel it runs the fit
-    /// in a separate process and answers with [`Partial::Local`].
+    /// The input of this task's library fit, if any. The fit may be slow, so a caller that needs cancellation runs it in a
+    /// separate process and returns [`Partial::Local`].
     pub fn fitting(&self, partition: &Frame) -> Result<Option<Fitting>> {
         if let Task::Local { spec, preprocessor } = self {
             return fitting(spec, preprocessor, partition).map(Some);
@@ -226,10 +226,10 @@ impl Task {
         Ok(None)
     }
 
-    /// Makes ready what is the same for all partitions.
+    /// Prepares the state shared by all partitions.
     ///
     /// # Errors
-    /// If the task's model cannot be used.
+    /// If the task's model is invalid.
     pub fn ready(self) -> Result<Ready> {
         let model = if let Task::Evaluate { artifact, .. }
         | Task::Profile { artifact, .. }
@@ -242,22 +242,22 @@ impl Task {
         Ok(Ready { task: self, model })
     }
 
-    /// Answers for one partition. For several, make it [`ready`](Task::ready) once.
+    /// Executes the task on one partition. For several, call [`Task::ready`] once instead.
     pub fn execute(&self, partition: &Frame) -> Result<Partial> {
         self.clone().ready()?.answer(partition)
     }
 }
 
-/// A task that can be answered for any partition.
+/// A task that is ready to execute on any partition.
 #[derive(Debug)]
 pub struct Ready {
     pub(super) task: Task,
-    /// The model that the task is about.
+    /// The task's model, if it has one.
     pub(super) model: Option<Model>,
 }
 
 impl Partial {
-    /// The name of the task it answers.
+    /// The name of the task that produced this result.
     pub fn name(&self) -> &'static str {
         match self {
             Partial::Preprocess { .. } | Partial::Surveyed { .. } => "preprocess",

@@ -1,11 +1,11 @@
-//! The coordinator's state machine. One `advance` is one log entry: the state afterwards is small (no row, no
-//! sum, no sketch), and a copy of it, read back anywhere, goes on to the same bytes.
+//! The coordinator's state machine. Each `advance` is one log entry. The resulting state is small (no rows, sums or sketches),
+//! and resuming from it on any node produces the same bytes.
 //!
 //! Stages: preprocess → (gram | gradient … gradient | local | pool → grow | moments | sample → cluster … cluster) → evaluate → profile
-//! → trained. Before all of them stands one more preprocess if the label column holds the names of classes.
+//! → trained. An extra preprocess round comes first if the label column holds class names.
 //!
-//! Invariant: partials are merged in the order given, which must be partition order; partials of another task
-//! or of another number of partitions are refused and change nothing.
+//! Invariant: partials are merged in the order given, which must be partition order. Partials with the wrong task or count are
+//! rejected and leave the state unchanged.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub struct Trainer {
     spec: TrainingSpec,
     partitions: usize,
     stage: Stage,
-    /// Whoever writes a trainer down appends it, so that it is not among the fields.
+    /// Not serialized, because checkpointing appends it separately.
     #[serde(skip)]
     curve: Curve,
 }
@@ -59,23 +59,23 @@ pub(super) enum Stage {
     Trained(Trained),
 }
 
-/// What one `advance` did, for logs and learning curves.
+/// The outcome of one `advance`, for logs and learning curves.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The task that was answered.
+    /// The completed task.
     pub task: String,
     /// Evaluations of an iterative objective so far; 0 for the others.
     pub iterations: u32,
     /// The objective at the best point so far, if there is one.
     pub objective: Option<f64>,
-    /// The greatest component of the gradient there.
+    /// The largest gradient component at that point.
     pub gradient_max: Option<f64>,
     /// Whether the model is trained.
     pub finished: bool,
 }
 
 impl Trainer {
-    /// A job over that many partitions. An algorithm that is not distributed takes exactly one.
+    /// Creates a trainer for `partitions` partitions. A single-node algorithm requires exactly one.
     pub fn new(spec: TrainingSpec, partitions: usize) -> Result<Trainer> {
         spec.check()?;
         if partitions == 0 {
@@ -86,7 +86,7 @@ impl Trainer {
             });
         }
         if partitions > 1 && !spec.algorithm.is_distributed() {
-            let what = format!("number of partitions of {}", spec.algorithm.known().name);
+            let what = format!("number of partitions for {}", spec.algorithm.known().name);
             return Err(Error::Limit {
                 what,
                 actual: partitions as u64,
@@ -101,17 +101,17 @@ impl Trainer {
         })
     }
 
-    /// What is trained.
+    /// The training spec.
     pub fn spec(&self) -> &TrainingSpec {
         &self.spec
     }
 
-    /// Number of partitions that must answer every task.
+    /// Number of partitions that must execute every task.
     pub fn partitions(&self) -> usize {
         self.partitions
     }
 
-    /// The task that every partition must answer next; `None` once trained.
+    /// The task that every partition must execute next; `None` once trained.
     pub fn next_task(&self) -> Option<Task> {
         let spec = self.spec.clone();
         match &self.stage {
@@ -140,7 +140,7 @@ impl Trainer {
         }
     }
 
-    /// The metrics on the rows that judge, once an algorithm that is tried out has been measured. Nothing more is to be done then.
+    /// The validation metrics of a search trial, once it has been evaluated. The trial is then complete.
     pub fn judged(&self) -> Option<&BTreeMap<String, f64>> {
         match (&self.stage, &self.spec.algorithm) {
             (Stage::Profile { artifact, .. }, Algorithm::Tried { .. }) => Some(&artifact.metrics),
@@ -246,12 +246,12 @@ impl Trainer {
         &self.curve
     }
 
-    /// Puts the losses back that were written down apart.
+    /// Restores the separately stored learning curve.
     pub fn set_curve(&mut self, curve: Curve) {
         self.curve = curve;
     }
 
-    /// The trees that grow, if that is the stage. There is then no partial to wait for: see [`growing`](super::growing).
+    /// The tree training state, if in that stage. There is then no partial to wait for: see [`growing`](super::growing).
     pub fn growing(&self) -> Option<&Growing> {
         match &self.stage {
             Stage::Fit {
@@ -266,7 +266,7 @@ impl Trainer {
         }
     }
 
-    /// Adds rounds that are finished, for whoever reads a trainer or goes on with it. Without growing trees it does nothing.
+    /// Appends finished rounds when loading or resuming a trainer. Does nothing outside tree training.
     pub fn add_rounds(&mut self, rounds: impl IntoIterator<Item = Round>) {
         if let Stage::Fit {
             fit: Fit::Trees(growing),
@@ -277,10 +277,10 @@ impl Trainer {
         }
     }
 
-    /// Takes the trees when no order is left, and goes on to the next stage.
+    /// Takes the trees from a finished coordinator and advances to the next stage.
     ///
     /// # Errors
-    /// [`Error::UnexpectedPartial`] if no trees grow.
+    /// [`Error::UnexpectedPartial`] if not in the tree training stage.
     pub fn grown(&mut self, coordinator: &Coordinator) -> Result<()> {
         let Stage::Fit {
             preprocessor,
@@ -312,7 +312,7 @@ impl Trainer {
         }
     }
 
-    /// The next stage, and the algorithm now that its rows are known.
+    /// The next stage, and the algorithm resolved against the data.
     fn after_preprocess(&self, partials: Vec<Partial>) -> Result<(Stage, Algorithm)> {
         let Seen {
             sums,

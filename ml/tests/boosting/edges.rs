@@ -1,4 +1,4 @@
-//! What each loss learns, and data from which little or nothing can be learnt.
+//! Each objective's target statistic, and degenerate training data.
 
 use covey_ml::boosting::coordinator::Coordinator;
 use covey_ml::boosting::grow;
@@ -27,7 +27,7 @@ fn train(columns: Vec<Column>, labels: &[f64], settings: Settings) -> Result<Coo
     grow(&features, settings, &[partition])
 }
 
-/// `x` is 0 or 1, and the labels are spread as 2 or 4 times an exponential distribution, evenly and not by chance.
+/// `x` is 0 or 1, and the labels are evenly spaced quantiles of an exponential distribution with mean 2 or 4.
 fn skewed() -> (Vec<f64>, Vec<f64>) {
     let x: Vec<f64> = (0..20_000).map(|row| f64::from(row % 2)).collect();
     let share = |row: usize| ((row / 2) as f64 + 0.5) / 10_000.0;
@@ -53,7 +53,7 @@ fn every_loss_learns_what_it_is_for() {
             assert!((found / wanted - 1.0).abs() < 0.05, "{found} is not {wanted}");
         }
     };
-    // The mean of an exponential distribution is 1, its median ln 2, and 9 of 10 draws are below ln 10.
+    // The mean of an exponential distribution is 1, its median ln 2, and its p90 is ln 10.
     close(answers(Objective::Squared, &labels), [2.0, 4.0]);
     close(answers(Objective::Poisson, &labels), [2.0, 4.0]);
     close(answers(Objective::Tweedie { power: 1.3 }, &labels), [2.0, 4.0]);
@@ -95,7 +95,7 @@ fn constant_and_empty_columns_give_the_mean() {
     ] {
         let forest = train(columns.clone(), &labels, settings).unwrap().forest();
         let answer = forest.predict(&[1.0, 2.0, 3.0])[0];
-        // Each tree of a random forest has its own draw of the rows.
+        // Each tree of a random forest has its own sample of the rows.
         assert!((answer - 0.25).abs() < 0.02, "{answer}");
     }
 }

@@ -1,14 +1,14 @@
-//! Penalties, class weights and the order of growth do what their formulas say.
+//! Regularization, class weights and growth policies match their formulas.
 
 use covey_ml::{ColumnValues, Frame, Model};
 
 use super::peers::{model, rows};
 
-/// One tree whose leaves count in full.
+/// One tree without shrinkage.
 const ONE_TREE: [(&str, f64); 2] = [("n_estimators", 1.0), ("learning_rate", 1.0)];
 const REGRESSION: (&str, &str) = ("objective", "regression");
 
-/// The label and the answer of every row.
+/// The label and the prediction of every row.
 fn answered(model: &Model, parts: &[Frame]) -> Vec<(f64, f64)> {
     let of_part = |part: &Frame| {
         let label = part.columns().iter().find(|column| column.name == "label");

@@ -1,4 +1,4 @@
-//! Classes and orders are learnt as well as LightGBM learns them (`golden/peers.py`).
+//! Multiclass and ranking quality compared with LightGBM (`golden/peers.py`).
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ const ROWS: usize = 8_000;
 const LEARNT: usize = 6_000;
 const QUERY: usize = 20;
 
-/// Four columns with their labels and queries: what is learnt from in parts, and the rest.
+/// Four features with labels and queries. Returns the training partitions and the test set.
 pub(super) fn rows(label: impl Fn([f64; 5]) -> f64) -> (Vec<Frame>, Frame) {
     let draw = |row: usize| std::array::from_fn(|column| chance((row as u64) << 4 | column as u64));
     let drawn: Vec<[f64; 5]> = (0..ROWS).map(draw).collect();
@@ -28,7 +28,7 @@ pub(super) fn rows(label: impl Fn([f64; 5]) -> f64) -> (Vec<Frame>, Frame) {
     (parts.to_vec(), frame.slice(LEARNT..ROWS).unwrap())
 }
 
-/// A model with the settings of `peers.py`, changed by others.
+/// A model with the settings of `peers.py`, plus overrides.
 pub(super) fn model(parts: &[Frame], words: &[(&str, &str)], settings: &[(&str, f64)]) -> Model {
     let ours = [("num_leaves", 15.0), ("n_estimators", 60.0)];
     let numbers = ours.iter().chain(settings);
@@ -47,13 +47,13 @@ pub(super) fn model(parts: &[Frame], words: &[(&str, &str)], settings: &[(&str, 
     Model::new(train(&spec, parts).unwrap().artifact).unwrap()
 }
 
-/// What the others have reached, by its path in the file.
+/// A reference library's score, by JSON pointer into the golden file.
 fn peers(path: &str) -> f64 {
     let golden: serde_json::Value = serde_json::from_str(include_str!("../golden/peers.json")).unwrap();
     golden.pointer(path).unwrap().as_f64().unwrap()
 }
 
-/// The mean NDCG of the first ten rows of each query.
+/// Mean NDCG@10 over all queries.
 fn ndcg(labels: &[f64], scores: &[f64]) -> f64 {
     let worth = |labels: &[f64], order: &[usize]| -> f64 {
         let gains = order.iter().take(10).enumerate();
@@ -115,7 +115,7 @@ fn classes_are_told_apart_as_well_as_by_lightgbm() {
         .filter(|(label, class)| label == class);
     assert!(
         hits.count() > labels.len() / 2,
-        "the most probable class is the answer"
+        "the most probable class is the prediction"
     );
 }
 

@@ -9,7 +9,7 @@ use crate::chance;
 const MERCHANTS: u64 = 2_000;
 const ROWS: u64 = 20_000;
 
-/// Payments at merchants that are all equally frequent. `risk` is the chance of the label 1 at each.
+/// Payments at equally frequent merchants. `risk` gives each merchant's probability of label 1.
 fn payments(part: u64, risk: impl Fn(u64) -> f64) -> Frame {
     let rows = || part * ROWS..(part + 1) * ROWS;
     let merchant = |row: u64| (chance(row << 2) * MERCHANTS as f64) as u64;
@@ -22,7 +22,7 @@ fn payments(part: u64, risk: impl Fn(u64) -> f64) -> Frame {
     Frame::new(columns).unwrap()
 }
 
-/// The labels of later payments, and what trees that learnt from earlier ones say of them.
+/// Trains on earlier payments and returns the labels and predictions of later ones.
 fn predicted(numbers: &[(&str, f64)], risk: impl Fn(u64) -> f64) -> (Vec<f64>, Vec<f64>) {
     let numbers: BTreeMap<String, f64> = numbers
         .iter()
@@ -45,7 +45,7 @@ fn categories_beyond_the_255_most_frequent_are_not_all_taken_for_missing() {
     let risk = |merchant: u64| if merchant.is_multiple_of(3) { 0.7 } else { 0.1 };
     for numbers in [&[][..], &[("early_stopping_rounds", 10.0)]] {
         let (labels, answers) = predicted(numbers, risk);
-        // Whoever knows the risks reaches 0.821, and 0.57 who knows those of 255 merchants.
+        // The true risks give an AUC of 0.821. Those of only 255 merchants give 0.57.
         let auc = metrics::auc(&labels, &answers).unwrap();
         assert!(auc > 0.805, "{auc} with {numbers:?}");
     }
@@ -54,7 +54,7 @@ fn categories_beyond_the_255_most_frequent_are_not_all_taken_for_missing() {
 #[test]
 fn a_pool_does_not_give_away_the_labels_of_its_rows() {
     let (labels, answers) = predicted(&[], |_| 0.5);
-    // Nothing can be learnt, which costs 0.693. Trusting the means of twenty rows costs 0.72.
+    // With no signal, the best loss is 0.693. Overfitting to means of twenty rows gives 0.72.
     let loss = metrics::log_loss(&labels, &answers).unwrap();
     assert!(loss < 0.699, "{loss}");
 }

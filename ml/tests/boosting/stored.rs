@@ -1,4 +1,4 @@
-//! Bins that are not in memory make the same trees.
+//! Out-of-core bins produce the same trees.
 
 use std::io;
 use std::sync::Mutex;
@@ -11,7 +11,7 @@ use covey_ml::boosting::shard::Intake;
 
 use super::{Data, kinds, spread, steep};
 
-/// As a file, a store remembers what was written where.
+/// An in-memory store that behaves like a file.
 #[derive(Debug, Default)]
 struct Bytes(Mutex<Vec<u8>>);
 
@@ -76,7 +76,7 @@ fn a_full_disk_is_an_error_that_says_so() {
     let mut intake = Intake::new(plan, 50, Keep::In(Box::new(Full))).unwrap();
     let refused = intake.take(&data.partition(0)).unwrap_err().to_string();
     assert!(
-        refused.contains("not be written to it: no storage space"),
+        refused.contains("cannot read or write rows on disk: no storage space"),
         "{refused}"
     );
 }

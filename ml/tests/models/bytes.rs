@@ -1,4 +1,4 @@
-//! The bytes of models stay what they are from release to release. Where a correction changes them, the changelog says so.
+//! Model bytes are stable across releases. A fix that changes them must be noted in the changelog.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use covey_ml::{Algorithm, FeatureSpec, Output, TrainingSpec, sha256_hex, train};
 
 use super::{Golden, features, split};
 
-/// The first digits of the SHA-256 of what each algorithm learns with its defaults.
+/// The SHA-256 prefix of each algorithm's model with default settings.
 const EXPECTED: [(&str, &str); 8] = [
     ("logistic_regression", "4718f24331142234"),
     ("linear_regression", "56e804d3e3bb179f"),

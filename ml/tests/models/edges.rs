@@ -1,11 +1,11 @@
-//! What every algorithm does with rows from which little or nothing can be learnt: a plain refusal, or a model that makes sense.
+//! On degenerate data, every algorithm returns either a clear error or a sensible model.
 
 use std::collections::BTreeMap;
 
 use covey_ml::algorithm::{ALGORITHMS, Known};
 use covey_ml::{Algorithm, Column, FeatureSpec, Frame, Model, Output, TrainingSpec, train};
 
-/// The answers for the rows that an algorithm was trained on, or why it was not.
+/// Trains a model and returns its predictions on the training rows, or the error message.
 fn answers(known: &Known, x: Column, labels: &[f64]) -> Result<Vec<f64>, String> {
     let feature = match x.values.kind() {
         covey_ml::ValueKind::Float => FeatureSpec::numeric("x"),
@@ -29,12 +29,12 @@ fn float(values: Vec<f64>) -> Column {
     Column::float("x", values)
 }
 
-/// Every fourth of so many rows has the label 1.
+/// Labels in which every fourth row is 1.
 fn quarters(rows: usize) -> Vec<f64> {
     (0..rows).map(|row| f64::from(u8::from(row % 4 == 0))).collect()
 }
 
-/// Whether an algorithm learns from labels, and whether these are classes.
+/// Each algorithm, with whether it is supervised and whether it is a classifier.
 fn kinds() -> impl Iterator<Item = (&'static Known, bool, bool)> {
     ALGORITHMS.into_iter().map(|known| {
         let has_labels = known.output != Output::Cluster;
@@ -58,7 +58,7 @@ fn columns_without_values_are_refused() {
         for column in [float(vec![f64::NAN; 40]), Column::text("x", vec![None; 40])] {
             let refused = answers(known, column, &quarters(40)).unwrap_err();
             assert!(
-                refused.contains("has a value of any feature"),
+                refused.contains("has a value for any feature"),
                 "{}: {refused}",
                 known.name
             );

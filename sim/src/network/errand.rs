@@ -1,5 +1,4 @@
-//! Calls between nodes that the hosts do not make: one node has another one carry out some work. Like a call on TCP, it arrives
-//! once, or the connection breaks.
+//! Runs a task on another node, for calls that bypass the hosts. As on TCP, it arrives once or the connection breaks.
 
 use std::future::Future;
 
@@ -9,7 +8,7 @@ use tokio::sync::oneshot;
 use super::{KEEP_ALIVE_MS, Network, Parcel};
 
 impl Network {
-    /// Has another node carry out `work` and returns its answer; `None` if the connection breaks, or the node is off.
+    /// Runs `work` on another node and returns its result, or `None` if the connection breaks or the node is down.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
         (from, to): (NodeId, NodeId),
@@ -22,7 +21,7 @@ impl Network {
             let Some(runtime) = runtime else { return };
             runtime.spawn(async move {
                 let value = work.await;
-                // An error means that the asking node has given up.
+                // An error means that the caller has given up.
                 network.send_errand((to, from), Box::new(move || drop(answer.send(value))));
             });
         };

@@ -1,4 +1,4 @@
-//! One direction of a stream: what has arrived and is not read yet.
+//! The receive buffer for one direction of a stream.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -12,12 +12,12 @@ use tonic::Status;
 use super::{Network, Stream};
 use crate::moment::Moment;
 
-/// Something that arrives.
+/// A frame of a stream.
 #[derive(Debug, Clone)]
 pub(super) enum Item {
     /// A message.
     Message(Bytes),
-    /// What follows the last message.
+    /// The trailers after the last message.
     Trailers(tonic::codegen::http::HeaderMap),
     /// The end without trailers.
     End,
@@ -35,7 +35,7 @@ struct Arrived {
     /// Whether the reader was dropped.
     abandoned: bool,
     reader: Option<Waker>,
-    /// When the last item in order arrives.
+    /// The arrival time of the last in-order item.
     last: Moment,
 }
 
@@ -47,20 +47,20 @@ impl Pipe {
         wake(arrived);
     }
 
-    /// Breaks the pipe; its reader gets an error at once.
+    /// Breaks the pipe; its reader gets an error immediately.
     pub(super) fn fail(&self) {
         let mut arrived = self.lock();
         arrived.broken = true;
         wake(arrived);
     }
 
-    /// Whether the pipe is broken or its reader was dropped, so that sending is of no use.
+    /// Whether the pipe is broken or its reader was dropped, so that sending is pointless.
     pub(super) fn is_dead(&self) -> bool {
         let arrived = self.lock();
         arrived.broken || arrived.abandoned
     }
 
-    /// A delay in milliseconds that is not shorter than `delay_ms` and overtakes nothing.
+    /// A delay of at least `delay_ms` milliseconds that preserves ordering.
     pub(super) fn in_order(&self, now: Moment, delay_ms: u64) -> u64 {
         let mut arrived = self.lock();
         let at = now.plus_ms(delay_ms).max(arrived.last);

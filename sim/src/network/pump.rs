@@ -1,4 +1,4 @@
-//! The sending end of a stream: takes messages out of a body and gives them to the network.
+//! The sending end of a stream: forwards the messages of a body to the network.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use tonic::body::Body;
 use super::pipe::Item;
 use super::{Direction, Network, Parcel, Stream};
 
-/// Bytes before each message of gRPC: whether it is compressed, and its length.
+/// Length of the gRPC message prefix: a compression flag and the message length.
 const PREFIX_BYTES: usize = 5;
 
 /// Sends everything in the body, until it ends or its reader is gone.
@@ -37,7 +37,7 @@ pub(super) async fn run(network: &Network, stream: &Arc<Stream>, direction: Dire
     network.end(stream, direction, Item::End);
 }
 
-/// The messages in a piece of a body, each with its prefix. The sender never splits a message over two pieces.
+/// Splits a body chunk into prefixed messages. The sender never splits a message across chunks.
 fn messages(mut data: Bytes) -> impl Iterator<Item = Bytes> {
     std::iter::from_fn(move || {
         if data.len() < PREFIX_BYTES {
@@ -87,7 +87,7 @@ impl Network {
         state.schedule(delay_ms, Parcel::Item(pipe, item));
     }
 
-    /// Sends what follows the last message.
+    /// Sends the trailers or the end of the stream.
     fn end(&self, stream: &Arc<Stream>, direction: Direction, item: Item) {
         let pipe = match direction {
             Direction::There => stream.request.clone(),

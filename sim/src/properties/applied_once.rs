@@ -1,16 +1,16 @@
-//! A request is carried out once, however often it is sent: it makes one version, and every answer names that one.
+//! A request is applied once, however often it is sent: it creates one version, and every response returns that version.
 
 use std::collections::BTreeMap;
 
 use super::{Property, Scene, appends};
 use crate::event::Event;
 
-/// Compares the requests with the versions that they have made.
+/// Compares the requests with the versions that they created.
 #[derive(Default)]
 pub(super) struct AppliedOnce {
-    /// The version that each request has made.
+    /// The version that each request created.
     made: BTreeMap<String, (String, u64)>,
-    /// The request that has made each version.
+    /// The request that created each version.
     makers: BTreeMap<(String, u64), String>,
 }
 
@@ -41,7 +41,7 @@ impl AppliedOnce {
             .entry(request.to_owned())
             .or_insert_with(|| made.clone());
         if *first != made {
-            return Err(format!("request {request} made {first:?} and {made:?}"));
+            return Err(format!("request {request} created {first:?} and {made:?}"));
         }
         let maker = self
             .makers
@@ -49,7 +49,7 @@ impl AppliedOnce {
             .or_insert_with(|| request.to_owned());
         if maker != request {
             return Err(format!(
-                "version {made:?} was made by request {maker} and by request {request}"
+                "version {made:?} was created by request {maker} and by request {request}"
             ));
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! A read includes everything that was acknowledged longer ago than the staleness that it reports, and a bounded read reports no
-//! more than its bound.
+//! A read includes every write acknowledged earlier than its reported staleness, and a bounded read's staleness is within its
+//! bound.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! An entry that one node knows to be committed at an index is the one that every node knows to be committed there, for ever.
+//! Once an entry is committed at an index on one node, no node ever commits a different entry there.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::{Print, Property, Scene, prints};
 #[derive(Default)]
 pub(super) struct CommittedStays {
     committed: BTreeMap<u64, (Print, NodeId)>,
-    /// The last entry that was checked, for each start of a node.
+    /// The last entry that was checked, for each node incarnation.
     followed: BTreeMap<(NodeId, u64), u64>,
 }
 

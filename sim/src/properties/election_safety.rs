@@ -1,4 +1,4 @@
-//! No node leads twice by one election: after a restart, it must be elected again.
+//! No node leads twice from one election: after a restart, it must be elected again.
 //!
 //! The consensus library orders votes by term and then by candidate. So in one term, a candidate with a higher id may win after
 //! one with a lower id, as it would in a later term. Only the pair of term and candidate is unique.
@@ -10,10 +10,10 @@ use covey_state::NodeId;
 
 use super::{Property, Scene};
 
-/// Compares the starts of a node in which it led in the same term.
+/// Checks that only one incarnation of a node leads in a term.
 #[derive(Default)]
 pub(super) struct ElectionSafety {
-    /// The start of the node that led in a term.
+    /// The incarnation of the node that led in a term.
     leaders: BTreeMap<(u64, NodeId), u64>,
 }
 
@@ -28,7 +28,7 @@ impl Property for ElectionSafety {
             let first = *self.leaders.entry((term, node.node)).or_insert(start);
             if first != start {
                 return Err(format!(
-                    "{} leads in term {term} after its start {start} by the election of its start {first}",
+                    "{} leads term {term} in incarnation {start}, but was elected in incarnation {first}",
                     node.node
                 ));
             }

@@ -1,4 +1,4 @@
-//! A linearizable read includes everything that was acknowledged, or shown by such a read, before it began; and an append comes
+//! A linearizable read includes everything that was acknowledged, or returned by such a read, before it began; and an append comes
 //! after everything that was acknowledged before it began.
 
 use std::collections::BTreeSet;

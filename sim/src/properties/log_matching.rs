@@ -12,7 +12,7 @@ type Met = (Print, Option<Print>, NodeId);
 /// Compares the logs of all nodes.
 ///
 /// Each entry is remembered under its index and election, together with the entry directly before it. Two logs that have an entry
-/// of the same index and election must agree on both, and so, step by step, on all entries before it.
+/// of the same index and election must agree on both, and so, by induction, on all entries before it.
 #[derive(Default)]
 pub(super) struct LogMatching {
     /// The entry at an index from an election, and the one before it.
@@ -77,7 +77,7 @@ impl LogMatching {
         }
         match (known.1, previous) {
             (Some(one), Some(other)) if one != other => Err(format!(
-                "before entry {index} of {:?} stands {one:?} on {} and {other:?} on {node}",
+                "the predecessor of entry {index} of {:?} is {one:?} on {} and {other:?} on {node}",
                 print.election, known.2
             )),
             (None, Some(_)) => {

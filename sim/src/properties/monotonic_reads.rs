@@ -23,7 +23,7 @@ impl Property for MonotonicReads {
             let seen = self.seen.entry((read.client, read.model.clone())).or_default();
             if let Consistency::AtLeast(index) = read.consistency {
                 if read.index < index {
-                    return Err(format!("{read:?} stops before the entry asked for"));
+                    return Err(format!("{read:?} is behind the requested index"));
                 }
                 if index >= seen.0 && read.count < seen.1 {
                     return Err(format!(

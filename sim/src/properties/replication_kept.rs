@@ -1,6 +1,6 @@
-//! The number of voters never falls below the replication factor, neither in a decided placement nor in a committed membership,
-//! on both sides of a change that is half done. Only a damaged replica that its group has removed may be missing, until it votes
-//! again. A new group has its maker as the only voter, and is checked from when it first has all its voters.
+//! The number of voters never falls below the replication factor, in a planned placement or in either voter set of a committed
+//! membership. Only an evicted corrupt replica may be missing, until it votes again. A new group starts with its creator as the
+//! only voter, and is checked once it is fully replicated.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use covey_state::NodeId;
 use super::{Observed, Property, Scene, Side, memberships};
 use crate::event::Event;
 
-/// Checks the decided placements and the committed memberships.
+/// Checks the planned placements and the committed memberships.
 #[derive(Default)]
 pub(super) struct ReplicationKept {
-    /// Damaged replicas that were removed, and whether a membership without them was seen.
+    /// Evicted corrupt replicas, and whether a membership without them was seen.
     let_go: Vec<(NodeId, bool)>,
-    /// Whether the group has ever had as many voters as it should.
+    /// Whether the group has ever been fully replicated.
     whole: bool,
     /// The first entry that was not checked yet. Each is checked on the node that first knows it to be committed.
     next: u64,
@@ -29,7 +29,7 @@ impl Property for ReplicationKept {
         for event in scene.events {
             match event {
                 Event::Placed { voters } if voters.len() < scene.replication => {
-                    return Err(format!("only {voters:?} are to vote"));
+                    return Err(format!("placement has too few voters: {voters:?}"));
                 }
                 Event::LetGo { node } => self.let_go.push((*node, false)),
                 _ => {}
@@ -43,7 +43,7 @@ impl Property for ReplicationKept {
 }
 
 impl ReplicationKept {
-    /// Checks the entries that no node had known to be committed before.
+    /// Checks newly committed entries.
     fn follow(&mut self, node: &Observed, replication: usize) -> Result<(), String> {
         let Some(end) = node.status.committed_index.filter(|end| *end >= self.next) else {
             return Ok(());
@@ -60,7 +60,7 @@ impl ReplicationKept {
             let missing = self.let_go.iter().map(|(node, _)| *node);
             let counted: BTreeSet<NodeId> = side.iter().copied().chain(missing).collect();
             if counted.len() < replication {
-                return Err(format!("entry {index} has only {side:?} vote"));
+                return Err(format!("entry {index} has too few voters: {side:?}"));
             }
         }
         for (node, seen) in &mut self.let_go {

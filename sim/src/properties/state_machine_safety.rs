@@ -1,4 +1,4 @@
-//! All state machines get the same entry at the same index, and give the same answer to it.
+//! All state machines get the same entry at the same index, and return the same response.
 
 use std::collections::BTreeMap;
 

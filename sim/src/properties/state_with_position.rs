@@ -10,9 +10,9 @@ use crate::event::{Durable, Event};
 /// Compares the states of starting nodes with the entries that were applied.
 #[derive(Default)]
 pub(super) struct StateWithPosition {
-    /// The versions of each model after each entry that made one.
+    /// Each model's version count after each entry that created one.
     counts: BTreeMap<String, BTreeMap<u64, u64>>,
-    /// The last entry applied to each node's present state.
+    /// The last entry applied to each node's current state.
     positions: BTreeMap<NodeId, u64>,
 }
 
@@ -32,7 +32,7 @@ impl Property for StateWithPosition {
                     let position = self.positions.entry(applied.node).or_default();
                     if applied.index <= *position {
                         return Err(format!(
-                            "{} is given entry {} but has taken in entry {position}",
+                            "{} applies entry {} but has already applied entry {position}",
                             applied.node, applied.index
                         ));
                     }

@@ -1,6 +1,5 @@
-//! The voters of a committed membership, on either side of a change that is half done, are a set that some node has requested, so
-//! never fewer nodes. And each membership has a set in common with the one before it, so that no majority of the one can decide
-//! without the other.
+//! Every voter set of a committed membership, joint or not, was requested by some node. Consecutive memberships share a voter
+//! set, so their quorums always intersect.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +12,7 @@ pub(super) struct VotersAsAsked {
     asked: BTreeSet<Side>,
     /// The first entry that was not checked yet. Each is checked on the node that first knows it to be committed.
     next: u64,
-    /// The sides of the last membership before `next`; empty after a gap.
+    /// The voter sets of the last membership before `next`; empty after a gap.
     sides: BTreeSet<Side>,
 }
 
@@ -36,7 +35,7 @@ impl Property for VotersAsAsked {
 }
 
 impl VotersAsAsked {
-    /// Checks the entries that no node had known to be committed before.
+    /// Checks newly committed entries.
     fn follow(&mut self, node: &Observed) -> Result<(), String> {
         let Some(end) = node.status.committed_index.filter(|end| *end >= self.next) else {
             return Ok(());
@@ -56,12 +55,12 @@ impl VotersAsAsked {
     fn meet(&mut self, index: u64, sides: BTreeSet<Side>) -> Result<(), String> {
         if let Some(stranger) = sides.iter().find(|side| !self.asked.contains(*side)) {
             return Err(format!(
-                "entry {index} has {stranger:?} vote, which nobody asked for"
+                "entry {index} has voters {stranger:?}, which were never requested"
             ));
         }
         if sides.is_empty() || (!self.sides.is_empty() && self.sides.is_disjoint(&sides)) {
             return Err(format!(
-                "entry {index} has {sides:?} vote after {:?}: a majority of each may not meet",
+                "entry {index} has voters {sides:?} after {:?}: their quorums may not intersect",
                 self.sides
             ));
         }
@@ -85,8 +84,8 @@ mod tests {
         assert!(page.meet(2, sides([&[1, 2, 3], &[1, 2]])).is_ok());
         assert!(page.meet(3, sides([&[1, 2]])).is_ok());
         let words = page.meet(4, sides([&[1]])).unwrap_err();
-        assert!(words.contains("nobody asked for"), "{words}");
+        assert!(words.contains("never requested"), "{words}");
         let words = page.meet(4, sides([&[3, 4]])).unwrap_err();
-        assert!(words.contains("may not meet"), "{words}");
+        assert!(words.contains("may not intersect"), "{words}");
     }
 }

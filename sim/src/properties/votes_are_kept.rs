@@ -1,7 +1,7 @@
-//! A vote that a node has given is on its disk when the node starts again, and after that the node gives no lower vote.
+//! A granted vote survives a restart, and the node never grants a lower vote afterwards.
 //!
-//! Votes are ordered by term and then by candidate. The answers that a node gives between two starts may leave it in any order,
-//! so votes are only compared across a start.
+//! Votes are ordered by term and then by candidate. Responses within one incarnation may be sent in any order, so votes are only
+//! compared across restarts.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use covey_state::NodeId;
 use super::{Property, Scene};
 use crate::event::Event;
 
-/// Compares the votes of each node with those from before its start.
+/// Compares the votes of each node with those from before its restart.
 #[derive(Default)]
 pub(super) struct VotesAreKept {
-    /// The greatest vote that each node has given.
+    /// The highest vote that each node has granted.
     given: BTreeMap<NodeId, (u64, NodeId)>,
-    /// The greatest vote that each node had given when it started.
+    /// The highest vote that each node had granted when it started.
     before: BTreeMap<NodeId, (u64, NodeId)>,
 }
 
@@ -35,7 +35,7 @@ impl Property for VotesAreKept {
                     let vote = (*term, *candidate);
                     if let Some(before) = self.before.get(node).filter(|before| vote < **before) {
                         return Err(format!(
-                            "{node} votes for {vote:?} but has voted for {before:?} before its start"
+                            "{node} votes for {vote:?} but has voted for {before:?} before its restart"
                         ));
                     }
                     let newest = self.given.entry(*node).or_insert(vote);
@@ -46,7 +46,7 @@ impl Property for VotesAreKept {
                     let newest = self.given.get(node).copied();
                     if held < newest {
                         return Err(format!(
-                            "{node} starts with the vote {held:?} but has given {newest:?}"
+                            "{node} starts with the vote {held:?} but has granted {newest:?}"
                         ));
                     }
                     if let Some(held) = held {
@@ -115,12 +115,12 @@ mod tests {
     fn a_vote_is_neither_lost_by_a_start_nor_followed_by_a_lower_one() {
         let mut page = VotesAreKept::default();
         assert!(check(&mut page, granted(5)).is_ok());
-        assert!(check(&mut page, started(4)).unwrap_err().contains("has given"));
+        assert!(check(&mut page, started(4)).unwrap_err().contains("has granted"));
         assert!(check(&mut page, started(5)).is_ok());
         assert!(
             check(&mut page, granted(4))
                 .unwrap_err()
-                .contains("before its start")
+                .contains("before its restart")
         );
         assert!(check(&mut page, granted(6)).is_ok());
     }

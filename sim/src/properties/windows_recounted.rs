@@ -16,11 +16,11 @@ use crate::ledger::{Counts, Flush, Ledger};
 /// Compares the counts of states with a recount of the requests.
 #[derive(Default)]
 pub(super) struct WindowsRecounted {
-    /// What each request asks to be counted.
+    /// The payload of each request.
     asked: BTreeMap<String, Counts>,
-    /// What each entry counts.
+    /// The payload of each entry.
     entries: BTreeMap<u64, Counts>,
-    /// The entry that counts a request.
+    /// The log index at which each request was first applied.
     places: BTreeMap<String, u64>,
     /// The last entry that was acknowledged as counted, over time.
     acknowledged: Floors,
@@ -44,7 +44,7 @@ impl Property for WindowsRecounted {
                 Event::Counted(counted) => self.acknowledge(counted)?,
                 Event::Started { node, durable, .. } => {
                     self.compare(durable.applied, &durable.ledger)
-                        .map_err(|words| format!("{node} starts with what it should not: {words}"))?;
+                        .map_err(|words| format!("{node} starts with incorrect counts: {words}"))?;
                 }
                 Event::Recounted(read) => self.check_read(read)?,
                 Event::Stopped { .. }
@@ -67,7 +67,7 @@ impl WindowsRecounted {
             return Ok(());
         };
         if self.asked.get(&applied.request) != Some(counts) {
-            return Err(format!("{applied:?} is not what anybody asked for"));
+            return Err(format!("{applied:?} does not match any request"));
         }
         if !self.places.contains_key(&applied.request) {
             self.places.insert(applied.request.clone(), applied.index);
@@ -78,7 +78,7 @@ impl WindowsRecounted {
 
     fn acknowledge(&mut self, counted: &Counted) -> Result<(), String> {
         let Some(place) = self.places.get(&counted.request) else {
-            return Err(format!("{counted:?} has never been taken in"));
+            return Err(format!("{counted:?} was never applied"));
         };
         let is_in = match self.entries.get(place) {
             Some(Counts::Rows(rows)) => counted.accepted == Some(rows.len() as u64),
@@ -133,7 +133,7 @@ impl WindowsRecounted {
             return Err(format!("{read:?} although entry {floor} was acknowledged before"));
         }
         self.compare(read.index, &read.ledger)
-            .map_err(|words| format!("{} shows what it should not: {words}", read.node))
+            .map_err(|words| format!("{} returns incorrect counts: {words}", read.node))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The requests of the clients: versions of models, rows of a view with windows, and deltas of drift counters.
+//! Generates client requests: model versions, rows for a windowed view, and drift counter deltas.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::moment::Moment;
 /// The deployment whose drift is counted.
 const DEPLOYMENT: &str = "larch-live";
 
-/// The most rows of a push, and the most windows of a flush.
+/// Maximum rows per push, and windows per flush.
 const ROWS_MAX: u64 = 6;
 const DELTAS_MAX: u64 = 3;
 
@@ -28,17 +28,17 @@ const DELTAS_MAX: u64 = 3;
 const DRIFT_WINDOWS: u64 = 4;
 const DRIFT_VERSIONS: u64 = 2;
 
-/// The probability that a client flushes as a node that was restarted, and has lost what it had not flushed.
+/// The probability that a client simulates a node restart, losing its unflushed counters.
 const NEW_LIFE: f64 = 0.1;
 
-/// Makes requests, all of them different.
+/// Generates distinct requests.
 pub(super) struct Requests {
     chance: Chance,
     made: u64,
     rows: u64,
     /// For each client, the incarnation under which it counts drift, and the number of its last flush.
     marks: Vec<(u64, u64)>,
-    /// How far the time of the clients is ahead of the world's, in microseconds.
+    /// The clients' clock offset from simulation time, in microseconds.
     ahead: i64,
     /// The cluster version that the clients use.
     version: ClusterVersion,
@@ -160,8 +160,7 @@ impl Requests {
         (version, Timestamp::from_micros(hour * HOUR), counts)
     }
 
-    /// Gives a request another id, as a node does that sends the same flush again: the state must recognise it by its number
-    /// alone.
+    /// Assigns a new request ID, as a node does when it resends a flush. The state must deduplicate it by sequence number alone.
     pub(super) fn rename(&mut self, request: &mut Request) {
         self.made += 1;
         request.id = RequestId::Unique(u128::from(self.made), 0);
@@ -181,7 +180,7 @@ impl Requests {
     }
 }
 
-/// The requests that make the view and the models.
+/// The requests that create the view and the models.
 pub(super) fn founding() -> Vec<Bytes> {
     let models = MODELS.iter().map(|model| Command::CreateModel {
         name: (*model).to_owned(),
@@ -193,7 +192,7 @@ pub(super) fn founding() -> Vec<Bytes> {
         at: Timestamp::from_micros(1),
         by: "sim".to_owned(),
         command,
-        // Half of the worlds are upgraded later.
+        // Half of the runs are upgraded later.
         version: ClusterVersion::V1,
         origin: None,
     });
@@ -224,7 +223,7 @@ fn view() -> InstalledView {
             entity: "tree".to_owned(),
             columns: vec![column],
             ttl_micros: None,
-            // The clock of the group begins with the world, so most events are in its future.
+            // The group's clock starts at zero, so most events are in its future.
             future_tolerance_micros: EVENTS_END + DAY,
             retention_micros: None,
             event_key: Vec::new(),

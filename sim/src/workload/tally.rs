@@ -1,4 +1,4 @@
-//! Counts the outcomes of the clients' work.
+//! Counts the outcomes of client operations.
 
 /// The number of outcomes of each kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -7,13 +7,13 @@ pub struct Tally {
     pub appends: u64,
     /// Pushes and flushes that were acknowledged.
     pub counts: u64,
-    /// Acknowledged repeats of older requests.
+    /// Acknowledged replays of older requests.
     pub repeats: u64,
-    /// Reads that were answered.
+    /// Successful reads.
     pub reads: u64,
-    /// Reads of what was counted that were answered.
+    /// Successful reads of rows and counters.
     pub recounts: u64,
-    /// Attempts that failed or whose node went away.
+    /// Attempts that failed or whose node crashed.
     pub failures: u64,
     /// Appends, pushes and flushes whose outcome is unknown.
     pub unknown: u64,

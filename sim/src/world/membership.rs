@@ -1,6 +1,5 @@
-//! The members of the group. The planner runs here instead of on the leader of the control group, and decides where the replicas
-//! belong. Each node learns of a decision after a while, and runs the production passes of [`covey_cluster::Membership`] with the
-//! decisions that it knows.
+//! Group membership. The placement planner runs here instead of on the control group's leader. Each node learns its decisions
+//! with a delay, and runs the production passes of [`covey_cluster::Membership`] on the placement that it knows.
 
 mod station;
 
@@ -31,25 +30,25 @@ const DEAD_AFTER_MS: u64 = 1_500;
 const HEARS: f64 = 0.5;
 /// How often a node repeats each pass, on its own clock.
 const PASS_EVERY: Duration = Duration::from_millis(100);
-/// How long the first requests may take.
+/// The timeout of the setup requests.
 const FOUNDING_LIMIT: Duration = Duration::from_secs(60);
 
-/// The decisions about members, and what they depend on.
+/// The planner's inputs and decisions.
 pub(super) struct Membership {
     replication: u32,
     decisions: Decisions,
-    /// Nodes that are to give up their replicas.
+    /// Nodes that must give up their replicas.
     pub(super) leaving: BTreeSet<NodeId>,
     /// When each node was last seen running.
     heard: BTreeMap<NodeId, Moment>,
     /// The last incarnation of each node whose passes were started.
     staffed: BTreeMap<NodeId, u64>,
-    /// Whether the first requests were sent.
+    /// Whether the setup requests were sent.
     opened: bool,
 }
 
 impl Membership {
-    /// `first` is chosen to make the group.
+    /// `first` is the node that creates the group.
     pub(super) fn new(replication: u32, first: NodeId) -> Self {
         let placement = Placement {
             revision: 1,
@@ -67,12 +66,12 @@ impl Membership {
         }
     }
 
-    /// The decided placement of the group.
+    /// The planned placement of the group.
     pub(super) fn decided(&self) -> Placement {
         self.decisions.lock().decided.clone()
     }
 
-    /// Whether no replica waits to be rebuilt.
+    /// Whether no replica is waiting to be rebuilt.
     pub(super) fn is_sound(&self) -> bool {
         self.decisions.lock().damaged.is_none()
     }
@@ -128,8 +127,7 @@ impl Membership {
         }
     }
 
-    /// Starts the passes on every node that has started since the last check. A node still knows after a restart what it had
-    /// learned.
+    /// Starts the passes on every node that has started since the last check. A node's known placement survives restarts.
     fn staff(&mut self, nodes: &[Node], network: &Network, trace: &Trace) {
         for node in nodes {
             let Some((host, runtime)) = node.host() else {
@@ -153,7 +151,7 @@ impl Membership {
         }
     }
 
-    /// Has the maker of the group send the first requests.
+    /// Sends the setup requests from the group's creator.
     fn open(&mut self, nodes: &[Node]) {
         let Some(maker) = self.decided().maker.filter(|_| !self.opened) else {
             return;
@@ -193,7 +191,7 @@ fn repeat<P>(
 }
 
 impl World {
-    /// Plans the members of the group, and moves everything on that depends on the plan.
+    /// Replans the placement and advances everything that depends on it.
     pub(super) fn keep_members(&mut self) {
         if let Some(voters) = self.membership.decide(self.now, &self.nodes) {
             self.trace.event(Event::Placed { voters });
@@ -210,12 +208,12 @@ impl World {
         }
     }
 
-    /// Damages the replica of a node; one at a time, because the others have to be a majority.
+    /// Corrupts a node's replica. Only one is corrupt at a time, because the others must form a quorum.
     pub(super) fn damage(&self, node: NodeId) {
         self.membership.decisions.lock().damaged.get_or_insert(node);
     }
 
-    /// Reports the damage to the node with the damaged replica, and again after each start until the replica is erased.
+    /// Reports the corruption to the affected node, and again after each restart until the replica is erased.
     fn find_damage(&self) {
         let damaged = self.membership.decisions.lock().damaged;
         let node = self.nodes.iter().find(|node| Some(node.id) == damaged);

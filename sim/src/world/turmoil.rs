@@ -1,4 +1,4 @@
-//! Begins the faults of a world when they are due, and ends them.
+//! Injects and ends scheduled faults.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::node::{GROUP, Node};
 use crate::schedule::Fault;
 
 impl World {
-    /// Begins the faults that are due, and ends those that are over.
+    /// Starts the faults that are due, and ends expired ones.
     pub(super) fn faults(&mut self) -> anyhow::Result<()> {
         let mut over = Vec::new();
         let now = self.now;
@@ -123,7 +123,7 @@ impl World {
         Ok(())
     }
 
-    /// Starts every node that no fault keeps off.
+    /// Starts every node that is not held down by an active fault.
     pub(super) fn start_all(&mut self) -> anyhow::Result<()> {
         let peers: Vec<Peer> = self.nodes.iter().map(Node::peer).collect();
         let lasting = &self.lasting;
@@ -177,6 +177,6 @@ impl World {
 
     pub(super) fn node(&mut self, id: NodeId) -> &mut Node {
         let place = self.nodes.iter().position(|node| node.id == id);
-        &mut self.nodes[place.expect("a schedule names only nodes that it has")]
+        &mut self.nodes[place.expect("a schedule only refers to its own nodes")]
     }
 }

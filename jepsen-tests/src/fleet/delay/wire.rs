@@ -5,7 +5,7 @@ const QUEUE: u16 = 3 << 8;
 const PACKET: u16 = QUEUE;
 const VERDICT: u16 = QUEUE | 1;
 const CONFIG: u16 = QUEUE | 2;
-/// The type of an answer to a request that asked for one.
+/// The message type of an acknowledgement.
 const ERROR: u16 = 2;
 
 /// `NLM_F_REQUEST` and `NLM_F_ACK`.
@@ -47,7 +47,7 @@ pub(super) enum Told {
     Answer(i32),
 }
 
-/// Binds a queue with a limit of packets. The kernel sends no packet contents, and answers with [`Told::Answer`].
+/// Binds a queue with a limit of packets. The kernel sends no packet contents, and responds with [`Told::Answer`].
 pub(super) fn bind(queue: u16, packets_max: u32) -> Vec<u8> {
     let mut attributes = attribute(COMMAND, &[1, 0, 0, 0]);
     attributes.extend(attribute(PARAMETERS, &[0, 0, 0, 0, 1]));
@@ -102,7 +102,7 @@ fn message(kind: u16, flags: u16, queue: u16, attributes: &[u8]) -> Vec<u8> {
     let mut bytes = length.to_ne_bytes().to_vec();
     bytes.extend(kind.to_ne_bytes());
     bytes.extend(flags.to_ne_bytes());
-    // Sequence number and port id stay 0: one socket sends all requests, and their answers arrive in order.
+    // Sequence number and port id stay 0: one socket sends all requests, and their responses arrive in order.
     bytes.extend([0; 8]);
     bytes.extend([0, 0]);
     bytes.extend(queue.to_be_bytes());

@@ -2,12 +2,12 @@
 
 use rand::Rng;
 
-/// What a power failure discarded.
+/// The data that a power failure discarded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Lost {
     /// The number of written bytes that had not been synced.
     pub(crate) bytes: u64,
-    /// The number of files of which a part of the unsynced bytes survived.
+    /// The number of files whose unsynced bytes partly survived.
     pub(crate) torn: u64,
     /// The number of names that had been created, moved or removed without a sync.
     pub(crate) names: u64,

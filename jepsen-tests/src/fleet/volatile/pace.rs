@@ -80,10 +80,10 @@ mod tests {
         assert_eq!(
             pace.end(&without),
             Err(Errno::IO),
-            "nor is one that is begun without power"
+            "a sync started without power fails"
         );
         pace.restore_power();
-        assert_eq!(pace.end(&begun), Err(Errno::IO), "it is not made good later");
+        assert_eq!(pace.end(&begun), Err(Errno::IO), "restoring power does not complete it");
         assert_eq!(pace.speed_up(), 2);
         let begun = pace.begin();
         assert_eq!(begun.takes, Duration::ZERO);

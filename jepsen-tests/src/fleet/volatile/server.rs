@@ -1,4 +1,4 @@
-//! The connection to the kernel: the mount, and the loop that answers FUSE requests.
+//! The connection to the kernel: the mount, and the loop that serves FUSE requests.
 
 use std::ffi::{CString, OsString};
 use std::fs::File;
@@ -25,10 +25,10 @@ pub(super) fn attach(place: &Path) -> Result<File> {
         .read(true)
         .write(true)
         .open("/dev/fuse")
-        .context("no /dev/fuse")?;
+        .context("cannot open /dev/fuse")?;
     let descriptor = device.as_raw_fd();
     let options = format!("fd={descriptor},rootmode=40000,user_id=0,group_id=0,allow_other");
-    let options = CString::new(options).context("options have no zero byte")?;
+    let options = CString::new(options).context("mount options contain a NUL byte")?;
     mount(
         "covey-jepsen",
         place,
@@ -39,7 +39,7 @@ pub(super) fn attach(place: &Path) -> Result<File> {
     Ok(device)
 }
 
-/// Answers requests until the file system is unmounted.
+/// Serves requests until the file system is unmounted.
 pub(super) fn serve(mut device: &File, volume: &Mutex<Volume>) {
     let mut buffer = vec![0; REQUEST_MAX];
     loop {
@@ -64,7 +64,7 @@ pub(super) fn serve(mut device: &File, volume: &Mutex<Volume>) {
             Some(Err(why)) => refused(unique, why),
             None => continue,
         };
-        // An answer that cannot be delivered is no longer expected.
+        // If a reply cannot be delivered, the kernel no longer expects it.
         drop(device.write_all(&bytes));
     }
 }
@@ -79,7 +79,7 @@ fn sync(volume: &Mutex<Volume>, node: u64) -> Result<(), Errno> {
     if !begun.takes.is_zero() {
         #[allow(
             clippy::disallowed_methods,
-            reason = "the thread is the disk's own, and the disk is slow"
+            reason = "simulates a slow disk on its dedicated thread"
         )]
         // sleep: simulates a slow disk.
         std::thread::sleep(begun.takes);
@@ -89,7 +89,7 @@ fn sync(volume: &Mutex<Volume>, node: u64) -> Result<(), Errno> {
     volume.sync(node)
 }
 
-/// The answer to a request; `None` if the request has none.
+/// Handles a request. Returns `None` if it needs no reply.
 fn answer(volume: &mut Volume, request: Request<'_>) -> Option<Result<Answer, Errno>> {
     match request.ask {
         Ask::Forget(times) => {
@@ -151,7 +151,7 @@ fn carry_out(volume: &mut Volume, node: u64, ask: Ask<'_>) -> Result<Answer, Err
     }
 }
 
-/// The answer that introduces a file or directory to the kernel, which the kernel then references.
+/// An entry reply, which gives the kernel a reference to the node.
 fn entry(volume: &mut Volume, number: u64) -> Result<Answer, Errno> {
     let found = attributes(volume, number)?;
     volume.tell(number);

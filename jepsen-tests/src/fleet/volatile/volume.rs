@@ -1,4 +1,4 @@
-//! The content of the file system, and what of it would survive a power failure. Pure: no kernel, no clock.
+//! The content of the file system, and the part that would survive a power failure. Pure: no kernel, no clock.
 //!
 //! Invariant: `synced` is what a power failure leaves; only a sync changes it.
 
@@ -52,12 +52,12 @@ impl Volume {
         }
     }
 
-    /// Sets whether writes are refused because the disk is full.
+    /// Sets whether writes fail because the disk is full.
     pub(super) fn set_full(&mut self, full: bool) {
         self.full = full;
     }
 
-    /// Whether writes are refused because the disk is full.
+    /// Whether writes fail because the disk is full.
     pub(super) fn is_full(&self) -> bool {
         self.full
     }
@@ -144,7 +144,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Reads at most `length` bytes from an offset on.
+    /// Reads at most `length` bytes at an offset.
     pub(super) fn read(&self, number: u64, offset: u64, length: usize) -> Result<&[u8], Errno> {
         let bytes = &self.bytes(number)?.now;
         let from = usize::try_from(offset).map_or(bytes.len(), |offset| offset.min(bytes.len()));
@@ -258,7 +258,7 @@ impl Volume {
         *self.known.entry(number).or_default() += 1;
     }
 
-    /// Releases references of the kernel. A node without references is deleted if it has no name, neither now nor after a power
+    /// Releases kernel references. A node without references is deleted if it has no name, neither now nor after a power
     /// failure.
     pub(super) fn forget(&mut self, number: u64, times: u64) {
         let known = self.known.entry(number).or_default();

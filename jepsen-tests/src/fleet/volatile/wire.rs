@@ -21,7 +21,7 @@ const SET_SIZE: u32 = 1 << 3;
 /// A request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Request<'a> {
-    /// The id of the request, which the answer must contain.
+    /// The id of the request, which the reply must contain.
     pub(super) unique: u64,
     /// The file or directory.
     pub(super) node: u64,
@@ -164,7 +164,7 @@ pub(super) struct Attributes {
     pub(super) links: u32,
 }
 
-/// An answer under construction.
+/// A reply under construction.
 #[derive(Debug, Default)]
 pub(super) struct Answer(Vec<u8>);
 
@@ -179,7 +179,7 @@ impl Answer {
         self
     }
 
-    /// The answer to the handshake.
+    /// The reply to the handshake.
     pub(super) fn init(readahead: u32, flags: u32) -> Self {
         let queues = 64 | 48 << 16;
         let agreed = Self::default()
@@ -251,7 +251,7 @@ impl Answer {
         answer
     }
 
-    /// Directory entries from an offset on, as many as fit into `length` bytes.
+    /// Directory entries starting at an offset, as many as fit into `length` bytes.
     pub(super) fn list(names: &[(OsString, u64, bool)], offset: u64, length: u32) -> Self {
         let mut answer = Self::default();
         let from = usize::try_from(offset).unwrap_or(usize::MAX);
@@ -271,13 +271,13 @@ impl Answer {
         answer
     }
 
-    /// The complete answer to a successful request.
+    /// Encodes a success reply.
     pub(super) fn framed(self, unique: u64) -> Vec<u8> {
         frame(unique, 0, &self.0)
     }
 }
 
-/// The complete answer to a failed request.
+/// Encodes an error reply.
 pub(super) fn refused(unique: u64, why: Errno) -> Vec<u8> {
     frame(unique, -why.raw_os_error(), &[])
 }

@@ -1,48 +1,48 @@
-//! The points at which the integral over the likelihood of an input to be known is taken: those of Gauss and Legendre, which give the
-//! integral of a polynomial without an error if its degree is less than twice their number.
+//! Gauss-Legendre quadrature over the probability `t` that an input is known. `n` points are exact for polynomials of degree
+//! below `2n`.
 //!
-//! At likelihood `t`, a row comes past the nodes of an input with `1 - t` times the share of the training rows that did, and with `t`
-//! if it takes their turns itself. Its *gain* is what changes between "known" and "unknown", divided by that.
+//! A row passes an input's splits with probability `1 - t` times their cover fraction, plus `t` if it satisfies them. Its *gain*
+//! is the difference between the known and unknown cases, divided by that probability.
 
 use std::f64::consts::PI;
 
-/// A point.
+/// A quadrature point.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Point {
-    /// The likelihood that an input is known.
+    /// The probability that an input is known.
     known: f64,
-    /// What the point counts; together they count 1.
+    /// The quadrature weight. The weights sum to 1.
     weight: f64,
 }
 
 impl Point {
-    /// How likely a row comes past nodes whose turns it takes.
+    /// The probability that a row passes splits that it satisfies.
     pub(super) fn taken(&self, share: f64) -> f64 {
         self.left(share) + self.known
     }
 
-    /// How likely a row comes past nodes whose turns it does not take.
+    /// The probability that a row passes splits that it does not satisfy.
     pub(super) fn left(&self, share: f64) -> f64 {
         share * (1.0 - self.known)
     }
 
-    /// The weighted gain of a row that takes the turns.
+    /// The weighted gain of a row that satisfies the splits.
     pub(super) fn gain_taken(&self, share: f64) -> f64 {
         self.weight * (1.0 - share) / self.taken(share)
     }
 
-    /// The weighted gain of a row that does not, whatever the share.
+    /// The weighted gain of a row that does not, which is independent of the cover.
     pub(super) fn gain_left(&self) -> f64 {
         -self.weight / (1.0 - self.known)
     }
 }
 
-/// The points for answers that depend on at most so many inputs.
+/// The quadrature points for outputs that depend on at most `inputs` inputs.
 pub(super) fn points(inputs: usize) -> Vec<Point> {
     // The integral for one input has a factor for each other one.
     let count = inputs.div_ceil(2).max(1);
     let point = |place: usize| {
-        // Newton's method for a root of Legendre's polynomial, from a good guess.
+        // Newton's method for a root of the Legendre polynomial, from a good guess.
         let mut root = libm::cos(PI * (place as f64 + 0.75) / (count as f64 + 0.5));
         for _ in 0..8 {
             let (value, slope) = legendre(count, root);
@@ -57,7 +57,7 @@ pub(super) fn points(inputs: usize) -> Vec<Point> {
     (0..count).map(point).collect()
 }
 
-/// Legendre's polynomial of that degree and its slope, at a place inside (-1, 1).
+/// Evaluates a Legendre polynomial and its derivative at a point in (-1, 1).
 fn legendre(degree: usize, at: f64) -> (f64, f64) {
     let (mut before, mut value) = (1.0, at);
     for degree in 2..=degree {

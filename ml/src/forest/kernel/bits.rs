@@ -1,13 +1,12 @@
-//! Many rows: one bit per row and condition, and one operation per node for 512 rows.
+//! Bitset kernel for large batches: one bit per row and condition, and one operation per node for 512 rows.
 //!
-//! Number the leaves of a tree from left to right, and let `after[k]` say of each row whether its leaf is number `k` or later. A node
-//! parts the leaves under it at some `k`. Let `low` and `high` be where these leaves begin and end; then a row is after `k` if it is
-//! after `high`, or if it is after `low` and goes right at the node:
+//! Number a tree's leaves from left to right, and let `after[k]` be the set of rows whose leaf is `k` or later. A node splits its
+//! leaves `low..high` at some `k`. A row is after `k` if it is after `high`, or if it is after `low` and goes right at the node:
 //!
 //! `after[k] = after[high] | (after[low] & right[node])`
 //!
-//! `low` and `high` are parted by nodes further up, so going through the nodes from the top gives all of them. The number of a row's
-//! leaf is how many of the `after` hold. Its Gray code is cheap: bit `j` is the parity of those whose `k` is an odd multiple of `2^j`.
+//! Ancestors split at `low` and `high`, so a top-down pass computes every set. A row's leaf index is the number of sets that
+//! contain it. Its Gray code is cheap: bit `j` is the parity of the sets whose `k` is an odd multiple of `2^j`.
 
 use super::conditions::{Condition, Conditions, Right};
 use super::cuts::Cuts;
@@ -17,30 +16,30 @@ use super::number::Number;
 use crate::forest::Forest;
 use crate::forest::tree::Node;
 
-/// The most rows of a block.
+/// Maximum rows per block.
 pub(super) const ROWS: usize = 512;
 
-/// The most conditions of a forest: their bits take 64 bytes each in the memory of every thread.
+/// Maximum conditions per forest. Each takes 64 bytes of scratch memory per thread.
 const CONDITIONS_MAX: usize = 1 << 18;
 
 /// One bit for each row of a block of `64 * W`: that of row `r` is bit `r / (8 * W)` of byte `r % (8 * W)`, the lowest byte of a word
 /// being the first.
 type Rows<const W: usize> = [u64; W];
 
-/// A node.
+/// A split node.
 #[derive(Debug, Clone, Copy)]
 struct Step {
     /// Its condition.
     condition: u32,
-    /// It parts the leaves after this one.
+    /// The last leaf of its left subtree.
     after: u8,
-    /// The leaf with which its leaves begin.
+    /// The first leaf of its subtree.
     low: u8,
-    /// The leaf with which they end.
+    /// The last leaf of its subtree.
     high: u8,
 }
 
-/// The trees of a forest.
+/// A forest compiled for the bitset kernel.
 #[derive(Debug)]
 pub(super) struct Bits {
     /// All conditions, by list of cuts.
@@ -49,7 +48,7 @@ pub(super) struct Bits {
     wide: Wide,
 }
 
-/// The bits of a block.
+/// Scratch bitsets for one block.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
     /// For each bin of a list of cuts, the rows in it.
@@ -58,25 +57,25 @@ pub(super) struct Scratch {
     right: Vec<u64>,
 }
 
-/// Some rows of a batch that is given column by column.
+/// A range of rows in a column-major batch.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Block<'batch> {
     pub columns: &'batch [&'batch [f64]],
-    /// Where they begin.
+    /// The first row.
     pub first: usize,
-    /// How many they are.
+    /// The number of rows.
     pub rows: usize,
 }
 
 impl<'batch> Block<'batch> {
-    /// Those of a column.
+    /// The block's values in one column.
     pub(super) fn values(&self, column: usize) -> &'batch [f64] {
         &self.columns[column][self.first..][..self.rows]
     }
 }
 
 impl Bits {
-    /// Nothing if a tree has too many leaves, or the forest too many conditions.
+    /// Returns `None` if a tree has too many leaves, or the forest too many conditions.
     pub(super) fn of(
         forest: &Forest,
         shapes: &[Vec<Spot>],
@@ -126,7 +125,7 @@ impl Bits {
         }
     }
 
-    /// The same for at most `64 * W` rows.
+    /// Implements `add` for at most `64 * W` rows.
     fn add_words<N: Number, const W: usize>(
         &self,
         leaves: &Leaves<N>,
@@ -156,7 +155,7 @@ impl Bits {
         }
     }
 
-    /// Answers all conditions for the rows.
+    /// Evaluates all conditions for the rows.
     fn answer<const W: usize>(&self, cuts: &[Cuts], block: Block<'_>, scratch: &mut Scratch) {
         let words = self.conditions.len() * W;
         if scratch.right.len() < words {
@@ -175,7 +174,7 @@ impl Bits {
             scratch.bins.clear();
             scratch.bins.resize((cuts.missing() as usize + 1) * W, 0);
             let rows: &mut [Rows<W>] = scratch.bins.as_chunks_mut().0;
-            // Rows one after another would often change the same word, and each would wait for the one before.
+            // Use a stride, because consecutive rows often update the same word and would stall on each other.
             for row in (0..8).flat_map(|first| (first..values.len()).step_by(8)) {
                 rows[bins[row] as usize][row % (8 * W) / 8] |= 1 << (row % 8 * 8 + row / (8 * W));
             }
@@ -186,13 +185,13 @@ impl Bits {
         }
     }
 
-    /// The memory that they take, in bytes.
+    /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         size_of_val(&*self.conditions) + size_of_val(&*self.steps)
     }
 }
 
-/// Answers the conditions of a list of cuts, given the rows in each bin.
+/// Evaluates the conditions of a list of cuts, given the rows in each bin.
 #[inline(always)]
 fn answer<const W: usize>(conditions: &[Condition], bins: &[Rows<W>], right: &mut [Rows<W>]) {
     let missing = bins[bins.len() - 1];
@@ -229,7 +228,7 @@ fn join<const W: usize>(rows: &mut Rows<W>, others: &Rows<W>) {
     }
 }
 
-/// The numbers of the leaves that the rows reach: that of row `r` is byte `r % (8 * W)` of array `r / (8 * W)`.
+/// The leaf index of each row. Row `r` is at byte `r % (8 * W)` of array `r / (8 * W)`.
 #[inline(always)]
 fn numbers<const W: usize>(
     steps: &[Step],
@@ -246,11 +245,11 @@ fn numbers<const W: usize>(
         after[step.after as usize + 1] = std::array::from_fn(|word| high[word] | (low[word] & right[word]));
     }
     let mut bits: [Rows<W>; 8] = std::array::from_fn(|bit| parity(&after[..leaves], 1 << bit));
-    // From the Gray code to the number.
+    // Decode the Gray code.
     for bit in (0..7).rev() {
         bits[bit] = std::array::from_fn(|word| bits[bit][word] ^ bits[bit + 1][word]);
     }
-    // Now word `w` of the 8 arrays holds 8 times 8 bits; each such square is mirrored.
+    // Word `w` of the 8 arrays now holds 8x8 bit matrices. Transpose each one.
     for (shift, mask) in [(4, 0x0f), (2, 0x33), (1, 0x55)] {
         for one in (0..8).filter(|one| one & shift == 0) {
             let other = one | shift;
@@ -276,8 +275,8 @@ fn parity<const W: usize>(after: &[Rows<W>], first: usize) -> Rows<W> {
     parity
 }
 
-/// Adds to each sum the value of its leaf. Not inlined, so that it is not made of gather instructions, which are slower than loads on
-/// processors that had to be mended against "Downfall".
+/// Adds each row's leaf value to its sum. Not inlined, to avoid gather instructions, which are slower than loads on CPUs with the
+/// Downfall mitigation.
 #[inline(never)]
 fn look_up<N: Number, const W: usize>(values: &[N; BYTE_LEAVES], numbers: &Rows<W>, sums: &mut [N]) {
     let numbers = numbers.map(u64::to_le_bytes);

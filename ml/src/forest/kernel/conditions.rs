@@ -1,4 +1,4 @@
-//! The different conditions of a forest, in terms of bins.
+//! The distinct conditions of a forest, in terms of bins.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,13 +8,13 @@ use crate::forest::categories::{CATEGORY_MAX, Categories};
 use crate::forest::tree::{Node, Rule, Split};
 use crate::forest::{Forest, Precision};
 
-/// The most memory that the sets of all nodes take, in words.
+/// Maximum total size of the nodes' category sets, in words.
 const SET_WORDS_MAX: usize = 1 << 22;
 
-/// A condition of some nodes: which rows go right.
+/// A split condition, which selects the rows that go right.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Condition {
-    /// The position of the cuts that give the bins.
+    /// The index of the cut list that defines the bins.
     pub cuts: usize,
     /// The bins that go right.
     pub right: Right,
@@ -23,9 +23,9 @@ pub(super) struct Condition {
 /// The bins that go right.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Right {
-    /// Those above this one; that of missing values only if the second says so.
+    /// Bins above this one. The flag says whether missing values go right.
     Above(Reverse<u16>, bool),
-    /// Those whose bits are set.
+    /// Bins whose bits are set.
     Among(Box<[u64]>),
 }
 
@@ -34,15 +34,15 @@ pub(super) enum Right {
 pub(super) struct Conditions {
     /// The lists of cuts.
     pub cuts: Vec<Cuts>,
-    /// The conditions, sorted: by list of cuts, then those with high bins first. Those with sets have lists of their own at the end.
+    /// Sorted by cut list, then by descending bin. Set conditions have their own lists, which come last.
     pub all: Vec<Condition>,
     lists: Vec<List>,
 }
 
-/// What the cuts of a list are made for: whether its conditions are sets, the column, and whether zero is missing in it.
+/// Identifies a cut list: whether its conditions are sets, the column, and whether zero counts as missing.
 type Key = (bool, u32, bool);
 
-/// Where the cuts of a list begin and end.
+/// The key and last cut of a list.
 #[derive(Debug)]
 struct List {
     key: Key,
@@ -50,7 +50,7 @@ struct List {
 }
 
 impl Right {
-    /// Whether a bin is among them, given the bin of missing values.
+    /// Whether a bin goes right, given the bin of missing values.
     pub(super) fn has(&self, bin: u16, missing: u16) -> bool {
         match self {
             Right::Above(_, missing_right) if bin == missing => *missing_right,
@@ -61,7 +61,7 @@ impl Right {
 }
 
 impl Conditions {
-    /// Nothing if there are none, more cuts than bins have numbers, or sets that take too much memory.
+    /// Returns `None` if there are no conditions, too many cuts, or the sets are too large.
     pub(super) fn of(forest: &Forest) -> Option<Conditions> {
         let mut wanted: BTreeMap<Key, Vec<f64>> = BTreeMap::new();
         let mut sets: BTreeMap<Key, Categories> = BTreeMap::new();
@@ -72,7 +72,7 @@ impl Conditions {
             }
         }
         for (key, categories) in sets {
-            // Neighbours share a cut, so these are too many if there are more.
+            // Adjacent categories share a cut, so taking this many is enough to detect an overflow.
             let cuts = categories.iter().flat_map(ends).take(2 * CUTS_MAX + 2);
             wanted.insert(key, cuts.collect());
         }
@@ -90,7 +90,7 @@ impl Conditions {
                 return None;
             }
             if cuts.is_empty() {
-                // Only empty sets ask for this column, and they ask whether it is missing.
+                // Only empty sets use this column, and they only test for missing values.
                 cuts.push(0.0);
             }
             for cuts in cuts.chunks(CUTS_MAX) {
@@ -121,7 +121,7 @@ impl Conditions {
             Rule::Below(threshold) => {
                 let before = |list: &List| (list.key, list.last) < (key, *threshold);
                 let cuts = self.lists.partition_point(before);
-                // The value is below the threshold if the threshold is not among the cuts that are not above the value.
+                // A value is below the threshold exactly if its bin is at most this one.
                 let bin = self.cuts[cuts].below(*threshold);
                 Condition {
                     cuts,
@@ -138,7 +138,7 @@ impl Conditions {
         }
     }
 
-    /// The memory that the set of a split takes.
+    /// The size of a split's set, in words.
     fn set_words(&self, split: &Split) -> usize {
         let key = key(split);
         match &split.rule {
@@ -156,7 +156,7 @@ impl Conditions {
         let mut bits = vec![u64::MAX; missing as usize / 64 + 1];
         let mut clear = |bin: u16| bits[bin as usize / 64] &= !(1 << (bin % 64));
         for category in categories.iter() {
-            // Another set may have a cut within no category, so each is a single bin.
+            // No cut falls inside a category, so each category is a single bin.
             clear(cuts.below(ends(category)[0]) + 1);
         }
         if missing_left {
@@ -180,7 +180,7 @@ fn key(split: &Split) -> Key {
     (is_set, split.column, split.zero_is_missing)
 }
 
-/// The least value that is this category, and the least one above it that is not.
+/// The half-open range of values that map to this category.
 fn ends(category: u32) -> [f64; 2] {
     let least = if category == 0 {
         (-1.0_f64).next_up()

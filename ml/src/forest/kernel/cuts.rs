@@ -1,36 +1,36 @@
-//! From the numbers of a column to bins: small whole numbers that answer every condition of the forest.
+//! Maps column values to bins: small integers that are sufficient to evaluate every split.
 
 use super::machine::Wide;
 use crate::forest::tree::ZERO;
 
-/// The most cuts of one list; a column with more has several lists.
+/// Maximum cuts per list; a column with more has several lists.
 pub(super) const CUTS_MAX: usize = 60_000;
 
-/// The most buckets of a grid.
+/// Maximum buckets per grid.
 const BUCKETS_MAX: usize = 4096;
 
-/// So many values are looked at in one step.
+/// Number of values binned per step.
 const PART: usize = 64;
 
-/// Cuts of a column. The bin of a value is the number of cuts that are not above it; a missing value has the bin after all others.
+/// The cuts of a column. A value's bin is the number of cuts at or below it. Missing values get the last bin.
 ///
-/// A value is first sent to a bucket of an even grid, which leaves few cuts to compare it with. The bucket never falls while the
-/// value grows, whatever the rounding, so the bin is exact.
+/// A uniform grid of buckets first narrows the search to a few cuts. The bucket function is monotonic regardless of rounding, so
+/// the bin is exact.
 #[derive(Debug)]
 pub(super) struct Cuts {
     /// The input column.
     pub column: usize,
     /// Whether values are rounded to `f32` first.
     round: bool,
-    /// The greatest absolute value that is missing: negative if zero is not.
+    /// The largest absolute value that counts as missing. Negative if zero is not missing.
     zero: f64,
     /// The number of cuts.
     pub count: u16,
-    /// The cuts in ascending order, then NaN as far as a search can look.
+    /// The cuts in ascending order, padded with NaN to keep searches in bounds.
     cuts: Vec<f64>,
-    /// How many cuts lie in the buckets before each bucket.
+    /// The number of cuts before each bucket.
     before: Vec<u16>,
-    /// Where the grid begins.
+    /// The lower bound of the grid.
     low: f64,
     /// Buckets per unit.
     scale: f64,
@@ -41,7 +41,7 @@ pub(super) struct Cuts {
 }
 
 impl Cuts {
-    /// From at most [`CUTS_MAX`] cuts in ascending order, all different.
+    /// `cuts` must be strictly ascending and have at most [`CUTS_MAX`] entries.
     pub(super) fn new(column: usize, round: bool, zero_is_missing: bool, mut cuts: Vec<f64>) -> Cuts {
         let finite = || cuts.iter().copied().filter(|cut| cut.is_finite());
         let (low, high) = (
@@ -84,7 +84,7 @@ impl Cuts {
         self.count + 1
     }
 
-    /// The bin of the values right below a cut, which must be one of the list.
+    /// The bin of the values just below a cut, which must be in the list.
     pub(super) fn below(&self, cut: f64) -> u16 {
         let cuts = &self.cuts[..self.count as usize];
         cuts.partition_point(|other| *other < cut) as u16
@@ -102,7 +102,7 @@ impl Cuts {
         }
     }
 
-    /// The bins of as many values; the steps are apart so that those without a search are done for several values at a time.
+    /// Bins a slice of values. Uses separate passes, so that those without a search vectorize.
     pub(super) fn bins(&self, values: &[f64], bins: &mut [u16], wide: Wide) {
         for (values, bins) in values.chunks(PART).zip(bins.chunks_mut(PART)) {
             let mut buckets = [(0.0, 0); PART];
@@ -139,7 +139,8 @@ impl Cuts {
         let mut place = self.before[bucket as usize] as usize;
         let mut stride = self.stride;
         while stride > 0 {
-            // A comparison with NaN is false, so a search never leaves the cuts. Multiplied, because a branch would be guessed wrongly.
+            // Comparisons with the NaN padding are false, so the search stays in bounds. Multiplying avoids an unpredictable
+            // branch.
             place += stride * usize::from(value >= self.cuts[place + stride - 1]);
             stride /= 2;
         }
@@ -160,7 +161,7 @@ impl Cuts {
         value.is_nan() | (value.abs() <= self.zero)
     }
 
-    /// The memory that it holds, in bytes.
+    /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         size_of_val(&*self.cuts) + size_of_val(&*self.before)
     }
@@ -169,7 +170,7 @@ impl Cuts {
 /// The bucket of a value; the first one for NaN.
 #[inline(always)]
 fn bucket(value: f64, low: f64, scale: f64, last: f64) -> u32 {
-    /// Added to a number between 0 and 2^32, it leaves the nearest whole number in the lowest bits.
+    /// Added to a number between 0 and 2^32, it leaves the nearest integer in the lowest bits.
     const WHOLE: f64 = (1_u64 << 52) as f64;
     let place = (value - low) * scale;
     let place = if place > 0.0 { place } else { 0.0 };

@@ -1,10 +1,10 @@
-//! The leaves of a forest: how many there are, and what they add.
+//! The leaf values of a compiled forest.
 
 use super::number::Number;
 use crate::forest::Forest;
 use crate::forest::tree::{Leaf, Node, Tree};
 
-/// The most leaves of a tree whose number is a byte.
+/// Maximum leaves per tree when leaf indices are bytes.
 pub(super) const BYTE_LEAVES: usize = 256;
 
 /// The values of all leaves. The leaves of a tree are numbered from left to right.
@@ -17,21 +17,21 @@ pub(super) struct Leaves<N> {
     values: Vec<N>,
 }
 
-/// Where the leaves of a tree are and to what they add.
+/// The location of a tree's leaf values, and the outputs that they add to.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place {
     /// The number of its leaves.
     pub leaves: usize,
     /// The first output to which they add.
     pub output: usize,
-    /// To how many outputs they add.
+    /// The number of outputs that they add to.
     pub width: usize,
     /// The position of the first leaf's value for the first output. The other leaves follow, then the other outputs.
     first: usize,
 }
 
 impl<N: Number> Leaves<N> {
-    /// Nothing if a leaf is not constant, or its value or what an output begins with is no such number.
+    /// Returns `None` if a leaf is linear, or if a leaf value or base score is not exactly representable as `N`.
     pub(super) fn of(forest: &Forest, shapes: &[Vec<Spot>]) -> Option<Leaves<N>> {
         forest
             .start
@@ -67,14 +67,14 @@ impl<N: Number> Leaves<N> {
                 }
             }
         }
-        // So that the last leaves, too, are followed by as many as a byte can count.
+        // Pad, so that any byte index from the last tree is in bounds.
         leaves
             .values
             .resize(leaves.values.len() + BYTE_LEAVES, N::default());
         Some(leaves)
     }
 
-    /// Adds to the sums of a row the leaves with these numbers, of the trees from `first` on.
+    /// Adds the given leaves to a row's sums, one per tree starting at `first`.
     #[inline]
     pub(super) fn add(&self, first: usize, numbers: impl Iterator<Item = usize>, sums: &mut [N]) {
         let trees = self.trees[first..].iter().zip(numbers);
@@ -93,33 +93,33 @@ impl<N: Number> Leaves<N> {
         }
     }
 
-    /// The values of a tree's leaves for one of its outputs, and what follows them.
+    /// The values of a tree's leaves for one of its outputs, extended to a fixed length.
     pub(super) fn values(&self, tree: &Place, output: usize) -> &[N; BYTE_LEAVES] {
         let values = &self.values[tree.first + output * tree.leaves..];
         values
             .first_chunk()
-            .expect("the last leaves are followed by enough numbers")
+            .expect("leaf values are padded")
     }
 
-    /// The memory that they take, in bytes.
+    /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         size_of_val(&*self.trees) + size_of_val(&*self.values)
     }
 }
 
-/// A node as the compiled forms see it.
+/// A node and the range of leaves under it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Spot {
     /// Its position in the tree.
     pub position: usize,
-    /// The number of the first leaf under it.
+    /// The index of the first leaf under it.
     pub first: usize,
     /// The number of leaves under it; 1 if it is a leaf.
     pub leaves: usize,
 }
 
-/// The nodes of a tree that can be reached, level by level and from left to right: the children of the n-th split are those at `2n + 1`
-/// and `2n + 2`. Nothing if two nodes share a child.
+/// The reachable nodes of a tree in breadth-first order: the children of the n-th split are at `2n + 1` and `2n + 2`. Returns
+/// `None` if two nodes share a child.
 pub(super) fn spots(tree: &Tree) -> Option<Vec<Spot>> {
     let mut leaves = vec![0; tree.nodes.len()];
     let mut taken = vec![false; tree.nodes.len()];

@@ -1,19 +1,19 @@
-//! What the machine can do and safe Rust cannot say: registers that not every processor has, and reading without asking for the length.
+//! Runtime SIMD dispatch and unchecked indexing.
 //!
-//! This is the only module of the crate with unsafe code. Each block names what makes it right, and nothing outside can break that.
+//! This is the crate's only module with unsafe code. Each block states its safety invariant, which outside code cannot violate.
 #![allow(unsafe_code, reason = "see above")]
 
 pub(super) mod page;
 
 use std::fmt::Debug;
 
-/// What the registers of the processor hold.
+/// A SIMD instruction set that this CPU supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Wide(Registers);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Registers {
-    /// What every processor of the target has.
+    /// The target's baseline.
     Plain,
     /// 256 bits.
     #[cfg(target_arch = "x86_64")]
@@ -21,19 +21,19 @@ enum Registers {
     /// 512 bits.
     #[cfg(target_arch = "x86_64")]
     Avx512,
-    /// 512 bits, and all bytes of a register can be looked up in another one at a time.
+    /// 512 bits with byte permutes (VBMI).
     #[cfg(target_arch = "x86_64")]
     Avx512Bytes,
 }
 
 impl Wide {
-    /// The widest that the processor has.
+    /// The best level that the CPU supports.
     pub(crate) fn detect() -> Wide {
-        // The standard library remembers what the processor says.
+        // The standard library caches feature detection.
         Wide::all().next_back().unwrap_or(Wide(Registers::Plain))
     }
 
-    /// All that the processor has, the widest last.
+    /// All supported levels, the best last.
     pub(super) fn all() -> impl DoubleEndedIterator<Item = Wide> {
         #[cfg(target_arch = "x86_64")]
         let others = [
@@ -55,12 +55,12 @@ impl Wide {
             .map(Wide)
     }
 
-    /// Does the work, compiled for these registers as far as it is inlined.
+    /// Runs `work`. Code that is inlined into it is compiled for this instruction set.
     #[inline(always)]
     pub(crate) fn run<R>(self, work: impl FnOnce() -> R) -> R {
         match self.0 {
             Registers::Plain => work(),
-            // SAFETY: only `all` makes this value, and only if the processor has the registers.
+            // SAFETY: only `all` constructs this variant, and only if the CPU supports it.
             #[cfg(target_arch = "x86_64")]
             Registers::Avx2 => unsafe { avx2(work) },
             // SAFETY: as above.
@@ -72,7 +72,7 @@ impl Wide {
         }
     }
 
-    /// Nothing if bytes cannot be looked up.
+    /// Returns `None` if the CPU has no byte permutes.
     pub(super) fn lookup(self) -> Option<Lookup> {
         #[cfg(target_arch = "x86_64")]
         let can = self.0 == Registers::Avx512Bytes;
@@ -82,7 +82,7 @@ impl Wide {
     }
 }
 
-/// Says that the processor can look up the bytes of a register in another one.
+/// Proof that the CPU supports byte permutes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Lookup(());
 
@@ -104,28 +104,28 @@ fn avx512_bytes<R>(work: impl FnOnce() -> R) -> R {
     work()
 }
 
-/// Asks the memory for an element that is read soon. It changes nothing else, and a place outside of the slice is none.
+/// Prefetches an element into the cache. Does nothing if the index is out of bounds.
 #[inline(always)]
 pub(crate) fn prefetch<T>(slice: &[T], place: usize) {
     #[cfg(target_arch = "x86_64")]
     if let Some(element) = slice.get(place) {
         use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        // SAFETY: every processor of this kind has the instruction, and it reads nothing that the program could see.
+        // SAFETY: every x86-64 CPU has this instruction, and it has no observable effect.
         unsafe { _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(element).cast()) };
     }
     #[cfg(not(target_arch = "x86_64"))]
     let _ = (slice, place);
 }
 
-/// A node of a walk. Its question is the place of a bin among those of a row, and a bin: rows with a greater one go right. That of a leaf
-/// is its number within its tree, which reads as a question to the zeros with which every row begins: no row goes right.
+/// A node of the traversal kernel. A split's `question` packs an index into the row's bins and a threshold: greater bins go
+/// right. A leaf's is its index in the tree, which decodes to a test of the row's leading zeros, so no row goes right.
 pub(super) trait Node: Copy + Debug {
-    /// What holds a bin.
+    /// The integer type of a bin.
     type Bin: Copy + Debug + Default + PartialOrd + TryFrom<u16>;
-    /// The bits of a question that are the bin; those above are the place.
+    /// The number of low bits of `question` that hold the threshold. The rest hold the index.
     const BIN_BITS: u32;
-    /// Nothing if it does not fit. The left child is so many positions after it, and the right one after that. For a leaf, there is the
-    /// root of the next tree.
+    /// Returns `None` if the values do not fit. `next` is the offset to the left child, which the right child follows. For a
+    /// leaf, it is the offset to the next tree's root.
     fn new(next: usize, question: u32) -> Option<Self>;
     fn next(self) -> u32;
     fn question(self) -> u32;
@@ -193,23 +193,23 @@ impl Node for Large {
     }
 }
 
-/// Nodes through which one can walk without an end.
+/// A node array that a traversal can never leave.
 #[derive(Debug)]
 pub(super) struct Nodes<T> {
-    /// Invariant: from each one but the last, `next` and the position after it lead to positions here; the last leads to itself if a row
-    /// begins with a zero. The place in each question is below `width`.
+    /// Invariant: for every node but the last, the offsets `next` and `next + 1` are in bounds. The last node loops to itself if
+    /// the row starts with a zero. The index in each `question` is below `width`.
     nodes: Vec<T>,
     width: usize,
-    /// Questions below this one are numbers of leaves.
+    /// A `question` below this value is a leaf index.
     leaves: u32,
 }
 
-/// After so many steps it is asked whether all walks have ended.
+/// Number of steps between checks for whether all lanes have finished.
 pub(super) const STEPS: usize = 8;
 
 impl<T: Node> Nodes<T> {
-    /// Nodes for rows of `width` bins, which begin with so many zeros. Nothing if a node leads out of them. The last leaves may lead to
-    /// the position after the last node, where a walk stays.
+    /// Validates nodes for rows of `width` bins with `zeros` leading zeros. Returns `None` if a node points out of bounds. The
+    /// last leaves may point one past the end, where a sentinel is appended.
     pub(super) fn new(mut nodes: Vec<T>, zeros: usize, width: usize) -> Option<Nodes<T>> {
         nodes.extend([T::new(0, 0)?; 2]);
         let last = nodes.len() - 1;
@@ -222,18 +222,17 @@ impl<T: Node> Nodes<T> {
         all_inside.then_some(Nodes { nodes, width, leaves })
     }
 
-    /// The position where a walk stays.
+    /// The position of the sentinel node.
     pub(super) fn end(&self) -> u32 {
         self.nodes.len() as u32 - 2
     }
 
-    /// Walks a row from each of these roots through the following trees, and notes the numbers of the first leaves that it meets: for
-    /// each root as many as its part of `ends` is long, less [`STEPS`]. The memory answers one walk while the processor computes with
-    /// the others.
+    /// Traverses consecutive trees from each root and records the leaves reached in that root's part of `ends`, filling all but
+    /// its last [`STEPS`] entries. Interleaving the lanes hides memory latency.
     ///
     /// # Panics
-    /// If a root is no position of a node, the row has not `width` bins or begins with no zero, or `ends` is not made of equal parts for
-    /// the roots.
+    /// If a root is out of bounds, the row does not have `width` bins or start with a zero, or `ends` does not divide evenly
+    /// among the roots.
     #[inline(never)]
     pub(super) fn walk<const LANES: usize>(&self, row: &[T::Bin], roots: [u32; LANES], ends: &mut [u32]) {
         let part = ends.len() / LANES;
@@ -245,9 +244,9 @@ impl<T: Node> Nodes<T> {
         loop {
             for _ in 0..STEPS {
                 for (place, cursor) in places.iter_mut().zip(&mut cursors) {
-                    // SAFETY: a place is a root, which was checked, or follows from a node, so it is a position by the
-                    // invariant; by the same, the row has the bin. A cursor is at most `part - STEPS` from the beginning of its
-                    // part before these steps and moves by at most one in each.
+                    // SAFETY: each position is a checked root or a node's successor, so it is in bounds by the invariant, as is
+                    // the bin index. A cursor starts these steps at most `part - STEPS` into its part and advances by at most one
+                    // per step.
                     unsafe {
                         let node = *self.nodes.get_unchecked(*place as usize);
                         let question = node.question();
@@ -270,7 +269,7 @@ impl<T: Node> Nodes<T> {
         }
     }
 
-    /// The memory that they take, in bytes.
+    /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         size_of_val(&*self.nodes)
     }

@@ -1,9 +1,9 @@
-//! Few rows and small trees: what the columns rule out together leaves one leaf of each tree over.
+//! Bitmask kernel for small batches and small trees.
 //!
-//! A node at which a row goes right rules out the leaves under its left child. The leaf of the row is the leftmost one that no node
-//! rules out, whether or not the row comes to that node (Lucchese et al., "QuickScorer", SIGIR 2015). QuickScorer goes through the nodes
-//! of a column up to the row's value. Here it is known for every few bins what all nodes up to there leave over, as a *line* with the
-//! masks of all trees. So a row takes one line for each column, and then the nodes between the bin of the line and its own.
+//! A node at which a row goes right eliminates the leaves of its left subtree. The row's leaf is the leftmost one that no node
+//! eliminates, whether or not the row visits that node (Lucchese et al., "QuickScorer", SIGIR 2015). QuickScorer scans a column's
+//! nodes up to the row's value. Here, the cumulative masks of all trees are precomputed as a *line* every few bins. A row applies
+//! one line per column, then the nodes between that line's bin and its own.
 
 use super::conditions::{Conditions, Right};
 use super::leaves::{Leaves, Spot};
@@ -12,49 +12,49 @@ use super::number::Number;
 use crate::forest::Forest;
 use crate::forest::tree::Node;
 
-/// The most leaves of a tree.
+/// Maximum leaves per tree.
 const LEAVES_MAX: usize = 64;
 
-/// The most trees.
+/// Maximum number of trees.
 const TREES_MAX: usize = 1 << 20;
 
-/// The most memory that the lines take, in bytes: they have to stay in a near cache.
+/// Maximum total size of the lines in bytes, so that they stay in cache.
 const BYTES_MAX: usize = 1 << 20;
 
-/// The most bins of a line, as a power of two. With more, it would take longer than to walk the trees.
+/// Log2 of the maximum bins per line. Beyond this, traversal is faster.
 const SHIFT_MAX: u32 = 6;
 
-/// More columns than this would take longer than to walk the trees.
+/// With more columns than this, traversal is faster.
 const COLUMNS_MAX: usize = 64;
 
-/// So many blocks of a line are put together in registers.
+/// Number of blocks of a line that are combined in registers.
 const BLOCKS: usize = 4;
 
-/// A part of a line. A bit says whether a leaf is left over. Each number is for one tree, or for two if they have at most 32 leaves.
+/// Part of a line, with a bit set for each remaining leaf. Each word covers one tree, or two if they have at most 32 leaves.
 #[derive(Debug, Clone, Copy, Default)]
 #[repr(align(64))]
 struct Block([u64; 8]);
 
-/// The masks of a forest.
+/// A forest compiled for the bitmask kernel.
 #[derive(Debug)]
 pub(super) struct Masks {
     columns: Vec<Column>,
     lines: Vec<Block>,
     /// The length of a line.
     width: usize,
-    /// Whether a number is for two trees.
+    /// Whether each word covers two trees.
     in_pairs: bool,
-    /// The nodes that compare numbers: column by column, those with low cuts first.
+    /// The numeric splits, sorted by column and then by cut.
     nodes: Vec<Ruling>,
     /// For each bin of each column, the number of nodes before the first one at which a row in it goes left.
     before: Vec<u32>,
     wide: Wide,
 }
 
-/// What belongs to a list of cuts.
+/// The layout of one cut list's lines.
 #[derive(Debug, Clone, Copy)]
 struct Column {
-    /// Its first line. Each stands for `1 << shift` bins and is right for the first of them; the last one is for missing values.
+    /// Its first line. Each covers `1 << shift` bins and is exact for the first of them; the last one is for missing values.
     line: usize,
     shift: u32,
     /// The bin of missing values.
@@ -63,16 +63,16 @@ struct Column {
     bin: usize,
 }
 
-/// What a node leaves over if a row goes right.
+/// The leaves that remain if a row goes right at a node.
 #[derive(Debug, Clone, Copy)]
 struct Ruling {
-    /// The number of a line to which that applies.
+    /// The index of the word within a line.
     place: u32,
     leaves: u64,
 }
 
 impl Column {
-    /// How many lines it has.
+    /// The number of lines.
     fn lines(&self) -> usize {
         self.missing.div_ceil(1 << self.shift) + 1
     }
@@ -88,7 +88,7 @@ impl Column {
         self.line + line
     }
 
-    /// The bin for which a line is right.
+    /// The bin for which a line is exact.
     fn bin(&self, line: usize) -> usize {
         if line == self.lines() - 1 {
             self.missing
@@ -113,7 +113,7 @@ impl Ruling {
 }
 
 impl Masks {
-    /// Nothing if this is not the fastest way.
+    /// Returns `None` if another kernel would be faster.
     pub(super) fn of(
         forest: &Forest,
         shapes: &[Vec<Spot>],
@@ -148,7 +148,7 @@ impl Masks {
         Some(masks)
     }
 
-    /// Notes what each node rules out.
+    /// Records the leaves that each node eliminates.
     fn rule_out(&mut self, forest: &Forest, shapes: &[Vec<Spot>], conditions: &Conditions) {
         let mut nodes = Vec::new();
         for (number, (tree, shape)) in forest.trees.iter().zip(shapes).enumerate() {
@@ -212,7 +212,7 @@ impl Masks {
         }
     }
 
-    /// Leaves over what no column rules out.
+    /// Computes the leaves that no column eliminates.
     #[inline(always)]
     fn leave_over(&self, bins: &[u16], left: &mut [[u64; 8]]) {
         let mut lines = [0; COLUMNS_MAX];
@@ -245,13 +245,13 @@ impl Masks {
         }
     }
 
-    /// The memory that they take, in bytes.
+    /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         size_of_val(&*self.lines) + size_of_val(&*self.nodes) + size_of_val(&*self.before)
     }
 }
 
-/// The columns, and how many lines they have together, if a line stands for `1 << shift` bins. Each bin of a set has a line.
+/// Lays out the columns with `1 << shift` bins per line, and returns the total line count. Set columns get one line per bin.
 fn columns(conditions: &Conditions, shift: u32) -> (Vec<Column>, usize) {
     let has_sets = |place| {
         let mut all = conditions.all.iter().filter(|condition| condition.cuts == place);

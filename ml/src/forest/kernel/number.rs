@@ -1,14 +1,14 @@
-//! The two kinds of numbers that forests add.
+//! The accumulator types, `f32` and `f64`.
 
 use std::fmt::Debug;
 use std::ops::AddAssign;
 
-/// What leaves hold and sums are. A sum of two `f32` in `f64`, rounded to `f32`, is their sum in `f32`: so the fast form adds `f32`
-/// where the plain form rounds after each step.
+/// The type of leaf values and sums. Adding two `f32` in `f64` and rounding equals adding them in `f32`, so kernels use `f32`
+/// where the reference implementation rounds after each step.
 pub(super) trait Number: Copy + Debug + Default + PartialEq + AddAssign + Into<f64> {
-    /// The number itself, or nothing if it is between two such numbers.
+    /// Converts a value, or returns `None` if it is not exactly representable.
     fn exactly(value: f64) -> Option<Self>;
-    /// Its sums in the scratch.
+    /// Selects the scratch buffer of this type.
     fn sums(sums: &mut Sums) -> &mut Vec<Self>;
 }
 

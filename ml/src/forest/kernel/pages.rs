@@ -1,8 +1,8 @@
-//! Few rows, if the processor can look up bytes: all nodes of a page answer a row at once.
+//! Page kernel for small batches on CPUs with byte permutes. It evaluates all nodes of a page at once.
 //!
-//! The nodes on a page are in order from left to right, and so are the leaves between them. So the place of the last node on the way of a
-//! row says which leaf it reaches: that before the node, or that after it if the row goes right. Small trees share a page. Of a large one,
-//! the page has the upper part, and what hangs below it is on small pages: a row needs one of them.
+//! A page stores its nodes in left-to-right order, with the leaves implicitly between them. The last node on a row's path
+//! therefore identifies the leaf: the one before it, or the one after it if the row goes right. Small trees share a page. A large
+//! tree has its upper part on one page and its lower subtrees on small pages, of which a row visits one.
 
 use std::collections::BinaryHeap;
 
@@ -15,28 +15,28 @@ use super::questions::{Asked, Questions};
 use crate::forest::Forest;
 use crate::forest::tree::{Node, Tree};
 
-/// The nodes of a page.
+/// Nodes per page.
 const PAGE: usize = 64;
 
-/// The nodes of a small page.
+/// Nodes per small page.
 const SMALL: usize = 16;
 
-/// So many trees are gone through before the next row is looked at. At most so many share a page.
+/// Number of trees evaluated before moving to the next row, and the maximum per page.
 const TREES: usize = 16;
 
-/// The trees of a forest.
+/// A forest compiled for the page kernel.
 #[derive(Debug)]
 pub(super) struct Pages {
     questions: Questions,
     /// Each has the same number of trees, which is a power of two.
     pages: Vec<Page<PAGE>>,
     shared: usize,
-    /// For each page, the places of its roots.
+    /// For each page, the slots of its roots.
     roots: Vec<[u8; TREES]>,
     /// The number of trees.
     trees: usize,
     course: Course,
-    /// What hangs below the upper parts, if the trees are larger than a page.
+    /// The lower subtrees, if the trees are larger than a page.
     below: Option<Below>,
     wide: Wide,
 }
@@ -45,28 +45,28 @@ pub(super) struct Pages {
 #[derive(Debug, Default)]
 struct Below {
     pages: Vec<Page<SMALL>>,
-    /// For each tree its first page, and what follows at each exit of its upper part.
+    /// For each tree its first page, and the entry point for each exit of its upper part.
     trees: Vec<(u32, [Start; PAGE + 1])>,
 }
 
-/// Where a row goes on.
+/// An entry point into a small page.
 #[derive(Debug, Clone, Copy, Default)]
 struct Start {
     /// The small page, counted from the first one of the tree.
     page: u8,
     place: u8,
-    /// Added to the place where a row leaves the small page, it gives the leaf. It may be below zero, so it wraps around.
+    /// Offset from the exit slot to the leaf index. It may be negative, so the addition wraps.
     leaf: u16,
 }
 
 /// A node with children.
 #[derive(Debug)]
 struct Split {
-    /// The number of the first leaf under it.
+    /// The index of the first leaf under it.
     first: usize,
     /// The number of leaves under it.
     leaves: usize,
-    /// The number of the last leaf under its left child. No other node of the tree has the same.
+    /// The index of the last leaf of its left subtree. Unique within the tree.
     after: usize,
     /// The number of nodes above it.
     depth: usize,
@@ -76,7 +76,7 @@ struct Split {
 }
 
 impl Pages {
-    /// Nothing if the processor cannot do it, or the forest asks too many questions or has trees that are too large.
+    /// Returns `None` if the CPU lacks byte permutes, a row needs too many bytes, or a tree is too large.
     pub(super) fn of(
         forest: &Forest,
         shapes: &[Vec<Spot>],
@@ -110,7 +110,7 @@ impl Pages {
         Some(pages)
     }
 
-    /// Adds a tree. Nothing if it is too large.
+    /// Adds a tree. Returns `None` if it is too large.
     fn push(&mut self, splits: &[Split]) -> Option<()> {
         let tree = self.trees;
         self.trees += 1;
@@ -155,7 +155,7 @@ impl Pages {
         self.wide.run(
             #[inline(always)]
             || {
-                // A page has room for all leaves, but only the first ones belong to its trees.
+                // A page always writes `TREES` leaves, but only the first ones belong to its trees.
                 let mut upper = [0; 2 * TREES];
                 let mut lower = [0; TREES];
                 for first in (0..self.trees).step_by(TREES) {
@@ -183,7 +183,7 @@ impl Pages {
         }
     }
 
-    /// The memory that they take, in bytes.
+    /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         let below = self.below.as_ref();
         let below = below.map_or(0, |below| size_of_val(&*below.pages) + size_of_val(&*below.trees));
@@ -209,10 +209,10 @@ impl Below {
         }
     }
 
-    /// Adds what hangs below the upper part of a tree, given by the splits at which it begins, each with its leaves, the largest last.
+    /// Adds a tree's lower subtrees. `open` holds their (leaf count, root split) pairs, the largest last.
     fn push(&mut self, splits: &[Split], upper: &[usize], open: Vec<(usize, usize)>) -> Option<()> {
         let before = self.pages.len();
-        // A leaf right below the upper part is the only way out of an empty place.
+        // Leaves directly below the upper part go through an empty slot, which has a single exit.
         let mut used = vec![1];
         self.pages.push(Page::default());
         let mut starts = [Start::default(); PAGE + 1];
@@ -251,7 +251,7 @@ impl Below {
     }
 }
 
-/// Writes a part of a tree onto a page, from place `base` on. Sorts it, and gives the place of its first split, or `base` if it is empty.
+/// Sorts `part` and writes it to a page from slot `base`. Returns the slot of its root, or `base` if it is empty.
 fn write<const N: usize>(page: &mut Page<N>, base: usize, splits: &[Split], part: &mut [usize]) -> u8 {
     let root = part.first().copied();
     part.sort_unstable_by_key(|split| splits[*split].after);

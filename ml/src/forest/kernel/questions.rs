@@ -1,37 +1,37 @@
-//! From the bins of a row to single bytes, each of which answers many conditions.
+//! Encodes a row's bins as bytes, each of which decides many conditions.
 
 use super::conditions::{Condition, Conditions, Right};
 use super::machine::page::{Bytes, Row};
 
-/// The most bytes of a row.
+/// Maximum bytes per encoded row.
 const QUESTIONS_MAX: usize = 256;
 
-/// The bytes of a register.
+/// Bytes per register.
 const REGISTER: usize = 64;
 
-/// So many bins of a list of cuts are told apart by a byte.
+/// Number of bins that one byte can distinguish.
 const RANGE: u16 = 255;
 
-/// What the bytes of a row are.
+/// The byte encoding of a row.
 #[derive(Debug)]
 pub(super) struct Questions {
     questions: Vec<Question>,
-    /// What each condition of the forest asks for.
+    /// The byte test for each condition of the forest.
     asked: Vec<Asked>,
     /// The number of lists of cuts.
     lists: usize,
 }
 
-/// A byte of a row.
+/// The lookup table for one byte of a row.
 #[derive(Debug)]
 struct Question {
-    /// The position of the cuts.
+    /// The index of the cut list.
     cuts: usize,
     /// The byte for each of their bins.
     bytes: Vec<u8>,
 }
 
-/// A condition: whether a byte is greater than another one.
+/// A comparison of one row byte with a threshold.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Asked {
     pub question: u8,
@@ -40,7 +40,7 @@ pub(super) struct Asked {
 }
 
 impl Questions {
-    /// Nothing if a row would need too many bytes.
+    /// Returns `None` if a row would need too many bytes.
     pub(super) fn of(conditions: &Conditions) -> Option<Questions> {
         let mut questions = Questions {
             questions: Vec::new(),
@@ -57,7 +57,7 @@ impl Questions {
         Some(questions)
     }
 
-    /// Adds what conditions ask that share a range of bins, given the bin of missing values.
+    /// Adds the codes for conditions that share a range of bins. `missing` is the bin of missing values.
     fn push(&mut self, alike: &[Condition], missing: u16) {
         let cuts = alike[0].cuts;
         let question = self.questions.len() as u8;
@@ -73,7 +73,7 @@ impl Questions {
             Right::Above(last, missing_right) => ((last.0 - low) as u8, missing_right),
             Right::Among(_) => (0, false),
         });
-        // Missing values have a byte as well: one that is greater for those nodes at which they go right, and only for them.
+        // Missing values need a byte that exceeds exactly the thresholds of the nodes that send them right.
         let above = lasts
             .clone()
             .filter(|(_, right)| *right)
@@ -96,18 +96,18 @@ impl Questions {
         }));
     }
 
-    /// What a condition asks for.
+    /// The byte test for a condition.
     pub(super) fn asked(&self, conditions: &Conditions, condition: &Condition) -> Option<Asked> {
         let place = conditions.all.binary_search(condition).ok()?;
         Some(self.asked[place])
     }
 
-    /// Whether the bytes of a row fit into one register; else they need four.
+    /// Whether a row fits in one register instead of four.
     pub(super) fn are_few(&self) -> bool {
         self.questions.len() <= REGISTER
     }
 
-    /// The bytes of rows that have a bin for each list of cuts.
+    /// Encodes rows that have one bin per cut list.
     pub(super) fn answer<'rows, const W: usize>(
         &self,
         bins: &[u16],
@@ -125,14 +125,14 @@ impl Questions {
         rows
     }
 
-    /// The memory that they take, in bytes.
+    /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         let bytes: usize = self.questions.iter().map(|question| question.bytes.len()).sum();
         bytes + size_of_val(&*self.questions) + size_of_val(&*self.asked)
     }
 }
 
-/// Whether a byte can answer both conditions, as far as values are not missing.
+/// Whether one byte can decide both conditions for non-missing values.
 fn share(one: &Condition, other: &Condition) -> bool {
     match (&one.right, &other.right) {
         (Right::Above(last, _), Right::Above(other_last, _)) => {

@@ -1,7 +1,7 @@
-//! Few rows and large trees: several trees at a time are walked from their roots to their leaves.
+//! Traversal kernel for small batches and large trees, which walks several trees at once.
 //!
-//! A walk does not stop at a leaf but notes it and goes on at the root of the next tree. So no branch depends on the row, and no walk
-//! waits for another that has a longer way.
+//! On reaching a leaf, a lane records it and continues at the next tree's root. No branch depends on the row, and no lane waits
+//! for a longer path in another.
 
 use super::conditions::{Condition, Conditions, Right};
 use super::cuts::Cuts;
@@ -11,19 +11,19 @@ use super::number::Number;
 use crate::forest::Forest;
 use crate::forest::tree::Node as PlainNode;
 
-/// How many walks are under way at a time.
+/// Number of interleaved traversals.
 const LANES: usize = 8;
 
-/// The trees that a lane walks before the next row is looked at, so that their nodes stay in the nearest cache.
+/// Trees per lane before moving to the next row, so that their nodes stay in the L1 cache.
 const SHARE: usize = 16;
 
-/// The nodes of a forest.
+/// A forest compiled for the traversal kernel.
 #[derive(Debug)]
 pub(super) struct Walk<T> {
     nodes: Nodes<T>,
     /// The root of each tree.
     roots: Vec<u32>,
-    /// The conditions by sets: the list of cuts that gives the bin, and the bits of the bins that go right.
+    /// The set conditions: the cut list index and a bitset of the bins that go right.
     sets: Vec<(usize, Box<[u64]>)>,
     /// The number of zeros with which a row begins.
     zeros: usize,
@@ -31,18 +31,18 @@ pub(super) struct Walk<T> {
     width: usize,
 }
 
-/// What is known of some rows.
+/// Scratch buffers for a block of rows.
 #[derive(Debug, Default)]
 pub(super) struct Scratch<B> {
-    /// For each row: zeros; then for each list of cuts its bin, and its bin if missing is the least value; then for each set whether the
+    /// For each row: zeros; then for each list of cuts its bin, and its bin if missing sorts first; then for each set whether the
     /// row goes right, as 0 or 1.
     rows: Vec<B>,
-    /// The leaves that the walks of a row noted.
+    /// The leaves recorded for one row.
     ends: Vec<u32>,
 }
 
 impl<T: Node> Walk<T> {
-    /// Nothing if a number does not fit into a node.
+    /// Returns `None` if an index does not fit in a node.
     pub(super) fn of(forest: &Forest, shapes: &[Vec<Spot>], conditions: &Conditions) -> Option<Walk<T>> {
         let most = shapes.iter().map(|shape| shape[0].leaves).max();
         let zeros = most.unwrap_or(0).div_ceil(1 << T::BIN_BITS);
@@ -107,7 +107,7 @@ impl<T: Node> Walk<T> {
         let rows = bins.len() / cuts.len();
         let outputs = sums.len() / rows;
         scratch.rows.clear();
-        // Which bins fit was checked when the nodes were made.
+        // Compilation checked that all bins fit.
         let narrow = |bin: u16| T::Bin::try_from(bin).unwrap_or_default();
         for bins in bins.chunks_exact(cuts.len()) {
             let end = scratch.rows.len() + self.zeros;
@@ -145,7 +145,7 @@ impl<T: Node> Walk<T> {
         }
     }
 
-    /// The memory that it takes, in bytes.
+    /// Memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         let sets = self.sets.iter().map(|(_, bits)| size_of_val(&**bits));
         self.nodes.bytes() + size_of_val(&*self.roots) + size_of_val(&*self.sets) + sets.sum::<usize>()

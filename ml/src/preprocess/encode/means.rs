@@ -19,12 +19,12 @@ impl Encoder {
     /// The mean of each column over the rows that the profile has counted.
     ///
     /// # Errors
-    /// [`Error::Unexplained`] if the profile is of other features, or has no rows.
+    /// [`Error::Unexplained`] if the profile has different features or no rows.
     pub fn means(&self, profile: &ReferenceProfile) -> Result<Vec<ColumnMean>> {
         let mut means = vec![ColumnMean::default(); self.columns];
         let rows = profile.reference.rows as f64;
         let other = || Error::Unexplained {
-            reason: "the reference profile is of other features".to_owned(),
+            reason: "the reference profile has different features".to_owned(),
         };
         if profile.features.len() != self.slots.len() || rows == 0.0 {
             return Err(other());
@@ -73,7 +73,7 @@ impl NumericSlot {
 }
 
 impl CategoricalSlot {
-    /// How many rows each of its columns marks.
+    /// The number of rows that set each of its columns.
     fn sum(&self, categories: &[String], counts: &CategoricalCounts, set: &mut dyn FnMut(usize, f64)) {
         let mut other = counts.other + counts.new;
         let mut marked = vec![0; self.categories.len()];

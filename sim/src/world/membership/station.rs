@@ -1,4 +1,4 @@
-//! The calls between nodes about the members of the group, over the simulated network, and the decisions that each node knows.
+//! Membership RPCs over the simulated network, and each node's view of the placement.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,17 +15,17 @@ use crate::network::Network;
 use crate::node::{GROUP, address_of};
 use crate::trace::Trace;
 
-/// Takes the place of the control group. Clones share it.
+/// Stands in for the control group. Clones share it.
 #[derive(Clone)]
 pub(super) struct Decisions(Arc<Mutex<Decided>>);
 
-/// The decisions, and which of them the nodes know.
+/// The planned placement and each node's view of it.
 pub(super) struct Decided {
-    /// The decided placement of the group.
+    /// The planned placement of the group.
     pub(super) decided: Placement,
     /// The placement that each node knows.
     pub(super) heard: BTreeMap<NodeId, Placement>,
-    /// The node whose replica is damaged and has to be rebuilt.
+    /// The node whose replica is corrupt and has to be rebuilt.
     pub(super) damaged: Option<NodeId>,
     /// The membership of each node, since its latest start.
     pub(super) members: BTreeMap<NodeId, Membership<Station>>,
@@ -50,7 +50,7 @@ impl Decisions {
     }
 }
 
-/// The calls of one node.
+/// One node's client for membership RPCs.
 #[derive(Clone)]
 pub(super) struct Station {
     here: Peer,
@@ -95,7 +95,7 @@ impl PeerCalls for Station {
         Some(address_of(node))
     }
 
-    /// Decides like the state machine of the control group.
+    /// Mirrors the control group's state machine.
     async fn claim(&self, _: GroupId) -> Result<bool, Obstacle> {
         let mut decisions = self.decisions.lock();
         let decided = &mut decisions.decided;

@@ -1,7 +1,7 @@
-//! Nodes that all answer a row at once, because the bytes of one register can be looked up in another one.
+//! Evaluates a page of nodes in parallel with SIMD byte permutes.
 //!
-//! First, each node gets the byte of the row that it asks for, and picks the child to which the row goes. Then each looks up where its
-//! child leads, and takes that for its own: every time, the way ahead becomes twice as long.
+//! Each node first gathers its byte of the row and selects a child. Pointer jumping then replaces each node's successor with that
+//! successor's, doubling the path length in each step.
 
 #[cfg(target_arch = "x86_64")]
 use std::arch::x86_64::{
@@ -13,7 +13,7 @@ use std::arch::x86_64::{
 
 use super::Lookup;
 
-/// What a register holds.
+/// The contents of a register.
 #[derive(Debug, Clone, Copy)]
 #[repr(C, align(64))]
 pub(crate) struct Bytes(pub [u8; 64]);
@@ -21,32 +21,32 @@ pub(crate) struct Bytes(pub [u8; 64]);
 /// The bytes of a row; 1 or 4 registers.
 pub(crate) type Row<const W: usize> = [Bytes; W];
 
-/// The places of `N` nodes, which are 16 or 64.
+/// Slots for `N` nodes, where `N` is 16 or 64.
 #[derive(Debug, Clone, Copy)]
 #[repr(C, align(64))]
 pub(crate) struct Page<const N: usize> {
-    /// The byte of a row that each node asks for.
+    /// The index of the row byte that each node tests.
     pub asked: [u8; N],
     /// Rows with a greater byte go right.
     pub last: [u8; N],
-    /// The place of each left child; that of the node itself if a row leaves the page there.
+    /// The slot of each left child, or of the node itself if a row exits the page there.
     pub left: [u8; N],
     /// The same for the right children.
     pub right: [u8; N],
 }
 
-/// How rows go through the pages of a forest.
+/// Traversal parameters shared by all pages of a forest.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Course {
     pub lookup: Lookup,
-    /// How often 16 nodes are gone through, so that all ways have ended.
+    /// The number of 16-level jumps needed to finish every path.
     pub hops: usize,
-    /// The number of the leaf before each place.
+    /// The index of the leaf before each slot.
     pub before: Bytes,
 }
 
 impl<const N: usize> Default for Page<N> {
-    /// All rows stay at the place where they begin, and go left.
+    /// Every row stays in its starting slot and goes left.
     fn default() -> Page<N> {
         let same = std::array::from_fn(|place| place as u8);
         Page {
@@ -59,7 +59,7 @@ impl<const N: usize> Default for Page<N> {
 }
 
 impl Page<64> {
-    /// The numbers of the leaves that a row reaches from these places.
+    /// The indices of the leaves that a row reaches from the slots in `starts`.
     #[inline(always)]
     pub(crate) fn leaves<const W: usize>(
         &self,
@@ -69,7 +69,7 @@ impl Page<64> {
     ) -> [u8; 16] {
         #[cfg(target_arch = "x86_64")]
         {
-            // SAFETY: there is a `Lookup` only if the processor has these instructions.
+            // SAFETY: a `Lookup` exists only if the CPU supports these instructions.
             unsafe { leaves(self, row, starts, course) }
         }
         #[cfg(not(target_arch = "x86_64"))]
@@ -83,13 +83,13 @@ impl Page<64> {
 }
 
 impl Page<16> {
-    /// The last place on the way of a row from this one; and one more if the row goes right there.
+    /// The last slot on a row's path from `start`, plus 1 if the row goes right there.
     #[inline(always)]
     pub(crate) fn exit<const W: usize>(&self, row: &Row<W>, start: u8, lookup: Lookup) -> u8 {
         let Lookup(()) = lookup;
         #[cfg(target_arch = "x86_64")]
         {
-            // SAFETY: there is a `Lookup` only if the processor has these instructions.
+            // SAFETY: a `Lookup` exists only if the CPU supports these instructions.
             unsafe { exit(self, row, start) }
         }
         #[cfg(not(target_arch = "x86_64"))]
@@ -100,12 +100,12 @@ impl Page<16> {
     }
 }
 
-/// The bytes of a row at these places.
+/// Gathers the row's bytes at the given indices.
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512vbmi")]
 #[inline]
 fn look_up<const W: usize>(places: __m512i, row: &Row<W>) -> __m512i {
-    // SAFETY: an array has all bytes that are read.
+    // SAFETY: the load is within the array.
     let load = |bytes: &Bytes| unsafe { _mm512_load_si512(bytes.0.as_ptr().cast()) };
     if let [first, second, third, fourth] = row.as_slice() {
         let low = _mm512_permutex2var_epi8(load(first), places, load(second));
@@ -120,7 +120,7 @@ fn look_up<const W: usize>(places: __m512i, row: &Row<W>) -> __m512i {
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512vbmi")]
 #[inline]
 fn leaves<const W: usize>(page: &Page<64>, row: &Row<W>, starts: &[u8; 16], course: &Course) -> [u8; 16] {
-    // SAFETY: an array has all bytes that are read.
+    // SAFETY: the load is within the array.
     let load = |bytes: &[u8; 64]| -> __m512i { unsafe { _mm512_loadu_si512(bytes.as_ptr().cast()) } };
     let bytes = look_up(load(&page.asked), row);
     let right = _mm512_cmpgt_epu8_mask(bytes, load(&page.last));
@@ -130,14 +130,14 @@ fn leaves<const W: usize>(page: &Page<64>, row: &Row<W>, starts: &[u8; 16], cour
     }
     let before = load(&course.before.0);
     let reached = _mm512_mask_add_epi8(before, right, before, _mm512_set1_epi8(1));
-    // SAFETY: an array has all bytes that are read.
+    // SAFETY: the load is within the array.
     let mut places = _mm512_zextsi128_si512(unsafe { _mm_loadu_si128(starts.as_ptr().cast()) });
     for _ in 0..course.hops {
         places = _mm512_permutexvar_epi8(places, next);
     }
     let mut leaves = [0_u8; 16];
     let reached = _mm512_castsi512_si128(_mm512_permutexvar_epi8(places, reached));
-    // SAFETY: the array has room for all bytes that are written.
+    // SAFETY: the store is within the array.
     unsafe { _mm_storeu_si128(leaves.as_mut_ptr().cast(), reached) };
     leaves
 }
@@ -146,7 +146,7 @@ fn leaves<const W: usize>(page: &Page<64>, row: &Row<W>, starts: &[u8; 16], cour
 #[target_feature(enable = "avx512f,avx512bw,avx512vl,avx512vbmi")]
 #[inline]
 fn exit<const W: usize>(page: &Page<16>, row: &Row<W>, start: u8) -> u8 {
-    // SAFETY: an array has all bytes that are read.
+    // SAFETY: the load is within the array.
     let load = |bytes: &[u8; 16]| -> __m128i { unsafe { _mm_loadu_si128(bytes.as_ptr().cast()) } };
     let bytes = _mm512_castsi512_si128(look_up(_mm512_zextsi128_si512(load(&page.asked)), row));
     let right = _mm_cmpgt_epu8_mask(bytes, load(&page.last));
@@ -154,12 +154,12 @@ fn exit<const W: usize>(page: &Page<16>, row: &Row<W>, start: u8) -> u8 {
     for _ in 0..4 {
         next = _mm_shuffle_epi8(next, next);
     }
-    // Not by way of memory, because a byte could only be read from there when all others have been written.
+    // Stay in registers: loading one byte from memory would have to wait for the whole store.
     let place = _mm_cvtsi128_si32(_mm_shuffle_epi8(next, _mm_cvtsi32_si128(start.into()))) as u8;
     place + (right >> (place % 16) & 1) as u8
 }
 
-/// The same in plain words: the last place on the way, and 1 if the row goes right there.
+/// Scalar version. Returns the last slot on the path, and 1 if the row goes right there.
 #[cfg(any(test, not(target_arch = "x86_64")))]
 fn plain<const N: usize, const W: usize>(page: &Page<N>, row: &Row<W>, start: u8, hops: usize) -> (u8, u8) {
     let goes_right = |place: usize| {
