@@ -1,4 +1,4 @@
-//! Who may do what, on real nodes: every call with every role, and the way of an operator from an open cluster to a guarded one.
+//! Access control tests on real nodes: every call with every role, and the operator workflow for securing a cluster.
 
 mod documented;
 mod encrypted;

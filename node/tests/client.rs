@@ -1,4 +1,4 @@
-//! The client library with real nodes: it continues when a node is gone, and a write that it sends twice is applied once.
+//! The client library against real nodes: it fails over when a node dies, and a retried write is applied once.
 
 use covey::{Beginning, Config, NewCluster, Options, Server};
 use covey_client::{Client, TableBuilder, code_of, v1};

@@ -1,4 +1,4 @@
-//! Tests files from users with the built binary: it must store what the file says, and name each value that it cannot read.
+//! File ingestion with the built binary: it must store values faithfully, and report each value that it cannot parse.
 //!
 //! `inputs/` has small files as written by pandas, R, SQL databases, Spark and spreadsheets.
 

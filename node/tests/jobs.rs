@@ -1,4 +1,4 @@
-//! Training jobs on the command line: cancelled jobs, columns of ids, weeks without failures, and objects that are deleted while
+//! Training jobs on the command line: cancelled jobs, ID columns, weeks without failures, and objects that are deleted while
 //! they are in use.
 
 mod alias;

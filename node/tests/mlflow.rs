@@ -1,4 +1,4 @@
-//! MLflow's clients of the releases 2 and 3, unmodified, against a real node: they log runs, register models, and the models are served.
+//! Unmodified MLflow 2 and 3 clients against a real node: they log runs and register models, which are then served.
 
 mod failover;
 mod python;
@@ -11,7 +11,7 @@ use covey_testkit::nodes::Nodes;
 use python::{Python, Release};
 use serde::Deserialize;
 
-/// What `models.py` has logged, and what the libraries themselves predict.
+/// The models that `models.py` logged, and the libraries' own predictions.
 #[derive(Debug, Deserialize)]
 struct Logged {
     amount: Vec<f64>,

@@ -1,4 +1,4 @@
-//! A node with a damaged write-ahead log discards its data and copies it from the others, but only when they do not need it.
+//! A node with a corrupt write-ahead log discards its data and rebuilds from its peers, but only when they do not need that data.
 
 use std::fs;
 use std::future::ready;
@@ -62,8 +62,8 @@ async fn a_node_with_a_damaged_write_ahead_log_begins_anew_but_not_while_its_ent
     fs::write(&witness, "what is erased with the log").unwrap();
     cluster.node_mut(0).start(None);
 
-    // One of three voters is down and another one is damaged, so the groups still need the entries of the damaged one.
-    until("the node says that it cannot begin anew", || {
+    // One of three voters is down and another is corrupt, so the groups still need the corrupt node's entries.
+    until("the node reports that it cannot rebuild yet", || {
         let log = cluster.node(0).log();
         ready(log.contains("this node cannot begin anew yet").then_some(()))
     })
@@ -103,7 +103,7 @@ async fn a_chunk_of_a_file_that_has_gone_bad_is_fetched_anew_before_anybody_need
     cluster.node_mut(1).kill();
     flip(&file);
     cluster.node_mut(1).start(None);
-    until("the file is whole again", || {
+    until("the file is repaired", || {
         let found = fs::read(&file).unwrap_or_default();
         ready((found == whole).then_some(()))
     })

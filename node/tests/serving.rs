@@ -18,7 +18,7 @@ mod scaling;
 mod traces;
 pub(crate) mod world;
 
-// The receiver of alerts waits by the `until` of this name.
+// The shared alert receiver imports `until` from a module with this name.
 use cluster as nodes;
 use cluster::Cluster;
 use covey_proto::v1;

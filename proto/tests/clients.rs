@@ -1,5 +1,4 @@
-//! Requests exactly as the Python clients of Triton and KServe build them, which `record_triton.py` and `record_kserve.py` have
-//! written.
+//! Requests recorded from the Triton and KServe Python clients by `record_triton.py` and `record_kserve.py`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -77,7 +76,7 @@ fn tritons_parameters_and_outputs_are_understood() {
     );
     assert!(
         over_http("triton-binary.http").binary,
-        "which is what it asks for"
+        "the client requested binary outputs"
     );
     let json = over_http("triton-json.http");
     assert_eq!((json.binary, json.outputs[0].binary), (false, Some(false)));

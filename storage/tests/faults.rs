@@ -1,5 +1,5 @@
-//! What happens when a durable step fails. Fail points belong to the whole process, so each test sets up a scenario,
-//! which keeps the others waiting.
+//! Failure injection at each durable step. Fail points are process-wide, so each test sets up a scenario, which serializes the
+//! tests.
 
 mod commit;
 mod encryption;

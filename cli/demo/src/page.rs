@@ -1,4 +1,4 @@
-//! The report as a self-contained HTML page: the promises, the events, charts and a table of the months. It follows the reader's
+//! The report as a self-contained HTML page: the guarantees, the events, charts and a table of the months. It follows the reader's
 //! light or dark colour scheme.
 
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ pub(super) fn render(report: &Report) -> String {
 /// A tile of the page: a value, its name, and what it refers to.
 type Tile = (String, &'static str, String);
 
-/// The tiles with the promises and the measurements.
+/// The tiles with the guarantees and the measurements.
 fn tiles(report: &Report) -> String {
     let mut html = "<section class=\"tiles\">".to_owned();
     for (figure, name, note) in promises(report).into_iter().chain(measures(report)) {
@@ -82,7 +82,7 @@ fn promises(report: &Report) -> [Tile; 4] {
         ),
         (
             grouped(report.served_values_different),
-            "values served otherwise than trained",
+            "values with training-serving skew",
             format!("of {} in {} vectors", grouped(served), grouped(vectors)),
         ),
         (
@@ -103,8 +103,8 @@ fn measures(report: &Report) -> [Tile; 4] {
     [
         (
             format!("{:.0} ms", report.failover_ms),
-            "until all groups wrote again",
-            "after the kill of the busiest leader".to_owned(),
+            "until all groups accepted writes",
+            "after killing the busiest leader".to_owned(),
         ),
         (
             format!("{:.0} ms", report.join_catchup_ms),
@@ -121,13 +121,13 @@ fn measures(report: &Report) -> [Tile; 4] {
         ),
         (
             format!("{p99:.1} ms"),
-            "99th percentile of a request",
-            format!("median {p50:.1} ms, machine busy with everything else"),
+            "p99 request latency",
+            format!("median {p50:.1} ms, on a loaded machine"),
         ),
     ]
 }
 
-/// Formats a count with separated thousands.
+/// Formats a count with thousands separators.
 fn grouped(count: u64) -> String {
     let digits = count.to_string();
     let mut text = String::new();
@@ -198,7 +198,7 @@ fn live<'a>(report: &Report, frame: &'a Frame) -> Chart<'a> {
     };
     Chart {
         title: "Live performance by week, as the cluster measured it",
-        note: "from labels that came after landing and joined the logged predictions",
+        note: "from labels that arrived after landing, joined with the logged predictions",
         lines: vec![
             line("AUC", of(|point| point.auc)),
             line("log loss", of(|point| point.log_loss)),
@@ -216,7 +216,7 @@ fn latency<'a>(report: &Report, frame: &'a Frame) -> Chart<'a> {
     };
     Chart {
         title: "Latency of a prediction request",
-        note: "milliseconds, of all flights that are due in a stretch of about 90 minutes",
+        note: "milliseconds, for all flights due in an interval of about 90 minutes",
         lines: by_month([
             ("median", &percentile(|latency| latency.p50)),
             ("99th percentile", &percentile(|latency| latency.p99)),
@@ -240,7 +240,7 @@ fn by_month<const N: usize>(lines: [(&str, &BTreeMap<u32, f64>); N]) -> Vec<Line
 
 /// The events in chronological order.
 fn events(report: &Report) -> String {
-    let mut html = "<section><h2>What happened</h2><ol class=\"events\">".to_owned();
+    let mut html = "<section><h2>Events</h2><ol class=\"events\">".to_owned();
     for event in &report.events {
         let class = if event.what == What::Retrained {
             " class=\"learned\""
@@ -260,7 +260,7 @@ fn events(report: &Report) -> String {
 
 /// The table of the months.
 fn months(report: &Report) -> String {
-    let mut html = "<section><h2>The months</h2><div class=\"wide\"><table><thead><tr><th rowspan=\"2\">2013</th>\
+    let mut html = "<section><h2>Monthly results</h2><div class=\"wide\"><table><thead><tr><th rowspan=\"2\">2013</th>\
         <th colspan=\"6\">AUC</th><th colspan=\"3\">log loss</th><th rowspan=\"2\">p99 ms</th></tr><tr><th>retrained</th>\
         <th>never</th><th>no windows</th><th>boosted trees</th><th>XGBoost</th><th>LightGBM</th><th>retrained</th><th>never</th>\
         <th>no windows</th></tr></thead><tbody>"

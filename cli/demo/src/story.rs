@@ -1,4 +1,4 @@
-//! The acts of the demo, in order: it forms a cluster, trains models on the first three months, and serves predictions from April
+//! The phases of the demo, in order: it forms a cluster, trains models on the first three months, and serves predictions from April
 //! onward while nodes are killed, restarted, added and removed, and while drift triggers retraining. At the end it checks
 //! everything.
 
@@ -74,7 +74,7 @@ impl Story {
         })
     }
 
-    /// Runs all acts, from the definitions to the report.
+    /// Runs all phases, from the definitions to the report.
     pub(crate) async fn tell(&mut self, year: &Year) -> Result<Report> {
         self.define(&["entities.yaml", "views.yaml", "services.yaml"])
             .await?;
@@ -104,7 +104,7 @@ impl Story {
     }
 
     fn endpoint(&self) -> Result<String> {
-        let cluster = self.cluster.as_ref().context("the cluster is in other hands")?;
+        let cluster = self.cluster.as_ref().context("the chaos task owns the cluster")?;
         Ok(cluster.endpoints().first().cloned().unwrap_or_default())
     }
 
@@ -165,7 +165,7 @@ impl Story {
         Ok(())
     }
 
-    /// Takes in the models that other libraries have trained on the same training set.
+    /// Imports the models that other libraries have trained on the same training set.
     async fn import(&self) -> Result<()> {
         let act = Act::begin("Importing two models", 0);
         let files = imported::serve(&self.endpoint()?, &self.definitions).await?;
@@ -178,7 +178,7 @@ impl Story {
         let period = self.found.period;
         let (mut at, end) = (month_start(FIRST_MONTH), period.end());
         let act = Act::begin(&format!("{}: live", period.live_months()), steps(end - at, DAY));
-        let cluster = self.cluster.take().context("the cluster is in other hands")?;
+        let cluster = self.cluster.take().context("the chaos task owns the cluster")?;
         let mut fate = Fate::begin(cluster, self.root.clone(), at, period, act.voice());
         let (mut month, mut drift_at, mut day) = (FIRST_MONTH, at + DRIFT_EVERY, at);
         while at < end || !timeline.is_over() {
@@ -251,7 +251,7 @@ impl Story {
         if let Some(took) = took {
             self.found.failover_ms = millis(took);
             act.say(&format!(
-                "all groups write again after {:.0} ms",
+                "all groups accept writes again after {:.0} ms",
                 self.found.failover_ms
             ));
         }
@@ -292,7 +292,7 @@ impl Story {
             "{} lost, {} duplicated, {} wrong of {} values",
             counted.lost, counted.duplicated, counted.wrong, counted.compared
         ));
-        let act = Act::begin("Comparing served with trained", 0);
+        let act = Act::begin("Checking training-serving skew", 0);
         let compared = trained::compare(&self.fleet, &self.tally.samples).await?;
         act.end(&format!(
             "{} of {} values differ",
@@ -347,7 +347,7 @@ impl Story {
     }
 }
 
-/// Reads the year's data from the subfolder `data` of the definitions.
+/// Reads the year's data from the subdirectory `data` of the definitions.
 pub(crate) async fn read(definitions: &Path, period: Period) -> Result<Year> {
     let act = Act::begin("Reading the 2013 data", 0);
     let data = definitions.join("data");

@@ -1,4 +1,4 @@
-//! `covey drift`: shows how far served data has moved from the training data, and how good the model still is.
+//! `covey drift`: shows drift between serving and training data, and live model performance.
 
 use covey_cli_core::error::CliError;
 use covey_cli_core::output::{Card, Listing, Output, measure, moment};
@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use crate::access::Access;
 
-/// Verbs of `covey drift`.
+/// Subcommands of `covey drift`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Drift {
     /// List drift results by window

@@ -6,7 +6,7 @@ use covey_proto::v1;
 
 use crate::access::Access;
 
-/// Verbs of `covey experiment`.
+/// Subcommands of `covey experiment`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Experiment {
     /// List experiments

@@ -12,7 +12,7 @@ use covey_state::window::window_text;
 use crate::access::Access;
 use crate::cell;
 
-/// Verbs of `covey pipeline`.
+/// Subcommands of `covey pipeline`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Pipeline {
     /// List pipelines
@@ -89,7 +89,7 @@ impl Pipeline {
                     let what = format!("run {} of `{}` failed: {}", run.number, run.pipeline, run.reason);
                     return Err(CliError::refused(
                         what,
-                        "the champion stays; correct what it names and start again",
+                        "the champion is unchanged; fix the error and start again",
                     ));
                 }
             }

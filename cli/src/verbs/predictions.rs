@@ -14,7 +14,7 @@ use covey_state::Timestamp;
 use crate::access::Access;
 use crate::cell;
 
-/// Verbs of `covey predictions`.
+/// Subcommands of `covey predictions`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Predictions {
     /// Export logged predictions and their labels to a Parquet file

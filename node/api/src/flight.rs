@@ -1,4 +1,4 @@
-//! Arrow Flight: the rows of views go out and come in as record batches. Behind the door they are a scan and pushes like any other.
+//! Arrow Flight: reads and writes view rows as record batches, using ordinary scans and pushes.
 
 mod messages;
 mod method_filter;
@@ -31,7 +31,7 @@ use crate::features::pushes::{broken_stream, push_of, push_reply};
 use crate::features::{REQUEST_BYTES_MAX, scan};
 
 const HISTORY: &str = "history";
-/// The refused rows that the result of a put names; all of them are dead letters.
+/// The maximum number of rejected rows listed in a put result. All rejected rows become dead letters.
 const REFUSED_MAX: usize = 100;
 
 type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -52,7 +52,7 @@ impl FlightApi {
             [view] => (view, false),
             [view, extent] if extent == HISTORY => (view, true),
             other => {
-                let reason = format!("{other:?} is neither the name of a view, nor that and `{HISTORY}`");
+                let reason = format!("{other:?} must be a view name, optionally followed by `{HISTORY}`");
                 return Err(Failure::invalid("path", reason));
             }
         };
@@ -211,7 +211,7 @@ impl FlightService for FlightApi {
     }
 }
 
-/// A table as a stream of Arrow.
+/// Encodes a table as an Arrow stream.
 fn packed(columns: &[(String, DataType)], table: Vec<Vec<Value>>) -> Result<Bytes, Failure> {
     let typed = columns.iter().cloned().zip(table);
     let typed = typed.map(|((name, data_type), values)| (name, Some(data_type), values));

@@ -39,15 +39,15 @@ pub use tallies::Tallies;
 pub use tally::{Served, Tally};
 pub use unsent::Ingredients;
 
-/// Length of a window when no monitor says otherwise: a day.
+/// The default window length: one day.
 pub(crate) const WINDOW_MICROS_DEFAULT: i64 = covey_state::window::DAY;
-/// The verdict on a window comes when later ones have begun; so many windows before the newest one are looked through for it.
+/// How many windows to look back for a verdict. A window is scored only after later ones have begun.
 const VERDICTS_LATE: i64 = 10;
-/// Verdicts that are looked through at most.
+/// The maximum number of verdicts scanned.
 const VERDICTS_MAX: usize = 1_000;
 /// How long one node may take to flush and score.
 const FLUSH_LIMIT: Duration = Duration::from_secs(20);
-/// How long the last flush of a node that stops may take.
+/// The timeout for the final flush at shutdown.
 const LAST_FLUSH_LIMIT: Duration = Duration::from_secs(3);
 
 /// Starts the actors of drift monitoring on this node, which flush the counters in `tallies`.
@@ -69,7 +69,7 @@ pub async fn flush_before_stop(context: &Context) {
     }
 }
 
-/// Declares or changes a monitor.
+/// Creates or updates a monitor.
 pub async fn apply_monitor(context: &Context, caller: &Caller, monitor: Monitor) -> Result<Monitor, Failure> {
     let command = Command::PutMonitor(monitor.clone());
     context
@@ -140,7 +140,7 @@ pub async fn alerts(context: &Context, caller: &Caller, deployment: &str) -> Res
     Ok(found.filter_map(alert).collect())
 }
 
-/// Flushes the counters of every node that answers and then scores the windows; returns the number of flushed rows.
+/// Flushes the counters of every responsive node and then scores the windows; returns the number of flushed rows.
 pub async fn flush_everywhere(context: &Context, caller: &Caller, deployment: &str) -> Result<u64, Failure> {
     let catalog = context.control.current();
     if !deployment.is_empty() && !catalog.deployments.contains_key(deployment) {
@@ -173,7 +173,7 @@ enum Verdicts {
     Later,
 }
 
-/// Flushes this node's counters and, where it leads, scores: `NodePeer.FlushDrift`.
+/// Handles `NodePeer.FlushDrift`: flushes this node's counters, and scores the deployments whose group it leads.
 pub async fn flush_here(
     context: &Context,
     request: node_v1::FlushDriftRequest,
@@ -192,12 +192,12 @@ pub async fn flush_here(
     for name in names.filter(|name| groups.leads(groups.group_of_name(name))) {
         let scorer: ActorRef<scorer::Message> = find(scorer_name(context))?;
         let scored = call!(scorer, |reply| scorer::Message::Score(name.clone(), reply));
-        scored.map_err(|error| Failure::internal("asking the drift scorer", error.to_string()))??;
+        scored.map_err(|error| Failure::internal("calling the drift scorer", error.to_string()))??;
     }
     Ok(node_v1::FlushDriftReply { rows })
 }
 
-/// Has a deployment's counters flushed now, because there are too many to wait for the next round.
+/// Triggers an early flush for a deployment whose buffer is filling up.
 pub fn flush_soon(context: &Context, deployment: &str) {
     if let Ok(flusher) = find::<flusher::Message>(flusher_name(context)) {
         // A flusher that is being restarted flushes when it is back.
@@ -205,7 +205,7 @@ pub fn flush_soon(context: &Context, deployment: &str) {
     }
 }
 
-/// The monitor of a deployment; of several, the first by name counts.
+/// A deployment's monitor. If there are several, the first by name wins.
 pub(crate) fn monitor_of<'a>(catalog: &'a ControlState, deployment: &str) -> Option<&'a Monitor> {
     catalog
         .monitors
@@ -221,10 +221,10 @@ pub fn window_micros_of(catalog: &ControlState, deployment: &str) -> i64 {
 async fn flush(context: &Context, deployment: Option<String>) -> Result<u64, Failure> {
     let flusher: ActorRef<flusher::Message> = find(flusher_name(context))?;
     let flushed = call!(flusher, |reply| flusher::Message::FlushAndSay(deployment, reply));
-    flushed.map_err(|error| Failure::internal("asking the drift flusher", error.to_string()))?
+    flushed.map_err(|error| Failure::internal("calling the drift flusher", error.to_string()))?
 }
 
-/// Has a node flush its counters, and returns the number of rows; 0 if it does not answer.
+/// Flushes a node's counters. Returns the row count, or 0 if the node does not respond.
 async fn flush_on(
     context: &Context,
     caller: &Caller,

@@ -45,7 +45,7 @@ pub struct Applied {
     pub version: u64,
 }
 
-/// Declares the objects one after the other, stops at the first refusal, and waits until the views are active.
+/// Declares the objects in order, stops at the first rejection, and waits until the views are active.
 pub async fn apply(ctx: &Context, caller: &Caller, declared: Declarations) -> Result<Vec<Applied>, Failure> {
     let entities = declared
         .entities
@@ -80,7 +80,7 @@ pub async fn apply(ctx: &Context, caller: &Caller, declared: Declarations) -> Re
     Ok(applied)
 }
 
-/// Waits until the nodes know everything up to the entry `through`, and the views are active.
+/// Waits until the nodes have applied the log up to the entry `through`, and the views are active.
 async fn wait_until_active(
     ctx: &Context,
     caller: &Caller,
@@ -129,7 +129,7 @@ pub async fn read(ctx: &Context, caller: &Caller) -> Result<Declared, Failure> {
                 other => {
                     return Err(Failure::internal(
                         "reading the catalog",
-                        format!("{other:?} is not of it"),
+                        format!("{other:?} is not a catalog record"),
                     ));
                 }
             }

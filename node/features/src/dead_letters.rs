@@ -10,9 +10,9 @@ use futures::future::try_join_all;
 
 use crate::group::{self, Bounds, FoundLetter, Query, Reply};
 
-/// The default number of dead letters in an answer.
+/// The default number of dead letters in a response.
 pub(crate) const LETTERS_DEFAULT: usize = 100;
-/// The largest number of dead letters in an answer.
+/// The maximum number of dead letters in a response.
 pub(crate) const LETTERS_MAX: usize = 10_000;
 
 /// A rejected row in readable form.
@@ -30,7 +30,7 @@ pub struct Letter {
     pub values: Vec<Value>,
 }
 
-/// The newest `limit` dead letters of a view over all groups; the newest one is the last.
+/// The newest `limit` dead letters of a view across all groups, oldest first.
 pub async fn list(ctx: &Context, caller: &Caller, view: &str, limit: usize) -> Result<Vec<Letter>, Failure> {
     let catalog = ctx.control.current();
     let view = catalog
@@ -59,7 +59,7 @@ pub async fn list(ctx: &Context, caller: &Caller, view: &str, limit: usize) -> R
                 .collect::<Vec<_>>()),
             _ => Err(Failure::internal(
                 "listing dead letters",
-                "a group answered another question",
+                "unexpected reply type from a group",
             )),
         }
     }))

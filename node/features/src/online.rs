@@ -18,7 +18,7 @@ use crate::lookup::{self, Moments, Times, Vectors};
 use crate::plan;
 use crate::{retention, transform};
 
-/// The largest number of entities in a request.
+/// The maximum number of entities in a request.
 pub const READ_ROWS_MAX: usize = 10_000;
 
 /// A read of a feature service.
@@ -64,7 +64,7 @@ pub async fn read(ctx: &Context, caller: &Caller, wanted: OnlineRead<'_>) -> Res
     read_planned(ctx, caller, plan, (rows, as_of, consistency)).await
 }
 
-/// The same by a plan that need not be that of a declared service.
+/// Reads feature vectors with a given plan, which need not belong to a declared service.
 pub async fn read_planned(
     ctx: &Context,
     caller: &Caller,
@@ -93,7 +93,7 @@ pub async fn read_planned(
         let Reply::Vectors(values) = reply else {
             return Err(Failure::internal(
                 "reading features",
-                "a group answered another question",
+                "unexpected reply type from a group",
             ));
         };
         vectors.place(places, values);

@@ -26,7 +26,7 @@ pub struct Reach {
     pub deployment: String,
     /// The earliest event time.
     pub from: Timestamp,
-    /// The end of the time range, which is excluded.
+    /// The exclusive end of the time range.
     pub until: Timestamp,
     /// The last visible log index, for predictions as well as labels.
     pub through: u64,

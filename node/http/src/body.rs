@@ -1,4 +1,4 @@
-//! The bodies of requests and answers over HTTP.
+//! HTTP request and response bodies.
 
 use std::io::Write as _;
 
@@ -21,10 +21,10 @@ use tonic::{Code, Status};
 use crate::idle::broken;
 use crate::inflate::Encoding;
 
-/// When to try again, in milliseconds, among the metadata of a refusal.
+/// The error metadata key for the retry delay in milliseconds.
 const RETRY_AFTER_MS: &str = "retry-after-ms";
 
-/// Answers below this size are not compressed: it would take longer than sending them.
+/// Responses below this size are not compressed: it would take longer than sending them.
 const COMPRESSED_MIN: usize = 16 << 10;
 
 const RECEIVING: Purpose = Purpose {
@@ -49,7 +49,7 @@ pub async fn receive(
     receive_within(room, caller, headers, body).await
 }
 
-/// The same with memory of this budget, which `caller` holds.
+/// Like [`receive`], with memory from this budget, held by `caller`.
 pub async fn receive_within(
     (budget, compute): (&Budget, &ComputePool),
     caller: &Caller,
@@ -82,23 +82,23 @@ fn check(length: usize) -> Result<(), Failure> {
     if length <= MESSAGE_BYTES_MAX {
         return Ok(());
     }
-    let reason = format!("it has more than {MESSAGE_BYTES_MAX} bytes; ask for fewer rows at a time");
+    let reason = format!("it has more than {MESSAGE_BYTES_MAX} bytes; send fewer rows at a time");
     Err(Failure::invalid("the request", reason))
 }
 
-/// An answer in JSON.
+/// A JSON response with status 200.
 pub fn reply(json: &Json) -> Response {
     of_json(StatusCode::OK, json)
 }
 
-/// The same with another status code.
+/// A JSON response with the given status.
 pub fn of_json(code: StatusCode, json: &Json) -> Response {
     let mut response = with_length("application/json", json.to_string().into_bytes());
     *response.status_mut() = code;
     response
 }
 
-/// An answer that says how long it is: the first stage wraps it, so that the server cannot tell.
+/// A response with an explicit `Content-Length`. The middleware wraps the body, so the server cannot infer it.
 pub fn with_length(content_type: &'static str, body: Vec<u8>) -> Response {
     let length = body.len();
     let mut response = Response::new(Body::from(body));
@@ -108,7 +108,7 @@ pub fn with_length(content_type: &'static str, body: Vec<u8>) -> Response {
     response
 }
 
-/// The body in the first compression that the client accepts, if that makes it smaller.
+/// Compresses the body with the first encoding that the client accepts, if that makes it smaller.
 pub fn compressed(accepted: &str, body: Vec<u8>) -> (Option<&'static str>, Vec<u8>) {
     if body.len() < COMPRESSED_MIN {
         return (None, body);
@@ -134,7 +134,7 @@ pub fn compressed(accepted: &str, body: Vec<u8>) -> (Option<&'static str>, Vec<u
     }
 }
 
-/// A refusal in the form of the protocol, with the status codes of Triton.
+/// An error response in the protocol's format, with Triton's status codes.
 pub fn refusal(status: &Status) -> Response {
     let code = match status.code() {
         Code::Ok => StatusCode::OK,
@@ -151,15 +151,15 @@ pub fn refusal(status: &Status) -> Response {
     refused(status, code, &json!({ "error": status.message() }))
 }
 
-/// A refusal with this body, and with what clients of HTTP look for in its headers.
+/// An error response with this body and the standard HTTP error headers.
 pub fn refused(status: &Status, code: StatusCode, body: &Json) -> Response {
     let mut response = of_json(code, body);
     if status.code() == Code::Unauthenticated {
-        // A browser asks for a name and a password then; the token is the password.
+        // Browsers then prompt for credentials. The token is the password.
         let scheme = HeaderValue::from_static("Basic realm=\"covey\"");
         response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
     }
-    // The first stage counts requests by these codes.
+    // The admission middleware counts requests by these codes.
     response.extensions_mut().insert(status.code());
     let pause = status.metadata().get(RETRY_AFTER_MS);
     let pause = pause.and_then(|pause| pause.to_str().ok()?.parse::<u64>().ok());

@@ -3,7 +3,7 @@
 
 use covey_cli_core::error::CliError;
 
-/// `covey fit` has no options: what to fit comes by its standard input.
+/// `covey fit` has no options: it reads its task from standard input.
 #[derive(Debug, clap::Args)]
 pub(super) struct Fit {}
 

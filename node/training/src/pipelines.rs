@@ -54,7 +54,7 @@ pub async fn apply(context: &Context, caller: &Caller, mut pipeline: Pipeline) -
     Ok(pipeline)
 }
 
-/// Removes a pipeline. Its runs stay.
+/// Removes a pipeline. Its runs are retained.
 pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
     let command = Command::Remove(Removable::Pipeline, name);
     let removed = context.groups.ask_unique(caller, GroupId::CONTROL, command);
@@ -66,7 +66,7 @@ pub fn list(context: &Context) -> Vec<Pipeline> {
     context.control.current().pipelines.values().cloned().collect()
 }
 
-/// Starts a run. Refused while another run is open, and during the cool-down time.
+/// Starts a run. Rejected while another run is open, and during the cooldown.
 pub async fn start(
     context: &Context,
     caller: &Caller,
@@ -78,8 +78,8 @@ pub async fn start(
     run(context, caller, name, number).await
 }
 
-/// Starts the run that a schedule asks for at this time, unless a run as of then or later is there. Returns false if it has to wait for the
-/// end of another run.
+/// Starts the run scheduled for `due`, unless a run as of that time or later exists. Returns false if another run must finish
+/// first.
 async fn start_scheduled(
     context: &Context,
     (pipeline, schedule): (&Pipeline, &Schedule),
@@ -95,14 +95,14 @@ async fn start_scheduled(
         Some(run) if !run.stage.is_final() => return Ok(false),
         newest => newest.map_or(0, |run| run.number),
     };
-    // Two leaders that follow each other ask the same, and get one run.
+    // Successive leaders derive the same request id, so only one run starts.
     let what = format!("pipeline {name} as of {}us after run {number}", due.micros());
     let caller = deterministic_caller(&what, "schedule");
     let trigger = format!("schedule {} {}", schedule.cron, schedule.time_zone);
     match start(context, &caller, name, due, trigger).await {
         Ok(_) => Ok(true),
         Err(Failure::Rejected(refusal)) => {
-            tracing::info!(pipeline = name, %refusal, "no run at its scheduled time");
+            tracing::info!(pipeline = name, %refusal, "scheduled run skipped");
             Ok(true)
         }
         Err(failure) => Err(failure),

@@ -1,4 +1,4 @@
-//! Documents of a server on loopback, and all that it can do wrong.
+//! Fetches documents from a loopback HTTPS server, including failure cases.
 
 use std::fs;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use tokio_stream::StreamExt as _;
 const LIFE: Duration = Duration::from_secs(3_600);
 const BYTES_MAX: usize = 1_000;
 
-/// A server that answers every request with the same bytes, and keeps the connection open behind them.
+/// A server that returns a fixed response and keeps the connection open.
 struct Server {
     folder: TempDir,
     port: u16,

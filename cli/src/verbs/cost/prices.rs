@@ -1,4 +1,4 @@
-//! The file with prices, and what a month costs by them.
+//! The price list and monthly cost estimates.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 const GIB: f64 = 1_073_741_824.0;
 
-/// Prices in any one currency; what is left out costs nothing.
+/// Prices in a single currency. Omitted prices are zero.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Prices {
@@ -35,7 +35,7 @@ impl Prices {
         ] {
             if !price.is_finite() || price < 0.0 {
                 return Err(wrong(format!(
-                    "`{field}` is {price}, which is no number from zero on"
+                    "`{field}` is {price}, but must be a non-negative number"
                 )));
             }
         }

@@ -11,7 +11,7 @@ use covey_state::DataType;
 use crate::verbs::feature::{catalog, request_types};
 use crate::verbs::table_upload;
 
-/// The columns of a file of examples, by their role.
+/// The column roles in a file of examples.
 pub(super) struct Examples<'a> {
     pub(super) service: &'a str,
     pub(super) timestamp: &'a str,

@@ -1,4 +1,4 @@
-//! Writes tar files, in the form that POSIX calls ustar.
+//! Writes POSIX ustar archives.
 
 use std::io::{self, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -8,12 +8,12 @@ use tar::{Builder, EntryType, Header};
 /// A tar file that is being written.
 pub(super) struct Archive<W: Write> {
     builder: Builder<W>,
-    /// Seconds since 1970, for all files.
+    /// The modification time of all entries, in Unix seconds.
     made_at: u64,
 }
 
 impl<W: Write> Archive<W> {
-    /// Begins a file.
+    /// Starts an archive.
     pub(super) fn new(target: W) -> Self {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
@@ -36,7 +36,7 @@ impl<W: Write> Archive<W> {
         self.builder.append(&header, content)
     }
 
-    /// Ends the file.
+    /// Writes the end-of-archive marker.
     pub(super) fn finish(self) -> io::Result<()> {
         self.builder.into_inner()?.flush()
     }

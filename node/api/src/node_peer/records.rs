@@ -1,4 +1,4 @@
-//! Reading records for a peer: by key, or a page of one kind of key.
+//! Reads records for a peer: by key, or a page of one kind of key.
 
 use bytes::Bytes;
 use covey_cluster::ReadPoint;
@@ -12,13 +12,13 @@ use covey_runtime::group_client::{
 use covey_state::{Fault, GroupId, Key, StateReader};
 use covey_storage::GroupView;
 
-/// What is read.
+/// The records to read.
 enum Wanted {
     Keys(Vec<Key>),
     Page(Key, usize),
 }
 
-/// Answers from the replica on this node.
+/// Serves the read from the local replica.
 pub(super) async fn read(
     groups: &GroupClient,
     caller: &Caller,

@@ -1,4 +1,4 @@
-//! Reads the rows of a view in one group page by page, as examples for a training set or for a look at them.
+//! Reads the rows of a view in one group page by page, as examples for a training set or for browsing.
 //!
 //! A corrected fact (the same entity and event time again) is one example with the last correction. In a view with an event key,
 //! every event is one example.
@@ -12,7 +12,7 @@ use covey_state::read::{self, AsOf};
 use covey_state::{Fault, Key, Record, Row, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
-/// Rows of one page.
+/// The maximum number of rows per page.
 pub(crate) const PAGE_ROWS_MAX: usize = 20_000;
 /// Limit for the size of a page's rows, according to [`SpineRow::bytes`]; the last row may exceed it.
 pub(super) const PAGE_BYTES_MAX: usize = 8 << 20;
@@ -26,9 +26,9 @@ pub struct SpinePage {
     pub timestamp: Option<usize>,
     /// The earliest time of an example.
     pub from: Timestamp,
-    /// The end of the time range, which is excluded.
+    /// The exclusive end of the time range.
     pub until: Timestamp,
-    /// The positions of the requested columns, in the order of the answer.
+    /// The positions of the requested columns, in output order.
     pub columns: Vec<usize>,
     /// The last key of the previous page; `None` for the first page.
     pub after: Option<Key>,
@@ -126,7 +126,7 @@ pub(super) fn read_newest(group: &dyn StateReader, page: &SpinePage) -> Result<S
             bytes += example.bytes();
             found.rows.push(example);
         }
-        // The rows of other views count, too, so that a page takes a limited time.
+        // Rows of other views also count, which bounds the time per page.
         looked_at += 1;
         if looked_at < PAGE_ROWS_MAX && bytes < PAGE_BYTES_MAX {
             return ControlFlow::Continue(());

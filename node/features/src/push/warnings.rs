@@ -9,7 +9,7 @@ use covey_state::catalog::JoinKey;
 /// The rows that a warning applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AffectedRows {
-    /// Their number.
+    /// The number of rows.
     pub count: u64,
     /// The position of the first one.
     pub first: u64,

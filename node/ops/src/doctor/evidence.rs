@@ -1,4 +1,4 @@
-//! What helps to find a fault on a node, for `covey debug bundle`: nothing secret, and no value of a user.
+//! Node diagnostics for `covey debug bundle`. They contain no secrets or user data.
 
 use covey_proto::node::v1 as node_v1;
 use covey_proto::v1;
@@ -9,7 +9,7 @@ use covey_runtime::recent_log;
 use covey_state::NodeId;
 use covey_state::id::ParseIdError;
 
-/// The evidence of this node.
+/// This node's diagnostics.
 pub fn evidence_here(context: &Context) -> Result<v1::Evidence, Failure> {
     Ok(v1::Evidence {
         node: context.groups.node().to_string(),
@@ -20,7 +20,7 @@ pub fn evidence_here(context: &Context) -> Result<v1::Evidence, Failure> {
     })
 }
 
-/// The evidence of the node with this id.
+/// The diagnostics of the node with this id.
 pub async fn evidence_of(context: &Context, caller: &Caller, node: &str) -> Result<v1::Evidence, Failure> {
     let id: NodeId = node
         .parse()

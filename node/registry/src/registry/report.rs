@@ -1,4 +1,4 @@
-//! The report of a version that was trained here: a file beside the model, written when the training ended.
+//! The training report of a version trained by Covey, written alongside the model when training ends.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// The name of the file among a version's artifacts.
 pub const FILE: &str = "report.json";
 
-/// What the file holds.
+/// The contents of the report file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ModelReport {
     /// The training inputs.
@@ -24,7 +24,7 @@ pub struct ModelReport {
     pub report: Report,
 }
 
-/// The data and the settings of a training.
+/// The data and settings of a training run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TrainedOn {
     /// The name and the version of the training set.
@@ -37,7 +37,7 @@ pub struct TrainedOn {
     pub features: Vec<String>,
     /// The algorithm name.
     pub algorithm: String,
-    /// As the job was given them, or as its search has chosen them.
+    /// As submitted, or as chosen by the hyperparameter search.
     pub parameters: BTreeMap<String, f64>,
     /// The hyperparameters with string values.
     pub text_parameters: BTreeMap<String, String>,
@@ -45,7 +45,7 @@ pub struct TrainedOn {
     pub seed: u64,
     /// The ID of the training job.
     pub job: String,
-    /// The mean metrics of the chosen settings on the parts of the rows that judged them, if there was a search.
+    /// The mean validation metrics of the chosen settings, if there was a search.
     pub search_metrics: BTreeMap<String, f64>,
 }
 
@@ -70,12 +70,12 @@ pub async fn of(context: &Context, version: &ModelVersion) -> Result<v1::ModelRe
     })
 }
 
-/// The refusal for a version without a report.
+/// The error for a version without a report.
 fn none(version: &ModelVersion) -> Failure {
     let (state, hint) = if version.spec.lineage.job.is_some() {
         (
-            "without a report, because it was trained before there were any",
-            "train it anew with `covey train`; the job of the version says how",
+            "without a report, because it was trained before reports were introduced",
+            "retrain it with `covey train`; the version's job has the settings",
         )
     } else {
         (

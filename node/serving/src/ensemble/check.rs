@@ -1,4 +1,4 @@
-//! Checks the models of an ensemble when it is declared: whether they exist, read what is given, and answer the same.
+//! Validates an ensemble when it is declared: its models must exist, have available inputs, and produce the same kind of output.
 
 use covey_registry::registry;
 use covey_runtime::caller::Caller;
@@ -15,14 +15,14 @@ use covey_state::registry::ModelVersion;
 use super::team::{Meaning, check_meanings, fitted};
 use crate::pinned::{Pinned, resolve};
 
-/// Refuses an ensemble whose models do not fit together. The error names the field.
+/// Rejects an ensemble with incompatible models. The error names the field.
 pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment) -> Result<(), Failure> {
     let Some(ensemble) = &spec.ensemble else {
         return Ok(());
     };
     check_deployment(spec)?;
     if context.control.current().version() < ClusterVersion::V2 {
-        // The command itself is refused, with what to do.
+        // The command itself is rejected with a hint.
         return Ok(());
     }
     let (own, members) = (spec.own(), ensemble.members());
@@ -43,7 +43,7 @@ pub(crate) async fn check(context: &Context, caller: &Caller, spec: &Deployment)
     check_fallback(context, caller, ensemble, (&front, &meanings[0])).await
 }
 
-/// The version and the meaning of a member. Its model is loaded for this, one after the other.
+/// A member's version and output schema. This loads its model; members are loaded one at a time.
 async fn known(
     context: &Context,
     caller: &Caller,
@@ -60,7 +60,7 @@ async fn known(
     Ok((pinned.version().clone(), Meaning::of(pinned.model())))
 }
 
-/// Refuses a fallback that answers something else, or that needs more than the requests have.
+/// Rejects a fallback that has a different output, or needs inputs that requests lack.
 async fn check_fallback(
     context: &Context,
     caller: &Caller,
@@ -76,7 +76,7 @@ async fn check_fallback(
     let (version, meaning) = known(context, caller, (field, member)).await?;
     if meaning != *own {
         let reason = format!(
-            "{member} answers {}, the deployment's own model {}",
+            "{member} returns {}, but the deployment's own model returns {}",
             meaning.text(),
             own.text()
         );
@@ -98,11 +98,11 @@ async fn check_fallback(
 fn check_value(value: f64, own: &Meaning) -> Result<(), Failure> {
     let field = "ensemble.fallback.value";
     if !own.outputs.is_empty() {
-        let reason = format!("the deployment's own model answers {}; name a model", own.text());
+        let reason = format!("the deployment's own model returns {}; use a model as the fallback", own.text());
         return Err(Failure::invalid(field, reason));
     }
     if own.output == covey_ml::Output::Probability && !(0.0..=1.0).contains(&value) {
-        let reason = format!("{value} is not a probability, which the deployment's own model answers");
+        let reason = format!("{value} is not a probability, which the deployment's own model returns");
         return Err(Failure::invalid(field, reason));
     }
     Ok(())
@@ -121,7 +121,7 @@ fn needs(context: &Context, version: &ModelVersion) -> Result<Vec<String>, Failu
     Ok(inputs.inputs().into_iter().map(str::to_owned).collect())
 }
 
-/// The version that a deployment shows to clients: what all of its models read together. `own` is the version of its own model.
+/// The version that clients see, with the combined inputs of all models. `own` is the primary model's version.
 pub(crate) async fn described(
     context: &Context,
     caller: &Caller,
